@@ -214,4 +214,5 @@ class _Making:
         change = np.zeros(self.sent.size + 1, dtype=np.int64)
         np.add.at(change, self.run_first[others], 1)
         np.add.at(change, self.run_last[others] + 1, -1)
-        return ~gone | (np.cumsum(change)[:-1] > 0)
+        marked: Bools = ~gone | (np.cumsum(change)[:-1] > 0)
+        return marked

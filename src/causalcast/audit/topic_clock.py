@@ -90,7 +90,8 @@ class TopicClock:
         last = np.append(self.owner[messages][1:] != self.owner[messages][:-1], True)[: messages.size]
         messages = messages[last]
         if self.predecessors is None:
-            return messages
+            found: Ints = messages
+            return found
         chosen = np.zeros(self.messages, dtype=bool)
         chosen[messages] = True
         edges = self.predecessors
