@@ -1,4 +1,4 @@
-"""Write the tables of docs/choosing.md from results/choosing.json; `--check` only says whether they are current."""
+"""Write the tables of docs/choosing.md from the kept results; `--check` only says whether they are current."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 from marked import keep_current
 
-RESULTS = Path(__file__).resolve().parent.parent / "results" / "choosing.json"
+RESULTS = Path(__file__).resolve().parent.parent / "src" / "causalcast" / "lab" / "results" / "choosing.json"
 
 SHOWN = {100: "100 B", 100_000: "100 kB"}
 

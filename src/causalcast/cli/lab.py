@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import importlib.util
 import re
 from pathlib import Path
 from statistics import fmean
@@ -16,6 +15,7 @@ from rich.text import Text
 
 from causalcast.cli.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.errors import CommandError
+from causalcast.extras import require
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from causalcast.lab.sweep import Progress, Swept
 
 EXIT_FAILED: Final = 1
-EXIT_ENVIRONMENT: Final = 3
 OUT: Final = Path("build/lab")
-RESULTS: Final = Path("results")
+RESULTS: Final = (Path("results"), Path(__file__).parents[1] / "lab" / "results")
+"""Where summaries are looked for without `--results`: the user's own, then those in the package."""
 NEEDED: Final = ("pyspark", "pyarrow", "numpy", "pandas")
 """What a sweep takes of the extra `lab`."""
 NEEDED_FOR_PAGES: Final = ("jinja2", "matplotlib")
@@ -44,25 +44,27 @@ lab = typer.Typer(
     rich_markup_mode="markdown",
 )
 
-Results = Annotated[Path, typer.Option(metavar="DIR", help="Where the summaries of full runs are.")]
+Results = Annotated[
+    Path | None,
+    typer.Option(metavar="DIR", help="Summaries of full runs. Default: ./results, then those in the package."),
+]
 Json = Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")]
 
 
 @lab.command("list")
-def list_(results: Results = RESULTS, json: Json = False) -> None:
+def list_(results: Results = None, json: Json = False) -> None:
     """The experiments that come with causalcast, and what there is of their results.
 
     Example:
 
     - `causalcast lab list`
     """
-    from causalcast.lab import summary  # noqa: PLC0415 - the other commands do without the laboratory
-    from causalcast.lab.experiment import load, names  # noqa: PLC0415
+    from causalcast.lab.experiment import load, names  # noqa: PLC0415 - the other commands do without the laboratory
     from causalcast.lab.grid import cells  # noqa: PLC0415
 
     found: list[dict[str, Any]] = []
     for name in names():
-        experiment, kept = load(name), summary.read(results, name)
+        experiment, kept = load(name), _kept(results, name)
         found.append(
             {
                 "name": name,
@@ -96,7 +98,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     out: Annotated[Path, typer.Option(metavar="DIR", help="Where finished runs are kept, and found again.")] = OUT,
     traces: Annotated[bool, typer.Option("--traces", help="Keep the trace of each run, and audit it.")] = False,
     save: Annotated[Path | None, typer.Option(metavar="DIR", help="Write the summary there too: results")] = None,
-    results: Results = RESULTS,
+    results: Results = None,
     json: Json = False,
 ) -> None:
     """Run an experiment: one Spark task for each combination of its grid and seed.
@@ -112,7 +114,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
 
     - `causalcast lab run mine.toml --seeds 1-30 --master spark://host:7077 --out /shared/lab`
     """
-    _require(NEEDED)
+    require("lab run", "lab", *NEEDED)
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - see `list_`
     from causalcast.cli.audit import MASTER  # noqa: PLC0415
     from causalcast.lab import grid, records, summary, sweep  # noqa: PLC0415
@@ -150,7 +152,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     files = [summary.write(found, out / "quick" if quick else out)]
     if save is not None and not failed:
         files.append(summary.write(found, save))
-    before = summary.read(results, name) if quick else None
+    before = _kept(results, name) if quick else None
     repetition = summary.repeat(chosen, before, found) if before is not None else None
     if json:
         print(msgspec.json.encode(_run_report(name, swept, repetition, files)).decode())
@@ -164,7 +166,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
 @lab.command("show")
 def show(
     experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="Of `lab list`, or a file (.toml).")],
-    results: Results = RESULTS,
+    results: Results = None,
     json: Json = False,
 ) -> None:
     """The figures of one experiment: of each cell of its grid, what was measured, a mean over the seeds.
@@ -175,13 +177,13 @@ def show(
 
     - `causalcast lab show mine.toml --results build/lab`
     """
-    from causalcast.lab import summary  # noqa: PLC0415 - see `list_`
     from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
 
     chosen, name = load(experiment), name_of(experiment)
-    found = summary.read(results, name)
+    found = _kept(results, name)
     if found is None:
-        raise CommandError(f"{results} has no results of {name}: causalcast lab run {experiment} --save {results}", 2)
+        folder = results or RESULTS[0]
+        raise CommandError(f"{folder} has no results of {name}: causalcast lab run {experiment} --save {folder}", 2)
     try:
         if json:
             print(msgspec.json.encode(found).decode(), flush=True)
@@ -197,7 +199,7 @@ def compare(
         list[str] | None, typer.Argument(metavar="[NAME|FILE]...", help="Which experiments' reference values.")
     ] = None,
     everything: Annotated[bool, typer.Option("--all", help="All reference values, answered or not.")] = False,
-    results: Results = RESULTS,
+    results: Results = None,
     out: Annotated[Path | None, typer.Option(metavar="DIR", help="Write compare.html and compare.csv there.")] = None,
     json: Json = False,
 ) -> None:
@@ -214,17 +216,17 @@ def compare(
     - `causalcast lab compare --all --json | jq .summary`
     """
     from causalcast.lab import compare as comparing  # noqa: PLC0415 - see `list_`
-    from causalcast.lab import page, summary  # noqa: PLC0415
+    from causalcast.lab import page  # noqa: PLC0415
     from causalcast.lab.experiment import load, name_of, names  # noqa: PLC0415
 
     if bool(experiments) == everything:
         raise CommandError("name experiments (`causalcast lab list`), or give --all, not both", 2)
-    if not results.is_dir():
+    if results is not None and not results.is_dir():
         raise CommandError(f"there is no folder {results}: give --results DIR, where the summaries are", 2)
     if out is not None:
-        _require(NEEDED_FOR_PAGES)
+        require("lab compare --out", "lab", *NEEDED_FOR_PAGES)
     chosen = {name_of(each): load(each) for each in experiments or names()}
-    summaries = {name: found for name in chosen if (found := summary.read(results, name)) is not None}
+    summaries = {name: found for name in chosen if (found := _kept(results, name)) is not None}
     comparison = comparing.compare(chosen, summaries, everything=everything)
     if out is not None:
         out.mkdir(parents=True, exist_ok=True)
@@ -239,10 +241,13 @@ def compare(
         forget_stdout()
 
 
-def _require(modules: Sequence[str]) -> None:
-    missing = [name for name in modules if importlib.util.find_spec(name) is None]
-    if missing:
-        raise CommandError(f"this needs {', '.join(missing)}: run pip install 'causalcast[lab]'", EXIT_ENVIRONMENT)
+def _kept(results: Path | None, name: str) -> Summary | None:
+    from causalcast.lab import summary  # noqa: PLC0415 - see `list_`
+
+    for folder in RESULTS if results is None else (results,):
+        if (found := summary.read(folder, name)) is not None:
+            return found
+    return None
 
 
 def _seeds(text: str) -> tuple[int, ...]:
