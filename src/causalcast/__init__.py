@@ -12,6 +12,7 @@ The first example::
                     print(tag, "is behind everyone")
 """
 
+from causalcast.extras import MissingExtraError
 from causalcast.model import (
     CausalcastError,
     Delivered,
@@ -45,6 +46,7 @@ from causalcast.runtime import (
     Topic,
     open,
 )
+from causalcast.version import __version__
 
 __all__ = [
     "CausalcastError",
@@ -61,6 +63,7 @@ __all__ = [
     "LinkState",
     "MembershipChanged",
     "Message",
+    "MissingExtraError",
     "NotAMemberError",
     "PayloadTooLargeError",
     "Stable",
@@ -75,5 +78,6 @@ __all__ = [
     "Unsubscribed",
     "UnsupportedByStackError",
     "VersionVector",
+    "__version__",
     "open",
 ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from typing import Final
+from typing import Annotated, Final
 
 import typer
 
@@ -23,9 +23,12 @@ from causalcast.cli.simulate import simulate
 from causalcast.cli.stacks import stacks
 from causalcast.cli.status import members, status
 from causalcast.cli.watch import watch
+from causalcast.extras import MissingExtraError
 from causalcast.model import CausalcastError
+from causalcast.version import __version__
 
 EXIT_UNUSABLE: Final = 2
+EXIT_ENVIRONMENT: Final = 3
 EXIT_DEFECT: Final = 70
 """A defect of causalcast itself. Never 1, which is an audit's verdict."""
 EXIT_INTERRUPTED: Final = 130
@@ -57,6 +60,21 @@ app.command()(watch)
 app.command()(stacks)
 
 
+def _print_version(wanted: bool) -> None:
+    if wanted:
+        print(f"causalcast {__version__}")
+        raise typer.Exit
+
+
+@app.callback()
+def _options(
+    version: Annotated[
+        bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit.")
+    ] = False,
+) -> None:
+    """Options that stand before any sub-command."""
+
+
 def main() -> None:
     """The entry point; ends the process."""
     open_standard_streams()
@@ -82,6 +100,8 @@ def _run(arguments: list[str]) -> int:
         return 0
     except CommandError as error:
         return _complain(str(error), error.exit_code)
+    except MissingExtraError as error:
+        return _complain(str(error), EXIT_ENVIRONMENT)
     except CausalcastError as error:
         return _complain(str(error), EXIT_UNUSABLE)
     except OSError as error:
