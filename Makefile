@@ -1,9 +1,9 @@
 # `make help` lists what there is. Everything is installed in .venv; a stamp in it per set of extras keeps set-up from
-# being repeated until pyproject.toml changes.
+# being repeated until pyproject.toml or constraints.txt changes.
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo demo-gossip demo-pubsub chaos fuzz test lint bench bench-audit docs java browser clean
+.PHONY: help demo demo-gossip demo-pubsub chaos fuzz test test-oldest pins lint bench bench-audit docs java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -27,8 +27,17 @@ chaos: $(VENV)/.has-audit $(VENV)/.has-java ## Members killed, stopped, cut off,
 fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network, SECONDS=60 for each of four targets
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 
-test: lint $(VENV)/.has-browser ## Lint, types, import contracts and all tests
+test: lint test-oldest $(VENV)/.has-browser ## Lint, types, import contracts and all tests
 	$(BIN)/pytest -n 2 --dist worksteal --durations=20
+
+# A few tests for each library that users install.
+OLDEST_TESTS := tests/model tests/trace/test_files.py tests/cli/test_commands.py tests/cli/test_status.py \
+	tests/audit/test_verdicts.py tests/lab/test_compare.py
+test-oldest: $(VENV)/.has-dev $(VENV)/.has-java ## A quick part of the tests on the oldest libraries that pyproject.toml allows
+	$(BIN)/python scripts/oldest.py -n 2 $(OLDEST_TESTS)
+
+pins: $(VENV)/.has-dev ## Renew constraints.txt and constraints-oldest.txt, the versions that these targets install
+	$(BIN)/python scripts/pins.py
 
 lint: $(VENV)/.has-dev $(VENV)/.has-java ## Lint, formatting, types and import contracts only
 	$(BIN)/ruff check
@@ -60,15 +69,15 @@ $(VENV)/.has-python:
 	@python=$$(scripts/find_python $(PYTHON)) && echo "Making $(VENV) with $$python ..." && "$$python" -m venv --clear $(VENV)
 	@touch $@
 
-$(VENV)/.has-audit: $(VENV)/.has-python pyproject.toml
+$(VENV)/.has-audit: $(VENV)/.has-python pyproject.toml constraints.txt
 	@$(BIN)/python scripts/install.py audit,speed
 	@touch $@
 
-$(VENV)/.has-dev: $(VENV)/.has-audit pyproject.toml
+$(VENV)/.has-dev: $(VENV)/.has-audit pyproject.toml constraints.txt
 	@$(BIN)/python scripts/install.py audit,speed,dev
 	@touch $@
 
-$(VENV)/.has-docs: $(VENV)/.has-python pyproject.toml
+$(VENV)/.has-docs: $(VENV)/.has-python pyproject.toml constraints.txt
 	@$(BIN)/python scripts/install.py docs
 	@touch $@
 
