@@ -2,10 +2,13 @@
 
 from causalcast.model.dot import Dot, ProcessId, RawDot
 from causalcast.model.errors import (
+    ApplyError,
     CausalcastError,
+    EvictedError,
     GroupClosedError,
     IncomparableTagsError,
     InvalidNameError,
+    NoRoomError,
     NotAMemberError,
     PayloadTooLargeError,
     ProtocolViolationError,
@@ -15,21 +18,25 @@ from causalcast.model.errors import (
     UnknownStackError,
     UnsupportedByStackError,
 )
-from causalcast.model.events import Delivered, Event, MembershipChanged, Message, Stable, Subscribed, Unsubscribed
+from causalcast.model.events import Delivered, Event, Lost, MembershipChanged, Message, Stable, Subscribed, Unsubscribed
 from causalcast.model.roster import Roster
 from causalcast.model.tag import Tag
 from causalcast.model.vector import VersionVector
 
 __all__ = [
+    "ApplyError",
     "CausalcastError",
     "Delivered",
     "Dot",
     "Event",
+    "EvictedError",
     "GroupClosedError",
     "IncomparableTagsError",
     "InvalidNameError",
+    "Lost",
     "MembershipChanged",
     "Message",
+    "NoRoomError",
     "NotAMemberError",
     "PayloadTooLargeError",
     "ProcessId",

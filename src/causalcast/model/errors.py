@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from causalcast.model.events import Lost
+
 
 class CausalcastError(Exception):
     """Base of all errors raised by causalcast."""
@@ -13,6 +18,23 @@ class InvalidNameError(CausalcastError, ValueError):
 
 class NotAMemberError(CausalcastError, ValueError):
     """A name that is not in the group's roster."""
+
+
+class EvictedError(NotAMemberError):
+    """The group goes on without this member. Close it and open it again to join with the group's state."""
+
+    def __init__(self, reason: str, unconfirmed: tuple[Lost, ...] = ()) -> None:
+        super().__init__(reason)
+        self.unconfirmed = unconfirmed
+        """Own messages that no other member is known to have."""
+
+
+class NoRoomError(CausalcastError, RuntimeError):
+    """A bound is reached, and nothing was done; the text says which member or call would make room."""
+
+
+class ApplyError(CausalcastError, RuntimeError):
+    """A callback of the application raised the `__cause__` of this. The member has stopped as if it was killed."""
 
 
 class PayloadTooLargeError(CausalcastError, ValueError):

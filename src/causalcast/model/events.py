@@ -6,7 +6,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from causalcast.model.dot import ProcessId
+from causalcast.model.dot import Dot, ProcessId
 from causalcast.model.tag import Tag
 
 
@@ -23,6 +23,8 @@ class Delivered(msgspec.Struct, frozen=True, gc=False):
     """A message of another member, after everything that happened before it."""
 
     message: Message
+    again: bool = False
+    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
 
 
 class Stable(msgspec.Struct, frozen=True, gc=False):
@@ -30,6 +32,8 @@ class Stable(msgspec.Struct, frozen=True, gc=False):
 
     tag: Tag
     topic: str = ""
+    again: bool = False
+    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
 
 
 class MembershipChanged(msgspec.Struct, frozen=True, gc=False):
@@ -39,6 +43,12 @@ class MembershipChanged(msgspec.Struct, frozen=True, gc=False):
     left: tuple[ProcessId, ...] = ()
     evicted: tuple[ProcessId, ...] = ()
     """Who was taken for crashed and put out by the others."""
+    silent: tuple[ProcessId, ...] = ()
+    """Members that this one has not heard for ten seconds. They are still members."""
+    back: tuple[ProcessId, ...] = ()
+    """Members that were silent and are heard again."""
+    again: bool = False
+    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
 
 
 class Subscribed(msgspec.Struct, frozen=True, gc=False):
@@ -53,4 +63,16 @@ class Unsubscribed(msgspec.Struct, frozen=True, gc=False):
     topic: str
 
 
-Event: TypeAlias = Delivered | Stable | MembershipChanged | Subscribed | Unsubscribed
+class Lost(msgspec.Struct, frozen=True, gc=False):
+    """A message that this member sent before it was evicted, and that the group did not get."""
+
+    dot: Dot
+    payload: bytes
+    topic: str = ""
+    certain: bool = True
+    """If false, the group may have got it: nobody could tell."""
+    again: bool = False
+    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+
+
+Event: TypeAlias = Delivered | Stable | MembershipChanged | Subscribed | Unsubscribed | Lost

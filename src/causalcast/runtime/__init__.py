@@ -9,9 +9,11 @@ where), `journal` and `recovery` (what a process that was killed comes back with
 from causalcast.runtime.address import InvalidAddressError
 from causalcast.runtime.endpoint import LinkState
 from causalcast.runtime.group import Group
+from causalcast.runtime.identity import member_name
 from causalcast.runtime.joining import JoinError
 from causalcast.runtime.journal import Durability, JournalError
 from causalcast.runtime.opening import open
+from causalcast.runtime.state import State
 from causalcast.runtime.status import Status
 from causalcast.runtime.tls import Tls, TlsError
 from causalcast.runtime.topic import Topic
@@ -23,9 +25,11 @@ __all__ = [
     "JoinError",
     "JournalError",
     "LinkState",
+    "State",
     "Status",
     "Tls",
     "TlsError",
     "Topic",
+    "member_name",
     "open",
 ]

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, assert_never
 
 import msgspec
 
-from causalcast.model import Delivered, MembershipChanged, Message, Stable, Subscribed, Tag, Unsubscribed
+from causalcast.model import Delivered, Lost, MembershipChanged, Message, Stable, Subscribed, Tag, Unsubscribed
 from causalcast.protocols.ordering.tcb_dynamic_tag import DottedTag, View
 from causalcast.runtime.book import Entry
 from causalcast.runtime.life import LifeState
@@ -48,7 +48,13 @@ class QueuedSubscription(msgspec.Struct, frozen=True, array_like=True, gc=False,
     begins: bool
 
 
-QueuedEvent = QueuedMessage | QueuedMembership | QueuedSubscription
+class QueuedLoss(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=4):
+    """A `Lost`."""
+
+    event: Lost
+
+
+QueuedEvent = QueuedMessage | QueuedMembership | QueuedSubscription | QueuedLoss
 
 
 class LinkSnapshot(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -150,6 +156,8 @@ def _queued(event: Event) -> QueuedEvent:
             return QueuedSubscription(topic, begins=True)
         case Unsubscribed(topic):
             return QueuedSubscription(topic, begins=False)
+        case Lost():
+            return QueuedLoss(event)
         case _:
             assert_never(event)
 
@@ -183,5 +191,7 @@ def events(state: HostState, members: Roster) -> Iterator[Event]:
                 yield Stable(tag, topic) if payload is None else Delivered(Message(payload, tag, topic))
             case QueuedMembership(joined, left, evicted):
                 yield MembershipChanged(joined, left, evicted)
+            case QueuedLoss(event):
+                yield event
             case QueuedSubscription(topic, begins):
                 yield Subscribed(topic) if begins else Unsubscribed(topic)

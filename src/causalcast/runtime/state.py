@@ -1,0 +1,131 @@
+"""The application's state, with its changes for the journal and consistent cuts for joiners. No input or output."""
+
+from __future__ import annotations
+
+from collections.abc import MutableMapping
+from itertools import chain
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+SHARDS: Final = 256
+"""Dicts that a state is spread over, so that no resize and no copy stops the event loop for long."""
+
+ROW_BYTES: Final = 512 * 2**20
+"""Largest key and value together; SQLite takes a little less than twice as much."""
+
+Changes: TypeAlias = dict[str, bytes | None]
+"""New values by key; `None` deletes."""
+
+
+class Table:
+    """The runtime's side of a `State`."""
+
+    def __init__(self) -> None:
+        self.shards: list[dict[str, bytes]] = [{} for _ in range(SHARDS)]
+        self.cuts: list[Cut] = []
+        self.changed: Changes = {}
+        """Since the journal's last record."""
+        self.unsaved: Changes = {}
+        """Since its last snapshot, apart from `changed`."""
+        self.on_change: Callable[[], None] | None = None
+        """Called before `changed` stops being empty. `None`: there is no journal, and changes are not tracked."""
+
+    def load(self, rows: Iterable[tuple[str, bytes | None]]) -> None:
+        """Set rows without tracking them."""
+        shards = self.shards
+        for key, value in rows:
+            if value is None:
+                shards[hash(key) % SHARDS].pop(key, None)
+            else:
+                shards[hash(key) % SHARDS][key] = value
+
+    def write(self, key: str, value: bytes | None) -> None:
+        """Set a row, or delete one that is there. O(open cuts)."""
+        if self.on_change is not None:
+            if not self.changed:
+                self.on_change()
+            self.changed[key] = value
+        index = hash(key) % SHARDS
+        shard = self.shards[index]
+        for cut in self.cuts:
+            if index < len(cut.undo):
+                cut.undo[index].setdefault(key, shard.get(key))
+        if value is None:
+            del shard[key]
+        else:
+            shard[key] = value
+
+    def drain(self) -> Changes:
+        """The changes for the journal's next record."""
+        changed, self.changed = self.changed, {}
+        self.unsaved.update(changed)
+        return changed
+
+
+class Cut:
+    """The rows of a table at one moment, readable once while the table changes. Costs what changes meanwhile."""
+
+    def __init__(self, table: Table) -> None:
+        self._table = table
+        self.undo: list[Changes] = [{} for _ in range(SHARDS)]
+        """For each shard that is not read yet, the old values of the keys that have changed."""
+        table.cuts.append(self)
+
+    def __iter__(self) -> Iterator[tuple[str, bytes]]:
+        while self.undo:
+            undo = self.undo.pop()
+            for key, value in {**self._table.shards[len(self.undo)], **undo}.items():
+                if value is not None:
+                    yield key, value
+
+    def close(self) -> None:
+        """Stop following the table's changes."""
+        self._table.cuts.remove(self)
+
+
+class State(MutableMapping[str, bytes]):
+    """`Group.state`: a mapping of `str` to `bytes` that the journal keeps and joiners receive.
+
+    It lives in memory, and its keys have no order. A change is local: make it in `apply` to have it at every member.
+    Setting raises `TypeError` for other types, and `ValueError` for a key that is no UTF-8 or a row above 512 MiB.
+    """
+
+    __slots__ = ("_shards", "_write")
+
+    def __init__(self, table: Table) -> None:
+        self._shards = table.shards
+        self._write = table.write
+
+    def __getitem__(self, key: str) -> bytes:
+        return self._shards[hash(key) % SHARDS][key]
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._shards[hash(key) % SHARDS]
+
+    def __setitem__(self, key: str, value: bytes) -> None:
+        if type(key) is not str or type(value) is not bytes:
+            raise TypeError(f"a state maps str to bytes, not {type(key).__name__} to {type(value).__name__}")
+        size = len(key if key.isascii() else key.encode()) + len(value)
+        if size > ROW_BYTES:
+            raise ValueError(f"the row {key[:80]!r} has {size:,} bytes, above the limit of {ROW_BYTES:,}; split it")
+        self._write(key, value)
+
+    def __delitem__(self, key: str) -> None:
+        if key not in self:
+            raise KeyError(key)
+        self._write(key, None)
+
+    def __iter__(self) -> Iterator[str]:
+        return chain.from_iterable(self._shards)
+
+    def __len__(self) -> int:
+        return sum(map(len, self._shards))
+
+    def __repr__(self) -> str:
+        return f"<State of {len(self):,} keys>"
+
+    def clear(self) -> None:
+        for key in list(self):
+            self._write(key, None)
