@@ -80,7 +80,7 @@ def numpy_audit(folder: Path) -> dict[str, Any]:
     from causalcast.audit.events import EVENT_CODES  # noqa: PLC0415
     from causalcast.audit.findings import Collection  # noqa: PLC0415
     from causalcast.audit.logs import digest  # noqa: PLC0415
-    from causalcast.audit.replay import replay  # noqa: PLC0415
+    from causalcast.audit.replay import replay_logs  # noqa: PLC0415
 
     pa.set_cpu_count(1)
     codes = pa.array(list(EVENT_CODES))
@@ -105,7 +105,8 @@ def numpy_audit(folder: Path) -> dict[str, Any]:
     collection = Collection(known.clock)
     collection.add_log_findings(known.findings)
     for _, body in digests:
-        collection.add(replay(body, logs[body.process].marks, known.clock), body.names)
+        for replay in replay_logs(body.source, known.clock).found:
+            collection.add(replay)
     return {"verdict": "fail" if collection.counts else "pass", "events": sum(log.rows for log in logs.values())}
 
 

@@ -10,13 +10,14 @@ import pyarrow as pa
 from causalcast.audit.bundles import split
 from causalcast.audit.clocks import build_clock
 from causalcast.audit.events import EVENT_CODES
-from causalcast.audit.findings import Case, Collection
+from causalcast.audit.findings import Collection
 from causalcast.audit.logs import digest
-from causalcast.audit.replay import replay
+from causalcast.audit.replay import replay_logs
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from causalcast.audit.case import Case
     from causalcast.audit.digests import LogBody, LogIndex
 
 SCHEMA = pa.schema(
@@ -63,5 +64,6 @@ def findings_of(digests: Sequence[tuple[LogIndex, LogBody]], crashed: Sequence[s
     collection = Collection(known.clock)
     collection.add_log_findings(known.findings)
     for _, body in digests:
-        collection.add(replay(body, logs[body.process].marks, known.clock), body.names)
+        for replay in replay_logs(body.source, known.clock).found:
+            collection.add(replay)
     return collection.sample()

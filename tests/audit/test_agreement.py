@@ -7,19 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from causalcast.audit import ingest, stages
-from causalcast.audit.depot import Depot
-from tests.audit.foreign_traces import write_jsonl
+from tests.audit.churn import Churn
 from tests.audit.histories import Execution, mutate
-from tests.audit.local import findings_of, judge
+from tests.audit.local import judge
 from tests.audit.oracle import Contradiction, Oracle
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
-    from pyspark.sql import SparkSession
-
-    from causalcast.audit.findings import Case
+    from causalcast.audit.case import Case
 
 Row = dict[str, Any]
 
@@ -91,27 +85,6 @@ def test_every_kind_of_fault_is_drawn() -> None:
     assert len(kinds) == 12
 
 
-def test_hundreds_of_histories_through_spark(spark: SparkSession, tmp_path: Path) -> None:
-    """One job reads, checks and digests them all; every name carries its history's number."""
-    drawn = {seed: marked(f"{seed}/", *history(seed)) for seed in range(20_000, 20_300)}
-    rows = [row for found, _ in drawn.values() for row in found]
-    random.Random(1).shuffle(rows)
-    for part in range(3):
-        write_jsonl(rows[part::3], tmp_path / f"part{part}.jsonl")
-
-    depot = Depot(None)
-    read = ingest.read(spark, ingest.find_inputs([tmp_path]))
-    parts = ingest.usable(read).mapInArrow(stages.pack_batches(depot), stages.PART_SCHEMA)
-    job = parts.repartition(2, "process").mapInArrow(stages.digest_batches(depot, depot.put({})), stages.DIGEST_SCHEMA)
-    together = [(depot.get(bytes(row["log_index"])), depot.get(bytes(row["body"]))) for row in job.collect()]
-    digests = [(i.log(place), b.log(place)) for i, b in together for place in range(len(i.processes))]
-
-    for seed, (found, crashed) in drawn.items():
-        mine = [(index, body) for index, body in digests if index.process.startswith(f"{seed}/")]
-        if mine:
-            compare(seed, findings_of(mine, crashed), found, crashed)
-
-
 def marked(mark: str, rows: list[Row], crashed: tuple[str, ...]) -> tuple[list[Row], tuple[str, ...]]:
     """Put a mark before every name of a history."""
     found = []
@@ -121,3 +94,28 @@ def marked(mark: str, rows: list[Row], crashed: tuple[str, ...]) -> tuple[list[R
             named["context"] = [[mark + origin, counter] for origin, counter in row["context"]]
         found.append(named)
     return found, tuple(mark + process for process in crashed)
+
+
+def spoil(rng: random.Random, rows: list[Row]) -> list[Row]:
+    """Let processes miss deliveries, or have two of them the other way round; all go on as if nothing had been."""
+    share, swaps = rng.choice([0.02, 0.1, 0.4, 0.9]), rng.choice([0.0, 0.0, 0.05, 0.3])
+    logs: dict[str, list[Row]] = {}
+    for row in sorted(rows, key=lambda row: row["seq"]):
+        if row["event"] != "deliver" or rng.random() >= share:
+            logs.setdefault(row["process"], []).append(row)
+    found = []
+    for log in logs.values():
+        for i in [i for i, row in enumerate(log) if row["event"] == "deliver" and rng.random() < swaps]:
+            j = rng.choice([k for k, row in enumerate(log) if row["event"] == "deliver"])
+            log[i], log[j] = log[j], log[i]
+        found += [row | {"seq": seq} for seq, row in enumerate(log, 1)]
+    return found
+
+
+def test_histories_with_many_missed_deliveries() -> None:
+    for seed in range(1_000, 1_080):
+        rng = random.Random(seed)
+        made = Churn(rng) if rng.random() < 0.5 else Execution(rng)
+        made.tags = made.stability = False
+        if rows := spoil(rng, made.run(rng.randint(10, 50))):
+            compare(seed, judge(rows), rows, ())

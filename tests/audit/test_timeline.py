@@ -11,7 +11,7 @@ from causalcast.audit.bundles import split
 from causalcast.audit.clocks import build_clock
 from causalcast.audit.logs import digest
 from causalcast.audit.measures import Measures
-from causalcast.audit.replay import replay
+from causalcast.audit.replay import replay_logs
 from causalcast.audit.timeline import SLICES, ProcessTimeline, summarise, transport
 from tests.audit.local import table
 
@@ -27,11 +27,11 @@ def measure(rows: list[Row]) -> tuple[Timeline | None, Transport | None]:
     logs = {index.process: index for index, _ in digests}
     known = build_clock(list(logs.values()))
     whole, deliveries = ProcessTimeline(), 0
-    for index, body in digests:
-        result = replay(body, index.marks, known.clock)
+    for _, body in digests:
+        result = replay_logs(body.source, known.clock).sums
         whole.merge(result.timeline)
         deliveries += result.latency.count
-    broadcasts = Measures.of(known.clock).broadcasts
+    broadcasts = Measures.of(known.clock.grid, known.clock.topics.measures()).broadcasts
     return summarise(whole, broadcasts, known.clock.grid, logs), transport(whole, logs.values(), deliveries)
 
 

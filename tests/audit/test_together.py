@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import random
 from typing import TYPE_CHECKING, Any
+from unittest import mock
 
 import numpy as np
 
-from causalcast.audit import plain
+from causalcast.audit import plain, replay
 from causalcast.audit.bundles import bundle
 from causalcast.audit.clocks import build_clock
 from causalcast.audit.logs import digest, digest_logs
-from causalcast.audit.replay import replay, replay_logs
+from causalcast.audit.measures import Measures
+from causalcast.audit.replay import replay_logs
 from tests.audit.churn import Churn
 from tests.audit.histories import mutate
 from tests.audit.local import judge, table
@@ -60,9 +62,9 @@ def one_by_one(rows: list[Row]) -> list[tuple[LogIndex, LogBody]]:
     return [digest(whole.owner(group), whole.part(group)) for group in range(whole.process.size)]
 
 
-def told(result: Replay, names: Any) -> tuple[Any, ...]:
+def told(result: Replay, names: Any) -> list[Any]:
     """Return all that a replay says, with names for codes."""
-    found = [
+    return [
         (
             *(part.topic, part.kind, part.reason, part.message.tolist(), part.cause.tolist(), part.at.tolist()),
             *(part.cause_at.tolist(), part.root.tolist()),
@@ -72,17 +74,25 @@ def told(result: Replay, names: Any) -> tuple[Any, ...]:
         )
         for part in result.violations
     ]
-    line, latency = result.timeline, result.latency
-    spreads = [(s.keys.tolist(), s.numbers.tolist()) for s in (line.latency, line.stability, line.buffered)]
-    measures = [(h.bins, h.count, h.total, h.maximum) for h in (latency, result.stability_delay, line.wait)]
-    return found, spreads, measures, line.counts.tolist(), result.excused, result.unproven
 
 
-def judged(
-    digests: list[tuple[LogIndex, LogBody]], crashed: tuple[str, ...], **how: Any
-) -> dict[str, tuple[object, ...]]:
+def judged(digests: list[tuple[LogIndex, LogBody]], crashed: tuple[str, ...], **how: Any) -> tuple[Any, ...]:
     clock = build_clock([index for index, _ in digests], crashed).clock
-    return {body.process: told(replay(body, index.marks, clock, **how), body.names) for index, body in digests}
+    found, sums = {}, Measures()
+    for bodies in {id(body.source): body.source for _, body in digests}.values():
+        replays = replay_logs(bodies, clock, **how)
+        found |= {replay.process: told(replay, replay.names) for replay in replays.found}
+        sums.add(replays.sums)
+    line = sums.timeline
+    spreads = [(s.keys.tolist(), s.numbers.tolist()) for s in (line.latency, line.stability, line.buffered)]
+    return (
+        found,
+        spreads,
+        (sums.latency, sums.stability_delay, line.wait),
+        line.counts.tolist(),
+        sums.excused,
+        sums.unproven,
+    )
 
 
 def test_logs_are_digested_and_judged_together_as_one_by_one() -> None:
@@ -94,18 +104,13 @@ def test_logs_are_digested_and_judged_together_as_one_by_one() -> None:
         alone, all_at_once = one_by_one(rows), together(rows)
         expected = judged(alone, crashed)
         assert judged(all_at_once, crashed) == expected, seed
-        clock = build_clock([index for index, _ in all_at_once], crashed).clock
-        bodies = all_at_once[0][1].source
-        found = replay_logs(bodies, np.arange(len(bodies.processes)), clock).found
-        faulty += any(result.violations for result in found.values())
-        for _, body in all_at_once:
-            clean = not expected[body.process][0]
-            assert clean == (body.place not in found or not found[body.place].violations), seed
+        faulty += bool(expected[0])
     assert faulty > 8
 
 
-def test_what_is_found_clean_is_clean_when_it_is_looked_at_closely() -> None:
-    screened = 0
+def test_what_is_found_clean_is_clean_when_it_is_looked_at_closely(monkeypatch: pytest.MonkeyPatch) -> None:
+    screened, views = 0, mock.Mock(wraps=replay.View)
+    monkeypatch.setattr(replay, "View", views)
     for seed in range(1_000, 1_060):
         rows, crashed = trace(seed)
         if not rows:
@@ -113,10 +118,9 @@ def test_what_is_found_clean_is_clean_when_it_is_looked_at_closely() -> None:
         digests = together(rows)
         looked_at: list[object] = []
         closely = judged(digests, crashed, inspect=looked_at.append)
+        views.reset_mock()
         assert judged(digests, crashed) == closely, seed
-        clock = build_clock([index for index, _ in digests], crashed).clock
-        bodies = digests[0][1].source
-        screened += len(looked_at) > len(replay_logs(bodies, np.arange(len(bodies.processes)), clock).found)
+        screened += len(looked_at) > views.call_count
     assert screened > 8
 
 

@@ -14,14 +14,15 @@ import pytest
 
 from causalcast.audit import direct, files, ingest, pipeline
 from causalcast.audit.clocks import build_clock
+from causalcast.audit.columns import LogColumns
 from causalcast.audit.depot import Depot
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.events import BROADCAST, DELIVER, NO_VALUE
 from causalcast.audit.files import MAX_LINE
-from causalcast.audit.logs import LogColumns, digest
+from causalcast.audit.logs import digest
 from causalcast.audit.outputs import to_json
 from causalcast.audit.pipeline import run_audit
-from causalcast.audit.replay import replay
+from causalcast.audit.replay import replay_logs
 from tests.audit.local import judge
 
 if TYPE_CHECKING:
@@ -499,7 +500,7 @@ def peak_bytes_per_event(processes: int, messages: int) -> float:
         for i, name in enumerate(names)
     ]
     known = build_clock([index for index, _ in digests])
-    found = [replay(body, index.marks, known.clock).violations for index, body in digests]
+    found = [replay_logs(body.source, known.clock).found for _, body in digests]
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert not any(found)

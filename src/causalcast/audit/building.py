@@ -13,9 +13,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from causalcast.audit.closure import close
-from causalcast.audit.entitlement import after
 from causalcast.audit.events import NO_VALUE
-from causalcast.audit.left_out import NOTHING, Begun, LeftOut
 from causalcast.audit.log_findings import LogFinding
 from causalcast.audit.ranges import expand, merge, spans
 from causalcast.audit.reduction import close_by_predecessors
@@ -47,16 +45,12 @@ class TopicBuilder:
         attendance: Callable[[str], Attendance],
         stopped: bool,
         many_origins: int,
-        left_out: LeftOut = NOTHING,
     ) -> None:
         self.topic = topic
         self.logs = logs
         self.attendance = attendance
         self.stopped = stopped
         self.many_origins = many_origins
-        self.bonds = left_out.bonds.get(topic, {})
-        self.begun = left_out.begun.get(topic, {})
-        self.after = left_out.after.get(topic, {})
         self.index: dict[str, TopicIndex] = {log.process: log.topics[topic] for log in self.logs}
         self.by_name = {log.process: log for log in self.logs}
         self.members = members
@@ -160,10 +154,8 @@ class TopicBuilder:
         parts = self.elsewhere(origin) or {self.topic: sent}
         if sent.size == 0 or self.topic != min(parts):
             return []
-        settled = self.index[origin].before
-        numbers = np.maximum(np.unique(np.concatenate((*parts.values(), lost))), settled)
-        late = self.members[origin].joined_late and settled == 0
-        start = numbers[:1] - 1 if late else np.array([settled], dtype=np.int64)
+        numbers = np.unique(np.concatenate((*parts.values(), lost)))
+        start = numbers[:1] - 1 if self.members[origin].joined_late else np.zeros(1, dtype=np.int64)
         before = np.concatenate((start, numbers[:-1]))
         at = np.flatnonzero(numbers - before > 1)[:MAX_GAPS]
         return [(int(before[i]) + 1, int(numbers[i]) - 1) for i in at]
@@ -203,7 +195,7 @@ class TopicBuilder:
         owed = self._owed(clock)
         columns = np.ascontiguousarray(past.T)
         clock = replace(clock, past=columns, in_doubt=in_doubt, owed=owed, predecessors=predecessors)
-        return replace(clock, joiners=tuple(self._joiners(clock)))
+        return replace(clock, joiners=tuple(joiners_of(clock, self.by_name, self.attendance)))
 
     def _direct(self, clock: TopicClock) -> NDArray[np.int32]:
         """Return what each log says directly: per message, how far into each origin its sender had delivered."""
@@ -226,12 +218,6 @@ class TopicBuilder:
                 column = clock.owner[source[use]]
                 rank = (source[use] - clock.starts[column] + 1).astype(np.int32)
                 np.maximum.at(direct, (target[use], column), rank)
-            for number, other, stays in self.bonds.get(origin, ()):
-                least = block.start + int(np.searchsorted(clock.counters[block], number))
-                followed = clock.place.get(other, -1)
-                if least < block.stop and followed >= 0:
-                    count = int(np.searchsorted(clock.counters[clock.block(followed)], stays, "right"))
-                    direct[least, followed] = max(int(direct[least, followed]), count)
             part = direct[block]
             part[:, a] = np.arange(part.shape[0], dtype=np.int32)
             np.maximum.accumulate(part, axis=0, out=part)
@@ -258,19 +244,6 @@ class TopicBuilder:
             owed[clock.block(a)] = delivered[clock.block(a)]
         return owed
 
-    def _joiners(self, clock: TopicClock) -> Iterator[Joiner]:
-        """Yield who joined late, also those whose first messages since are left out."""
-        known = {clock.origins[each.origin]: each for each in joiners_of(clock, self.by_name, self.attendance)}
-        for process in sorted(known.keys() | self.begun.keys()) if clock.messages else ():
-            begun = self.begun.get(process, Begun())
-            arrivals = self.attendance(process).arrivals(self.topic)
-            joiner = known.get(process, Joiner(-1, 0, NEVER, process, arrivals[-1]))
-            last = begun.last if begun.came == arrivals[-1] else None
-            yield joiner._replace(
-                since=None if begun.first is None else after(clock, self.after, begun.first),
-                since_last=None if last is None else after(clock, self.after, last),
-            )
-
 
 def joiners_of(
     clock: TopicClock, logs: Mapping[str, LogIndex], attendance: Callable[[str], Attendance]
@@ -283,7 +256,7 @@ def joiners_of(
         block = clock.block(a)
         later = [np.flatnonzero(clock.seq[block] > seq) for seq in (joins[0], joins[-1])]
         first, last = (int(rows[0]) + 1 if rows.size else NEVER for rows in later)
-        yield Joiner(a, first, last, origin, joins[-1])
+        yield Joiner(a, first, last)
 
 
 def doubts_of(

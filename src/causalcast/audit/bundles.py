@@ -15,9 +15,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from causalcast.audit.columns import LogColumns, shrink, taken, widen
 from causalcast.audit.events import CRASH, EVICT, NO_VALUE
-from causalcast.audit.logs import LogColumns
-from causalcast.audit.parts import shrink, taken, widen
 from causalcast.audit.ranges import places
 
 if TYPE_CHECKING:
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
 
     from numpy.typing import NDArray
 
-    from causalcast.audit.parts import Shrunk
+    from causalcast.audit.columns import Shrunk
 
     Ints: TypeAlias = NDArray[np.int64]
 

@@ -14,7 +14,6 @@ import numpy as np
 from causalcast.audit.building import TopicBuilder, doubts_of, joiners_of
 from causalcast.audit.events import JOIN, SUBSCRIBE
 from causalcast.audit.flat import FlatClock, PlainClocks, TopicClocks, side_by_side
-from causalcast.audit.left_out import NOTHING, LeftOut
 from causalcast.audit.log_findings import LogFinding, findings_in
 from causalcast.audit.members import Attendance, Member, find_members
 from causalcast.audit.plain import order_plain
@@ -50,8 +49,6 @@ class Clock:
     grid: Grid
     messages: int
     """Of all topics."""
-    left_out: LeftOut = NOTHING
-    """What is to be known of messages that are left out since they are settled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +65,6 @@ def build_clock(
     logs: Sequence[LogIndex],
     crashed: Collection[str] = (),
     doubtful: Collection[str] = (),
-    left_out: LeftOut = NOTHING,
 ) -> Known:
     """Order the messages of all `logs`.
 
@@ -76,7 +72,6 @@ def build_clock(
         logs: one index per process.
         crashed: processes that the user says crashed.
         doubtful: processes some of whose rows were set aside, or may have been.
-        left_out: what is to be known of messages that are left out of the logs.
     """
     logs = sorted(logs, key=lambda log: log.process)
     members = find_members(logs, crashed, doubtful)
@@ -94,19 +89,18 @@ def build_clock(
 
     stopped = any(member.crashed and not member.evictions for member in members.values())
     seen = overview(logs)
-    apart = left_out.begun.keys() | left_out.bonds.keys()
-    plain = order_plain(logs, members, seen, MANY_ORIGINS, apart, stopped=stopped)
+    plain = order_plain(logs, members, seen, MANY_ORIGINS, stopped=stopped)
     plain = _with_exceptions(plain, logs, members, attendance)
     built: dict[str, TopicClock] = {}
     for topic, those in _left(logs, seen, plain):
-        builder = TopicBuilder(topic, those, members, numbers, attendance, stopped, MANY_ORIGINS, left_out)
+        builder = TopicBuilder(topic, those, members, numbers, attendance, stopped, MANY_ORIGINS)
         built[topic], found = builder.build()
         findings.extend(found)
     absent = tuple(sorted({f.process for f in findings if f.process is not None and f.process not in members}))
     messages = plain.flat.seq.size + sum(clock.messages for clock in built.values())
     quick = [clock for clock in built.values() if clock.predecessors is not None and clock.messages <= QUICK]
     flat = (plain.flat, side_by_side(quick))
-    clock = Clock(TopicClocks(plain, built), flat, members, subscriptions, Grid.over(logs), messages, left_out)
+    clock = Clock(TopicClocks(plain, built), flat, members, subscriptions, Grid.over(logs), messages)
     return Known(clock, findings, absent)
 
 
@@ -154,7 +148,7 @@ def _may_come_late(log: LogIndex) -> bool:
 def _numbers_across_topics(log: LogIndex) -> dict[str, Ints]:
     """Return the numbers that each topic has, where a log numbers its messages across topics; else nothing."""
     parts = {topic: index.counter for topic, index in log.topics.items() if index.counter.size}
-    if len(parts) < 2 or log.restarts:
+    if len(parts) < 2:
         return {}
     together = np.concatenate(list(parts.values()))
     return parts if np.unique(together).size == together.size else {}

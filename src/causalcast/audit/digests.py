@@ -114,8 +114,6 @@ class TopicIndex:
     reused: Ints
     """Counters that this process broadcast more than once."""
     stables: int
-    before: int
-    """A number up to which nothing is missing, of logs from which settled messages are left out."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,8 +134,6 @@ class TopicBody:
     context_ends: Ints
     context_origin: Ints
     context_counter: Ints
-    explicit: bool
-    """Whether it is known to log its own deliveries, by rows that are left out."""
 
 
 class Topics(Mapping[str, Section], Generic[Section]):
@@ -192,8 +188,6 @@ class Columns:
     run_last: Ints
     foreign_starts: Ints
     stables: Ints
-    before: Ints
-    """A number of the log's own up to which nothing is missing, where settled messages are left out."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,11 +213,7 @@ class Indices(Columns):
     reused_starts: Ints
     reused: Ints
     totals: Ints
-    """Of each log: broadcasts, deliveries, stability reports, tags; also of what is left out since it is settled."""
-    times: Ints
-    """Of each log, see `spans.NO_TIMES`."""
-    restarts: Bools
-    """Whether a log is known to number its messages in each topic anew."""
+    """Of each log: broadcasts, deliveries, stability reports, tags."""
 
     def log(self, place: int) -> LogIndex:
         """Return the index of one log."""
@@ -272,7 +262,6 @@ class Indices(Columns):
             foreign_counter=self.foreign_counter[foreign],
             reused=self.reused[self.reused_starts[k] : self.reused_starts[k + 1]],
             stables=int(self.stables[k]),
-            before=int(self.before[k]),
         )
 
 
@@ -324,11 +313,6 @@ class LogIndex:
         """How many of its broadcasts carry a tag."""
         return int(self.source.totals[self.place, 3])
 
-    @property
-    def restarts(self) -> bool:
-        """Whether it is known to number its messages in each topic anew."""
-        return bool(self.source.restarts[self.place])
-
     def odd_topics(self) -> Iterator[tuple[str, TopicIndex]]:
         """Yield the topics in which it reused numbers or broadcast under other names."""
         first, last = self.source.sections_of(self.place)
@@ -366,8 +350,6 @@ class Bodies:
     dot_starts: Ints
     dot_origin: Ints
     dot_counter: Ints
-    explicit: Bools
-    """Whether a log is known to log its own deliveries in the section, by rows that are left out."""
     links: Links | None
     """`None` where no log has sends or receptions."""
 
@@ -407,7 +389,6 @@ class Bodies:
             context_ends=ends[1:] - ends[0],
             context_origin=self.dot_origin[dots],
             context_counter=self.dot_counter[dots],
-            explicit=bool(self.explicit[k]),
         )
 
 

@@ -9,18 +9,17 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from causalcast.audit import violations as reasons
+from causalcast.audit.case import Case
 from causalcast.audit.findings_file import AT_ONCE
-from causalcast.audit.result import Finding
-from causalcast.audit.violations import KINDS, PROPERTY
+from causalcast.audit.violations import KINDS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Iterator
 
     from causalcast.audit.clocks import Clock
-    from causalcast.audit.conclusions import Conclusions
-    from causalcast.audit.findings_file import FindingRows, FindingsFile
+    from causalcast.audit.findings_file import FindingsFile
     from causalcast.audit.log_findings import LogFinding
-    from causalcast.audit.result import FindingKind, SpaceTime
+    from causalcast.audit.result import FindingKind
     from causalcast.audit.violations import Replay, Violations
 
     Ints = np.ndarray[Any, np.dtype[np.int64]]
@@ -31,55 +30,10 @@ SUSPECTS: Final = 10
 _STABILITY: Final = frozenset({"stable-order", "unstable"})
 
 
-@dataclass(frozen=True, slots=True)
-class Case:
-    """One violation with the places a witness needs: rows of the topic's clock and of the process's log."""
-
-    kind: FindingKind
-    process: str | None
-    topic: str
-    message: str | None
-    cause: str | None
-    row: int
-    cause_row: int
-    at: int
-    cause_at: int
-    root: bool
-    detail: str
-    effect_row: int = -1
-    effect_at: int = 0
-    culprit: str | None = None
-    explains: int = 0
-    settled: bool = False
-    """Whether its messages are settled: then the clock does not have them any more, and its `picture` was drawn
-    before, if it may be wanted."""
-    picture: SpaceTime | None = None
-
-    @property
-    def order(self) -> tuple[Any, ...]:
-        """Roots first, then by kind, then where it happened."""
-        place = (self.process or "", self.at, self.message or "", self.cause or "")
-        return (not self.root, KINDS.index(self.kind), *place)
-
-    def finding(self) -> Finding:
-        """Return the finding, without its picture."""
-        return Finding(
-            property=PROPERTY[self.kind],
-            kind=self.kind,
-            process=self.process,
-            message=self.message,
-            cause=self.cause,
-            detail=self.detail,
-            root=self.root,
-            culprit=self.culprit,
-            explains=self.explains,
-        )
-
-
 class Collection:
     """Counts all violations, keeps a sample of each kind, and hands every one to a file when there is one."""
 
-    def __init__(self, clock: Clock, file: FindingsFile | FindingRows | None = None) -> None:
+    def __init__(self, clock: Clock, file: FindingsFile | None = None) -> None:
         self.clock = clock
         self.counts: Counter[str] = Counter()
         self.roots: Counter[str] = Counter()
@@ -90,8 +44,8 @@ class Collection:
         """Where the sample of a kind is full: whether the last of it is no root, and of which process it is."""
         self._file = file
 
-    def add_log_findings(self, findings: Iterable[LogFinding]) -> list[Case]:
-        """Add what the logs themselves brought to light; return it."""
+    def add_log_findings(self, findings: Iterable[LogFinding]) -> None:
+        """Add what the logs themselves brought to light."""
         cases = [
             Case(
                 kind=f.kind,
@@ -112,17 +66,11 @@ class Collection:
         self.counts.update(case.kind for case in cases)
         self.roots.update(case.kind for case in cases if case.root)
         self.suspected.update(case.process for case in cases if case.root and case.process is not None)
-        return cases
+        if self._file is not None:
+            self._file.add(cases)
 
-    def add_concluded(self, concluded: Conclusions) -> None:
-        """Add what was found of messages that are settled; it is in the file already."""
-        self._keep(concluded.sample)
-        self.counts += concluded.counts
-        self.roots += concluded.roots
-        self.suspected += concluded.suspected
-
-    def add(self, replay: Replay, names: Sequence[str]) -> None:
-        """Add one process's violations; `names` are those that the process's log had when it was replayed."""
+    def add(self, replay: Replay) -> None:
+        """Add one process's violations."""
         for violations in replay.violations:
             kind = KINDS[violations.kind]
             self.counts[kind] += len(violations)
@@ -132,7 +80,7 @@ class Collection:
         shown = any(self._may_be_shown(replay.process, part) for part in replay.violations)
         if self._file is None and not shown:
             return
-        naming = _Naming(replay, names, _first_effects(replay), _culprits(replay))
+        naming = _Naming(replay, _first_effects(replay), _culprits(replay))
         if shown:
             explains = _explaining(replay, naming.culprits)
             for k, part in enumerate(replay.violations):
@@ -188,7 +136,7 @@ class Collection:
         del kept[SAMPLE:]
 
     def _cases(self, naming: _Naming, number: int, chosen: Ints) -> list[Case]:
-        violations, names, culprits = naming.replay.violations[number], naming.names, naming.culprits[number]
+        violations, names, culprits = naming.replay.violations[number], naming.replay.names, naming.culprits[number]
         process, effects = naming.replay.process, naming.effects
         topic = self.clock.topics[violations.topic]
         kind = KINDS[violations.kind]
@@ -228,7 +176,6 @@ class _Naming:
     """What tells of one process's violations what they are called."""
 
     replay: Replay
-    names: Sequence[str]
     effects: dict[tuple[str, int], tuple[int, int]]
     culprits: list[Ints]
 

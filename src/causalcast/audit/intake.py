@@ -140,8 +140,7 @@ class Intake:
             raise InputUnusable(f"{', '.join(self.sources)}: no rows")
         partitions = int(self.session.conf.get("spark.sql.shuffle.partitions") or 8)
         partitions = max(partitions, self.inputs.size // BYTES_PER_PARTITION)
-        known = self.depot.put(self.kept.keys() if self.shared else {})
-        stage = stages.digest_batches(self.depot, known)
+        stage = stages.digest_batches(self.depot)
         digests = parts.repartition(partitions, "process").mapInArrow(stage, stages.DIGEST_SCHEMA)
         return digests.persist(StorageLevel.DISK_ONLY)
 
@@ -162,34 +161,15 @@ class Intake:
         observed = rows.observe(self._seen, F.count("reason").alias("bad"))
         return ingest.usable(observed).mapInArrow(stages.pack_batches(self.depot), stages.PART_SCHEMA)
 
-    def collect(self, digests: DataFrame) -> tuple[dict[str, LogIndex], DataFrame | dict[str, state.Digested]]:
-        """Return the index of each log, and where the bodies are."""
+    def collect(self, digests: DataFrame) -> dict[str, LogIndex]:
+        """Return the index of each log."""
         logs: dict[str, LogIndex] = {}
-        bodies: dict[str, state.Digested] = {}
-        before = self.kept.manifest.digests
-        names = ("processes", "keys", "log_index", *(("body",) if self.shared else ()))
-        for row in digests.select(*names).collect():
-            if row["log_index"] is None:
-                bodies |= {process: before[process] for process in row["processes"]}
-                continue
+        for row in digests.select("log_index").collect():
             indices: Indices = self.depot.get(bytes(row["log_index"]))
-            for place, process in enumerate(row["processes"]):
-                logs[process] = indices.log(place)
-            if self.shared:
-                index, body = (bytes(row[name]).decode() for name in ("log_index", "body"))
-                shares = (indices.rows / indices.rows.sum()).tolist()
-                for place, (process, key) in enumerate(zip(row["processes"], row["keys"], strict=True)):
-                    bodies[process] = state.Digested(key, index, body, place, shares[place])
-        for token in {bodies[process].index for process in bodies.keys() - logs.keys()}:
-            indices = self.depot.get(token.encode())
-            taken = {p: bodies[p].place for p in bodies.keys() - logs.keys() if bodies[p].index == token}
-            logs |= {process: indices.log(place) for process, place in taken.items()}
+            logs |= {process: indices.log(place) for place, process in enumerate(indices.processes)}
         if self._seen is not None:
             self._bad += int(self._seen.get.get("bad", 0))
-        if self.shared:
-            self.kept.manifest.digests = bodies
-            self.kept.commit()
-        return dict(sorted(logs.items())), bodies if self.shared else digests
+        return dict(sorted(logs.items()))
 
     def quarantine(self) -> BadRows:
         from causalcast.audit import ingest  # noqa: PLC0415

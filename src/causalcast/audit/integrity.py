@@ -48,7 +48,7 @@ def _place_own(view: View, log: TopicBody) -> None:
     logged = view.topic.logged[block]
     here = view.position[block]
     sent = view.topic.seq[block]
-    view.explicit = log.explicit or bool(((here > 0) & logged).any())
+    view.explicit = bool(((here > 0) & logged).any())
     if not view.explicit:
         here[logged] = sent[logged]
         return
@@ -104,5 +104,5 @@ def _measure_latency(view: View, log: TopicBody, rows: Ints, known: Bools, again
         use &= view.topic.owner[rows] != view.own
     took = time[use] - sent[use]
     bins = logarithm(took)
-    view.result.latency.add(took, bins)
-    view.result.timeline.add_deliveries(view.clock.grid, sent[use], time[use], bins)
+    view.sums.latency.add(took, bins)
+    view.sums.timeline.add_deliveries(view.clock.grid, sent[use], time[use], bins)

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from causalcast.audit.conclusions import NOTHING_CONCLUDED, PICTURES, Conclusions
-from causalcast.audit.findings import Case, Collection
+from causalcast.audit.findings import Collection
 from causalcast.audit.findings_file import FindingsFile
-from causalcast.audit.measures import summary
+from causalcast.audit.measures import Measures, summary
 from causalcast.audit.notes import notes, summaries
 from causalcast.audit.result import AuditResult, Finding
 from causalcast.audit.timeline import summarise, transport
@@ -18,42 +17,49 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
+    from causalcast.audit.case import Case
     from causalcast.audit.clocks import Known
     from causalcast.audit.digests import LogIndex
     from causalcast.audit.ingest import BadRows
     from causalcast.audit.log_findings import LogFinding
-    from causalcast.audit.measures import Measures
+    from causalcast.audit.replay import Replays
     from causalcast.audit.violations import Replay
+
+PICTURES: Final = 20
+"""Findings of a result that get a picture."""
 
 
 @dataclass(frozen=True, slots=True)
 class Judged:
-    """A trace that was judged: its logs, what is known of its messages, its measures, and who needed a closer look.
-
-    Of what is settled there are the measures alone, and what was found of it.
-    """
+    """A trace that was judged: its logs, what is known of its messages, its measures, and who needed a closer look."""
 
     logs: dict[str, LogIndex]
     known: Known
     measures: Measures
     closely: list[Replay]
-    concluded: Conclusions = NOTHING_CONCLUDED
+
+    @classmethod
+    def of(cls, logs: dict[str, LogIndex], known: Known, replays: Iterable[Replays]) -> Judged:
+        """Add up the replays of all logs."""
+        sums = Measures.of(known.clock.grid, known.clock.topics.measures())
+        found: list[Replay] = []
+        for some in replays:
+            sums.add(some.sums)
+            found += some.found
+        return cls(logs, known, sums, sorted(found, key=lambda replay: replay.process))
 
     def collect(self, findings: Iterable[LogFinding] = (), path: Path | None = None) -> Collection:
         """Collect all findings, those of the logs themselves first, and write them to `path` when there is one."""
         if path is None:
             return self._collected(findings, None)
-        with FindingsFile(path, self.concluded.rows) as file:
+        with FindingsFile(path) as file:
             return self._collected(findings, file)
 
     def _collected(self, findings: Iterable[LogFinding], file: FindingsFile | None) -> Collection:
         collection = Collection(self.known.clock, file)
-        of_logs = collection.add_log_findings(findings)
-        if file is not None:
-            file.add_of_logs(of_logs)
-        collection.add_concluded(self.concluded)
+        collection.add_log_findings(findings)
         for replay in self.closely:
-            collection.add(replay, replay.names)
+            collection.add(replay)
         return collection
 
     def result(
@@ -98,5 +104,4 @@ def _with_pictures(cases: list[Case], witness: Witness) -> Iterator[Finding]:
     drawn.update([i for i in roots if i not in drawn][: PICTURES - len(drawn)])
     for i, case in enumerate(cases):
         finding = case.finding()
-        picture = case.picture if case.settled else witness.picture(case) if i in drawn else None
-        yield replace(finding, picture=picture) if i in drawn else finding
+        yield replace(finding, picture=witness.picture(case)) if i in drawn else finding

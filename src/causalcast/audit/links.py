@@ -13,8 +13,7 @@ from causalcast.audit.ranges import keys_of
 if TYPE_CHECKING:
     from numpy.typing import NDArray
 
-    from causalcast.audit.logs import LogColumns
-    from causalcast.audit.received import Received
+    from causalcast.audit.columns import LogColumns
 
     Ints = NDArray[np.int64]
 
@@ -35,36 +34,18 @@ class Traffic:
 
 @dataclass(frozen=True, slots=True)
 class Links:
-    """Times on the links of many logs, in nanoseconds, `NO_VALUE` where a row has none; `*_log` is whose they are.
+    """Times on the links of many logs, in nanoseconds, `NO_VALUE` where a row has none.
 
     `received` and `released` are of the messages received first: of the reception, and of the delivery after it.
     """
 
-    received_log: Ints
     received: Ints
     released: Ints
-    redundant_log: Ints
     redundant: Ints
-    sent_log: Ints
     sent: Ints
 
-    def among(self, chosen: Ints, logs: int) -> Links:
-        """Return what is of the `chosen` of the `logs`."""
-        wanted = np.zeros(logs, dtype=bool)
-        wanted[chosen] = True
-        received, again, sent = (wanted[log] for log in (self.received_log, self.redundant_log, self.sent_log))
-        return Links(
-            self.received_log[received],
-            self.received[received],
-            self.released[received],
-            self.redundant_log[again],
-            self.redundant[again],
-            self.sent_log[sent],
-            self.sent[sent],
-        )
 
-
-def count_links(own: Ints, rows: LogColumns, log: Ints, keep: Ints, before: Received) -> tuple[Ints, Links | None]:
+def count_links(own: Ints, rows: LogColumns, log: Ints, keep: Ints) -> tuple[Ints, Links | None]:
     """Count the sends and receptions among the rows `keep`, which are by log and in each log's order.
 
     Args:
@@ -72,7 +53,6 @@ def count_links(own: Ints, rows: LogColumns, log: Ints, keep: Ints, before: Rece
         rows: the rows of all logs.
         log: whose row each is.
         keep: the rows that count.
-        before: what the logs received by rows that are left out.
 
     Returns:
         The traffic of each log as a row of the numbers in `Traffic`, and the times.
@@ -89,7 +69,6 @@ def count_links(own: Ints, rows: LogColumns, log: Ints, keep: Ints, before: Rece
     first = np.zeros(received.size, dtype=bool)
     first[np.unique(message, return_index=True)[1]] = True
     first &= rows.origin[received] != own[log[received]]
-    first[first] = ~before.has(rows, log, received[first])
     fresh, again = received[first], received[~first]
     released = np.full(fresh.size, NO_VALUE, dtype=np.int64)
     if release.size:
@@ -101,7 +80,7 @@ def count_links(own: Ints, rows: LogColumns, log: Ints, keep: Ints, before: Rece
     for column, part in enumerate((sent, received, again)):
         traffic[:, column] = np.bincount(log[part], minlength=own.size)
     time = rows.time
-    return traffic, Links(log[fresh], time[fresh], released, log[again], time[again], log[sent], time[sent])
+    return traffic, Links(time[fresh], released, time[again], time[sent])
 
 
 def spans_of(log: Ints, times: Ints, logs: int) -> Ints:

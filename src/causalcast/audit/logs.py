@@ -17,16 +17,14 @@ from causalcast.audit.digests import Bodies, Indices, Marks, measured
 from causalcast.audit.events import BROADCAST, CRASH, DELIVER, FIRST_MEMBERSHIP, STABLE, SUBSCRIBE
 from causalcast.audit.links import count_links, spans_of
 from causalcast.audit.ranges import heads_of, keys_of, order_of, places, runs_of, starts_of
-from causalcast.audit.received import NOTHING_RECEIVED
-from causalcast.audit.spans import times_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from numpy.typing import NDArray
 
+    from causalcast.audit.columns import LogColumns
     from causalcast.audit.digests import LogBody, LogIndex
-    from causalcast.audit.received import Received
 
     Ints = NDArray[np.int64]
     Bools = NDArray[np.bool_]
@@ -35,65 +33,27 @@ MAX_RANGES: Final = 1000
 """Ranges of missing rows that are listed for one log; their total is always exact."""
 
 
-@dataclass(frozen=True, slots=True)
-class LogColumns:
-    """Rows of logs, in any order; `n` rows.
-
-    `origin` and `topic` are indices into `names` (-1: none), `peer` holds a name or `None` and only for
-    membership rows. Absent numbers are `NO_VALUE`. `context_rows` lists the rows that carry a tag,
-    `context_ends` where each one's part of `context_origin` and `context_counter` ends.
-    """
-
-    names: Sequence[str]
-    seq: Ints
-    event: NDArray[np.int8]
-    origin: Ints
-    counter: Ints
-    topic: Ints
-    time: Ints
-    payload: Ints
-    overhead: Ints
-    peers: dict[int, str]
-    context_rows: Ints
-    context_ends: Ints
-    context_origin: Ints
-    context_counter: Ints
-
-
 def digest(process: str, rows: LogColumns) -> tuple[LogIndex, LogBody]:
     """Digest one process's rows."""
     indices, bodies = digest_logs((process,), rows, np.zeros(rows.seq.size, dtype=np.int64))
     return indices.log(0), bodies.log(0)
 
 
-def digest_logs(
-    processes: Sequence[str],
-    rows: LogColumns,
-    log: Ints,
-    since: Ints | None = None,
-    received: Received = NOTHING_RECEIVED,
-) -> tuple[Indices, Bodies]:
-    """Put the logs of `processes` in order and split them into what the driver and what the replay needs.
+def digest_logs(processes: Sequence[str], rows: LogColumns, log: Ints) -> tuple[Indices, Bodies]:
+    """Put the logs of `processes` in order and split them into the driver's part and the replay's.
 
-    `log` is whose row each is, an index into `processes`. Of the rows up to number `since[i]` of log `i` some may be
-    left out, and nothing is said of their times; without `since` every process has a row. `received` is what the logs
-    received by rows that are left out.
+    `log` is the process of each row, an index into `processes`; every process has a row.
     """
-    since = np.zeros(len(processes), dtype=np.int64) if since is None else since
-    return _Digest(tuple(processes), rows, log, since, received).run()
+    return _Digest(tuple(processes), rows, log).run()
 
 
 class _Digest:
     """One run; a method's rows are indices of rows, in the order of the logs, and their parts of sections."""
 
-    def __init__(
-        self, processes: tuple[str, ...], rows: LogColumns, log: Ints, since: Ints, received: Received
-    ) -> None:
+    def __init__(self, processes: tuple[str, ...], rows: LogColumns, log: Ints) -> None:
         self.processes = processes
         self.rows = rows
         self.log = log
-        self.since = since
-        self.received = received
         code_of = {name: code for code, name in enumerate(rows.names)}
         self.own = np.array([code_of.get(process, -1) for process in processes], dtype=np.int64)
 
@@ -101,9 +61,8 @@ class _Digest:
         rows, log, count = self.rows, self.log, len(self.processes)
         order = _in_order(rows, log)
         keep, repeated, conflicts = _one_row_per_seq(rows, log, order, count)
-        later = order[rows.seq[order] > self.since[log[order]]]
-        missing, missing_rows = _gaps(log[later], rows.seq[later], self.since)
-        traffic, links = count_links(self.own, rows, log, keep, self.received)
+        missing, missing_rows = _gaps(log[order], rows.seq[order], count)
+        traffic, links = count_links(self.own, rows, log, keep)
         messages = keep[rows.event[keep] <= STABLE]
         topic = rows.topic[messages]
         by_section = order_of(log[messages], topic)
@@ -135,7 +94,7 @@ class _Digest:
             missing_rows=missing_rows,
             missing=missing,
             conflicts=conflicts,
-            spans=spans_of(log[later], rows.time[later], count),
+            spans=spans_of(log[order], rows.time[order], count),
             traffic=traffic,
             marks=marks,
             sections=sections,
@@ -161,10 +120,7 @@ class _Digest:
             reused_starts=np.searchsorted(reused_section, np.arange(at.size + 1)),
             reused=reused,
             stables=parts.sizes(stable),
-            before=np.zeros(at.size, dtype=np.int64),
             totals=np.stack([np.bincount(log[each], minlength=count) for each in (kept, gave, told, tagged)], axis=1),
-            times=times_of(log[later], rows.time[later], count),
-            restarts=np.zeros(count, dtype=bool),
         )
         bodies = Bodies(
             processes=self.processes,
@@ -188,7 +144,6 @@ class _Digest:
             dot_starts=tags[2],
             dot_origin=tags[3],
             dot_counter=tags[4],
-            explicit=np.zeros(at.size, dtype=bool),
             links=links,
         )
         return indices, bodies
@@ -343,12 +298,11 @@ def _without_repeats(rows: LogColumns, order: Ints) -> tuple[Ints, int, tuple[in
     return kept, int(equal.sum()), tuple(conflicts[:MAX_RANGES].tolist())
 
 
-def _gaps(log: Ints, seqs: Ints, since: Ints) -> tuple[dict[int, tuple[tuple[int, int], ...]], Ints]:
-    """Return the ranges of missing rows of each log that has any behind `since`, and how many rows each log misses."""
-    total = np.zeros(since.size, dtype=np.int64)
+def _gaps(log: Ints, seqs: Ints, count: int) -> tuple[dict[int, tuple[tuple[int, int], ...]], Ints]:
+    """Return the ranges of missing rows of each log that has any, and how many rows each log misses."""
+    total = np.zeros(count, dtype=np.int64)
     before = np.append(np.zeros(1, dtype=np.int64), seqs[:-1])[: seqs.size]
-    heads = heads_of(log)
-    before[heads] = since[log[heads]]
+    before[heads_of(log)] = 0
     holes = np.flatnonzero(seqs - before > 1)
     np.add.at(total, log[holes], seqs[holes] - before[holes] - 1)
     ranges: dict[int, tuple[tuple[int, int], ...]] = {}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -10,17 +10,14 @@ import numpy as np
 from causalcast.audit.events import NO_VALUE
 from causalcast.audit.metrics import Histogram, exact_sum
 from causalcast.audit.result import Distribution
-from causalcast.audit.timeline import ALL_SLICES, BROADCASTS, ProcessTimeline, Spread, moved
+from causalcast.audit.timeline import ALL_SLICES, BROADCASTS, ProcessTimeline, Spread
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from numpy.typing import NDArray
 
-    from causalcast.audit.clocks import Clock
-    from causalcast.audit.replay import Replays
     from causalcast.audit.timeline import Grid
-    from causalcast.audit.violations import Replay
 
     Ints = NDArray[np.int64]
 
@@ -32,7 +29,8 @@ class Measures:
     """The measures of a trace, or of a part of it.
 
     `messages` are those of all topics, `payload` and `overhead` how many of them have each size, `broadcasts` what
-    `timeline.BROADCASTS` says of each slice. `excused` and `unproven` are as in `Replay`, over all processes.
+    `timeline.BROADCASTS` says of each slice. `excused` counts deliveries that did not take place and were not owed,
+    `unproven` those that a log with holes does not show.
     """
 
     messages: int = 0
@@ -46,27 +44,15 @@ class Measures:
     broadcasts: Ints = field(default_factory=lambda: np.zeros((len(BROADCASTS), ALL_SLICES), dtype=np.int64))
 
     @classmethod
-    def of(cls, clock: Clock) -> Measures:
-        """Return what the broadcasts alone say."""
-        found = cls(messages=clock.messages)
-        for time, payload, overhead in clock.topics.measures():
+    def of(cls, grid: Grid, messages: Iterable[tuple[Ints, Ints, Ints]]) -> Measures:
+        """Return the measures of broadcasts, given as columns of times, payloads and overheads."""
+        found = cls()
+        for time, payload, overhead in messages:
+            found.messages += time.size
             found.payload.add(_sizes(payload))
             found.overhead.add(_sizes(overhead))
-            _add_broadcasts(found.broadcasts, clock.grid, time, payload, overhead)
+            _add_broadcasts(found.broadcasts, grid, time, payload, overhead)
         return found
-
-    def add_replays(self, some: Replays, places: list[int]) -> None:
-        """Add what the replays of some logs measured, but for those that were judged closely."""
-        some.tally.add_to(self.latency, self.timeline, np.array(places, dtype=np.int64))
-        self.excused += self.messages * len(places) + int(some.excused[places].sum())
-
-    def add_replay(self, replay: Replay) -> None:
-        """Add what a process was found to do that was judged closely."""
-        self.latency.merge(replay.latency)
-        self.stability_delay.merge(replay.stability_delay)
-        self.timeline.merge(replay.timeline)
-        self.excused += replay.excused
-        self.unproven += replay.unproven
 
     def add(self, other: Measures) -> None:
         """Add the measures of another part of the trace, on the same grid."""
@@ -79,25 +65,6 @@ class Measures:
         self.payload.add(other.payload)
         self.overhead.add(other.overhead)
         self.broadcasts += other.broadcasts
-
-    def moved(self, places: Ints) -> Measures | None:
-        """Return the same in slices that lie elsewhere, see `Grid.places`; `None` where anything lies in none."""
-        outside = [0, ALL_SLICES - 1]
-        if self.timeline.counts[:, outside].any() or self.broadcasts[:, outside].any():
-            return None
-        return replace(self, timeline=self.timeline.moved(places), broadcasts=moved(self.broadcasts, places))
-
-    def subtract(self, part: Measures) -> None:
-        """Leave out the measures of a part; the longest durations stay those of the whole."""
-        self.messages -= part.messages
-        self.excused -= part.excused
-        self.unproven -= part.unproven
-        self.latency.subtract(part.latency)
-        self.stability_delay.subtract(part.stability_delay)
-        self.timeline.subtract(part.timeline)
-        self.payload.subtract(part.payload)
-        self.overhead.subtract(part.overhead)
-        self.broadcasts -= part.broadcasts
 
 
 def _sizes(values: Ints) -> Spread:
@@ -131,16 +98,3 @@ def _total(sizes: Spread) -> int:
     if float(sizes.keys[-1]) * float(sizes.numbers.sum()) < 2**62:
         return exact_sum(sizes.keys * sizes.numbers)
     return sum(size * number for size, number in zip(sizes.keys.tolist(), sizes.numbers.tolist(), strict=True))
-
-
-def measured(clock: Clock, replays: Iterable[tuple[Replays, list[int]]]) -> tuple[Measures, list[Replay]]:
-    """Return the measures of replays (some, and which of them count), and those that were judged closely, by name."""
-    found = Measures.of(clock)
-    closely: list[Replay] = []
-    for some, places in replays:
-        found.add_replays(some, places)
-        closely += [some.found[place] for place in places if place in some.found]
-    closely.sort(key=lambda replay: replay.process)
-    for replay in closely:
-        found.add_replay(replay)
-    return found, closely

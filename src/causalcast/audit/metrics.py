@@ -75,17 +75,6 @@ class Histogram:
         if other.maximum is not None:
             self.maximum = other.maximum if self.maximum is None else max(self.maximum, other.maximum)
 
-    def subtract(self, part: Histogram) -> None:
-        """Take the counts of a part away; the maximum stays that of the whole."""
-        for key, number in part.bins.items():
-            left = self.bins[key] - number
-            if left:
-                self.bins[key] = left
-            else:
-                del self.bins[key]
-        self.count -= part.count
-        self.total -= part.total
-
     @property
     def negative(self) -> int:
         """How many values are below zero."""

@@ -8,27 +8,23 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from causalcast.audit import files, state
+from causalcast.audit import files, stages, state
 from causalcast.audit.carried import add_carried, check_carried, find_carried
-from causalcast.audit.clocks import Known, build_clock
-from causalcast.audit.continued import Continuation, settle
+from causalcast.audit.clocks import build_clock
 from causalcast.audit.depot import Depot
 from causalcast.audit.errors import AuditError, BoxDamaged, FolderNotShared, InputUnusable
-from causalcast.audit.identity import ReplayKeys
 from causalcast.audit.intake import Intake
 from causalcast.audit.judgement import Judged
-from causalcast.audit.measures import measured
 from causalcast.audit.notes import bad_row_findings, unfinished_findings
 from causalcast.audit.outputs import FINDINGS, write_outputs
 from causalcast.audit.session import spark_session
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from pyspark.sql import DataFrame
 
     from causalcast.audit.digests import LogIndex
-    from causalcast.audit.replay import Replays
     from causalcast.audit.result import AuditResult
 
 STATE: Final = ".state"
@@ -71,12 +67,6 @@ def run_audit(
             out.mkdir(parents=True, exist_ok=True)
             folder = out / STATE
         kept = stack.enter_context(state.State(folder.resolve()))
-        if out is not None and inputs is not None and not carried:
-            again = Continuation(Depot(str(kept.folder)), kept, inputs, frozenset(crashed), say)
-            result = again.run(named, out)
-            if result is not None:
-                write_outputs(result, out)
-                return result
         say("Starting Spark")
         session = stack.enter_context(spark_session(master))
         local = (session.sparkContext.master or "").startswith("local")
@@ -142,20 +132,21 @@ class _Audit:
             self.intake.read()
             digests = self.intake.digest()
             try:
-                logs, bodies = self.intake.collect(digests)
-                return self._judge_all(logs, bodies)
+                logs = self.intake.collect(digests)
+                return self._judge_all(logs, digests)
             finally:
                 digests.unpersist()
 
-    def _judge_all(self, logs: dict[str, LogIndex], bodies: DataFrame | dict[str, state.Digested]) -> AuditResult:
+    def _judge_all(self, logs: dict[str, LogIndex], bodies: DataFrame) -> AuditResult:
         bad = self.intake.quarantine()
         if not logs:
             raise InputUnusable(self.intake.nothing_usable(bad))
         self.say(f"Ordering the messages of {len(logs)} processes")
         known = build_clock(list(logs.values()), self.crashed, self.intake.doubtful(bad, logs))
         self.say("Replaying every process")
-        with self._replays(logs, bodies, known) as replays:
-            judged = Judged(logs, known, *measured(known.clock, replays))
+        stage = stages.replay_batches(self.depot, self.depot.put(known.clock))
+        rows = bodies.select("body").mapInArrow(stage, "result binary").collect()
+        judged = Judged.of(logs, known, (self.depot.get(bytes(row["result"])) for row in rows))
         found = (
             *bad_row_findings(bad),
             *unfinished_findings(self.intake.inputs),
@@ -164,64 +155,6 @@ class _Audit:
         collection = judged.collect(found, self.out / FINDINGS if self.out is not None else None)
         files.refuse_changed(self.intake.inputs.sizes)
         if self.intake.shared:
-            self.kept.manifest.settled = ""
-            if self.out is not None and isinstance(bodies, dict):
-                pieces, others = self.kept.plan(self.intake.inputs)
-                if not others:
-                    self.kept.manifest.settled = settle(self.depot, pieces, judged, bodies, self.crashed)
             self.kept.commit(last=True)
         self.say("Writing the findings")
         return judged.result(collection, bad, self.crashed, self.intake.sources)
-
-    @contextlib.contextmanager
-    def _replays(
-        self, logs: dict[str, LogIndex], bodies: DataFrame | dict[str, state.Digested], known: Known
-    ) -> Iterator[Iterable[tuple[Replays, list[int]]]]:
-        """Yield the replays of all processes: some, and which of them count. Those of nothing new are taken over."""
-        from pyspark import StorageLevel  # noqa: PLC0415
-        from pyspark.sql import functions as F  # noqa: N812, PLC0415
-
-        from causalcast.audit import stages  # noqa: PLC0415
-
-        stage = stages.replay_batches(self.depot, self.depot.put(known.clock))
-        if not isinstance(bodies, dict):
-            places = F.lit(None).cast("array<long>").alias("places")
-            frame = bodies.where("body is not null").select("body", places).mapInArrow(stage, stages.REPLAY_SCHEMA)
-            frame = frame.persist(StorageLevel.DISK_ONLY)
-            try:
-                frame.count()
-                yield ((self.depot.get(bytes(row["result"])), row["places"]) for row in frame.toLocalIterator())
-            finally:
-                frame.unpersist()
-            return
-        now = self._taken_over(logs, bodies, known)
-        wanted: dict[str, list[int]] = {}
-        for process, replayed in now.items():
-            if not replayed.result:
-                wanted.setdefault(bodies[process].body, []).append(bodies[process].place)
-        if wanted:
-            rows = [(token.encode(), places) for token, places in wanted.items()]
-            frame = self.intake.frame(rows, stages.BODIES, tasks=4).mapInArrow(stage, stages.REPLAY_SCHEMA)
-            for row in frame.collect():
-                for process, place in zip(row["processes"], row["places"], strict=True):
-                    now[process].result = bytes(row["result"]).decode()
-                    now[process].place, now[process].share = place, 1 / len(row["processes"])
-        self.kept.manifest.replays = now
-        of: dict[str, list[int]] = {}
-        for replayed in now.values():
-            of.setdefault(replayed.result, []).append(replayed.place)
-        yield ((self.depot.get(token.encode()), places) for token, places in of.items())
-
-    def _taken_over(
-        self, logs: dict[str, LogIndex], bodies: dict[str, state.Digested], known: Known
-    ) -> dict[str, state.Replayed]:
-        """Return the replays of an earlier run, and empty ones where there is none that rests on the same."""
-        if self.out is None:
-            return {process: state.Replayed("") for process in bodies}
-        keys, before = ReplayKeys(known.clock), self.kept.manifest.replays
-        found = {}
-        for process, digested in bodies.items():
-            key = keys.key(digested.key, logs[process])
-            earlier = before.get(process)
-            found[process] = earlier if earlier is not None and earlier.key == key else state.Replayed(key)
-        return found

@@ -17,7 +17,7 @@ from causalcast.audit.ranges import heads_of, order_of, places, starts_of
 from causalcast.audit.sections import Overview, Sections, gathered
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from numpy.typing import NDArray
 
@@ -36,7 +36,6 @@ def order_plain(
     members: Mapping[str, Member],
     seen: Overview,
     many_origins: int,
-    apart: Collection[str] = (),
     *,
     stopped: bool,
 ) -> PlainClocks:
@@ -47,12 +46,10 @@ def order_plain(
         members: what is known of each process.
         seen: the sections of `logs`.
         many_origins: from how many origins on a topic is not small.
-        apart: topics that are to be left to `clocks`.
         stopped: whether a member stopped for good.
     """
     candidates = _small(seen, many_origins)
     candidates &= ~_with_gaps(logs, members, seen)
-    candidates[[seen.code[topic] for topic in apart if topic in seen.code]] = False
     while True:
         # What is found odd is left out, and the rest is made anew without it.
         making = _Making(logs, members, seen, gathered(seen, candidates), stopped)
@@ -89,33 +86,30 @@ def _with_gaps(logs: Sequence[LogIndex], members: Mapping[str, Member], seen: Ov
         of_log = np.repeat(log, sizes)
         order = order_of(of_log, counter)
         sorted_log, sorted_counter = of_log[order], counter[order]
-        twice = np.array([each.restarts for each in logs], dtype=bool)
+        twice = np.zeros(len(logs), dtype=bool)
         again = ~heads_of(sorted_log, sorted_counter)
         twice[sorted_log[again]] = True
         # Numbers that run across a log's topics are missed in the first of them, others in their own.
-        before = np.zeros(len(logs), dtype=np.int64)
-        np.maximum.at(before, log, of.before[sections])
-        gap = _skips(sorted_log, sorted_counter, late, before)
+        gap = _skips(sorted_log, sorted_counter, late)
         first = np.full(len(logs), len(seen.names), dtype=np.int64)
         np.minimum.at(first, log, topic)
         found[first[np.unique(sorted_log[gap & ~twice[sorted_log]])]] = True
         section = np.repeat(np.arange(sections.size), sizes)
         order = order_of(section, counter)
-        gap = _skips(section[order], counter[order], late[log], of.before[sections]) & twice[of_log[order]]
+        gap = _skips(section[order], counter[order], late[log]) & twice[of_log[order]]
         found[topic[np.unique(section[order][gap])]] = True
     return found
 
 
-def _skips(part: Ints, counter: Ints, late: Bools, settled: Ints) -> Bools:
-    """Mark numbers that do not follow the one before in their part, or that up to which nothing is missing there.
+def _skips(part: Ints, counter: Ints, late: Bools) -> Bools:
+    """Mark numbers that do not follow the one before in their part.
 
     Where a part begins late, its first may be any.
     """
-    counter = np.maximum(counter, settled[part])
     before = np.append(0, counter[:-1])[: counter.size]
     heads = heads_of(part)
     of = part[heads]
-    before[heads] = np.where(late[of] & (settled[of] == 0), counter[heads] - 1, settled[of])
+    before[heads] = np.where(late[of], counter[heads] - 1, 0)
     skips: Bools = counter - before > 1
     return skips
 

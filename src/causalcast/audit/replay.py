@@ -11,17 +11,16 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from causalcast.audit.absences import Absences
 from causalcast.audit.entitlement import entitle
 from causalcast.audit.events import SUBSCRIBE, UNSUBSCRIBE
 from causalcast.audit.integrity import check_payloads, place_deliveries
+from causalcast.audit.measures import Measures
 from causalcast.audit.members import Attendance
 from causalcast.audit.order import check_order, check_undelivered
 from causalcast.audit.ranges import keys_of, places
 from causalcast.audit.screening import Chosen, screen
 from causalcast.audit.stability import check_stability
 from causalcast.audit.tags import check_tags
-from causalcast.audit.tally import Tally, Tallying
 from causalcast.audit.view import View
 from causalcast.audit.violations import Replay
 
@@ -31,8 +30,7 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
     from causalcast.audit.clocks import Clock
-    from causalcast.audit.digests import Bodies, LogBody, Mark
-    from causalcast.audit.violations import Violations
+    from causalcast.audit.digests import Bodies, LogBody
 
     Ints = NDArray[np.int64]
     Bools = NDArray[np.bool_]
@@ -40,67 +38,40 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Replays:
-    """The replays of some logs. `found` has those with violations or that needed a closer look, by their place.
+    """The replays of some logs: the processes with violations, and the measures of all."""
 
-    `excused` is of each log, as in `Replay`, for all that needed no closer look.
-    """
-
-    found: dict[int, Replay]
-    excused: Ints
-    tally: Tally
+    found: list[Replay]
+    sums: Measures
 
 
-def replay(body: LogBody, marks: Sequence[Mark], clock: Clock, inspect: Callable[[View], None] | None = None) -> Replay:
-    """Judge one process in every topic of the clock; `inspect` is shown each topic when it is judged."""
-    replays = _Replaying(body.source, np.array([body.place]), clock, {body.place: marks}, inspect).run()
-    result = replays.found.get(body.place, Replay(body.process, body.names))
-    result.excused += int(replays.excused[body.place])
-    replays.tally.add_to(result.latency, result.timeline)
-    return result
-
-
-def replay_logs(bodies: Bodies, chosen: Ints, clock: Clock) -> Replays:
-    """Judge some logs of `bodies` in every topic of the clock."""
-    return _Replaying(bodies, chosen, clock, {}, None).run()
+def replay_logs(bodies: Bodies, clock: Clock, inspect: Callable[[View], None] | None = None) -> Replays:
+    """Judge logs in every topic of the clock; `inspect` is shown each process in each topic once it is judged."""
+    return _Replaying(bodies, clock, inspect).run()
 
 
 class _Replaying:
-    def __init__(
-        self,
-        bodies: Bodies,
-        chosen: Ints,
-        clock: Clock,
-        marks: dict[int, Sequence[Mark]],
-        inspect: Callable[[View], None] | None,
-    ) -> None:
+    def __init__(self, bodies: Bodies, clock: Clock, inspect: Callable[[View], None] | None) -> None:
         self.bodies = bodies
-        self.chosen = chosen
+        self.chosen = np.arange(len(bodies.processes))
         self.clock = clock
-        self.marks = marks
         self.inspect = inspect
-        self.tally = Tallying(len(bodies.processes), clock.grid)
-        self.excused = np.zeros(len(bodies.processes), dtype=np.int64)
-        self.absences: dict[int, list[Violations]] = {}
+        # A process is excused from every message, but in the topics that it is judged in.
+        self.sums = Measures(excused=clock.messages * len(bodies.processes))
 
     def run(self) -> Replays:
         bodies = self.bodies
         if bodies.links is not None:
-            self.tally.add_links(bodies.links.among(self.chosen, len(bodies.processes)))
-        first = bodies.sections[self.chosen]
-        sizes = bodies.sections[self.chosen + 1] - first
-        sections = places(first, sizes)
-        log = np.repeat(self.chosen, sizes)
+            self.sums.timeline.add_links(self.clock.grid, bodies.links)
+        sections = np.arange(bodies.topic.size)
+        log = np.repeat(self.chosen, np.diff(bodies.sections))
         clean = np.zeros(sections.size, dtype=bool) if self.inspect else self._screen(sections, log)
         closer: dict[int, set[str]] = {}
         for place, code in zip(log[~clean].tolist(), bodies.topic[sections[~clean]].tolist(), strict=True):
             closer.setdefault(place, set()).add(self._names[code])
         for place, topic in self._silent(log, bodies.topic[sections]):
             closer.setdefault(place, set()).add(topic)
-        found = {place: self._closely(bodies.log(place), sorted(topics)) for place, topics in closer.items()}
-        for place, violations in self.absences.items():
-            result = found.setdefault(place, Replay(bodies.processes[place], bodies.names))
-            result.violations = sorted([*result.violations, *violations], key=lambda part: part.topic)
-        return Replays(dict(sorted(found.items())), self.excused, self.tally.done())
+        found = (self._closely(bodies.log(place), sorted(topics)) for place, topics in sorted(closer.items()))
+        return Replays([replay for replay in found if replay.violations], self.sums)
 
     @cached_property
     def _names(self) -> list[str]:
@@ -120,12 +91,9 @@ class _Replaying:
             if not fit.any():
                 continue
             chosen = Chosen(sections[fit], log[fit], topic[fit])
-            absences = Absences(bodies, self.clock, flat, self.excused)
-            right, judged = screen(bodies, flat, chosen, self.tally, absences)
-            for place, violations in absences.found.items():
-                self.absences.setdefault(place, []).extend(violations)
-            clean[np.flatnonzero(fit)[right | judged]] = True
-            np.subtract.at(self.excused, chosen.log[right], np.diff(flat.messages.first)[chosen.topic[right]])
+            right = screen(bodies, flat, chosen, self.sums, self.clock.grid)
+            clean[np.flatnonzero(fit)[right]] = True
+            self.sums.excused -= int(np.diff(flat.messages.first)[chosen.topic[right]].sum())
         return clean
 
     def _silent(self, log: Ints, topic: Ints) -> Iterator[tuple[int, str]]:
@@ -149,12 +117,12 @@ class _Replaying:
     def _closely(self, body: LogBody, topics: Sequence[str]) -> Replay:
         """Judge one process in some topics, one after the other."""
         clock, result = self.clock, Replay(body.process, body.names)
-        marks = self.marks[body.place] if body.place in self.marks else self.bodies.marks.of(body.place)
+        marks = self.bodies.marks.of(body.place)
         attendance = Attendance(body.process, marks, clock.subscriptions)
         for name in topics:
             topic = clock.topics[name]
-            result.excused -= topic.messages
-            view = View(body, attendance, clock, topic, body.topics.get(name), result)
+            self.sums.excused -= topic.messages
+            view = View(body, attendance, clock, topic, body.topics.get(name), result, self.sums)
             _replay_topic(view)
             if self.inspect is not None:
                 self.inspect(view)

@@ -90,13 +90,13 @@ def _check_soundness(view: View, stable: Ints, given: Ints) -> None:
     judged = order[~topic.in_doubt[order]]
     # What a joiner sends may follow, by the state it joined with, what its log never shows. Against a message that
     # may have been in that state, only what no joiner had a part in can be called concurrent.
-    settled, untouched = np.ones(given.size, dtype=bool), np.ones(judged.size, dtype=bool)
+    later, untouched = np.ones(given.size, dtype=bool), np.ones(judged.size, dtype=bool)
     for part in portions(given.size, len(topic.joiners)):
-        settled[part] = view.after_joins(given[part], topic.joiners, last=True).all(axis=0)
+        later[part] = view.after_joins(given[part], topic.joiners, last=True).all(axis=0)
     for part in portions(judged.size, len(topic.joiners)):
         untouched[part] = ~view.after_joins(judged[part], topic.joiners).any(axis=0)
-    found = _premature(view, stable, given[settled], judged)
-    found += _premature(view, stable, given[~settled], judged[untouched])
+    found = _premature(view, stable, given[later], judged)
+    found += _premature(view, stable, given[~later], judged[untouched])
     if found:
         pairs = np.array(found, dtype=np.int64)
         rows, cause = pairs[:, 0], pairs[:, 1]
@@ -150,5 +150,5 @@ def _measure_stability(view: View, log: TopicBody, rows: Ints) -> None:
     use = (since != NO_VALUE) & (log.stable_time != NO_VALUE)
     took = log.stable_time[use] - since[use]
     bins = logarithm(took)
-    view.result.stability_delay.add(took, bins)
-    view.result.timeline.add_stability(view.clock.grid, since[use], log.stable_time[use], bins)
+    view.sums.stability_delay.add(took, bins)
+    view.sums.timeline.add_stability(view.clock.grid, since[use], log.stable_time[use], bins)

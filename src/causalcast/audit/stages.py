@@ -8,7 +8,6 @@ given: a bundle of rows, or the logs of a partition.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import numpy as np
@@ -16,9 +15,10 @@ import pyarrow as pa
 
 from causalcast.audit import direct, lines
 from causalcast.audit.bundles import bundle, split
+from causalcast.audit.columns import Packed, merge, pack
 from causalcast.audit.logs import digest_logs
-from causalcast.audit.parts import Packed, merge, pack
 from causalcast.audit.replay import replay_logs
+from causalcast.audit.state import PARQUET
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -27,16 +27,13 @@ if TYPE_CHECKING:
 
     from causalcast.audit.bundles import Bundle
     from causalcast.audit.clocks import Clock
+    from causalcast.audit.columns import LogColumns
     from causalcast.audit.depot import Box, Depot
-    from causalcast.audit.digests import Bodies
-    from causalcast.audit.logs import LogColumns
 
     Ints: TypeAlias = NDArray[np.int64]
 
     Stage: TypeAlias = Callable[[Iterator[pa.RecordBatch]], Iterator[pa.RecordBatch]]
 
-JSON: Final = 0
-PARQUET: Final = 1
 PIECES: Final = pa.schema(
     [("number", pa.int64()), ("kind", pa.int64()), ("path", pa.string()), ("first", pa.int64()), ("last", pa.int64())]
 )
@@ -65,22 +62,8 @@ BUNDLES: Final = pa.schema([("bundle", pa.binary()), ("places", pa.list_(pa.int6
 PARTS: Final = pa.schema([("process", pa.string()), ("part", pa.binary()), ("group", pa.int64()), ("rows", pa.int64())])
 PART_SCHEMA: Final = "process string, part binary, group long, rows long"
 """A part of a log: a group of a bundle, or a value of its own, with group -1."""
-DIGESTS: Final = pa.schema(
-    [
-        ("processes", pa.list_(pa.string())),
-        ("keys", pa.list_(pa.string())),
-        ("log_index", pa.binary()),
-        ("body", pa.binary()),
-    ]
-)
-DIGEST_SCHEMA: Final = "processes array<string>, keys array<string>, log_index binary, body binary"
-"""Digests of some logs, or nulls and those logs whose digest is there already."""
-BODIES: Final = pa.schema([("body", pa.binary()), ("places", pa.list_(pa.int64()))])
-"""Which logs to replay; all where `places` is null."""
-REPLAYS: Final = pa.schema(
-    [("processes", pa.list_(pa.string())), ("places", pa.list_(pa.int64())), ("result", pa.binary())]
-)
-REPLAY_SCHEMA: Final = "processes array<string>, places array<long>, result binary"
+DIGESTS: Final = pa.schema([("log_index", pa.binary()), ("body", pa.binary())])
+DIGEST_SCHEMA: Final = "log_index binary, body binary"
 TOGETHER: Final = 1_000_000
 """Rows of logs that are digested, and replayed, by one call. A log of more has a call of its own."""
 
@@ -239,12 +222,8 @@ def _packed(held: list[pa.RecordBatch], box: Box) -> Iterator[pa.RecordBatch]:
         yield _row(PARTS, process, box.put(pack(rows)), -1, rows.seq.size)
 
 
-def digest_batches(depot: Depot, known: bytes) -> Stage:
-    """Return the stage that digests the logs of one partition, which holds all parts of each process in it.
-
-    `known` is the token of the keys of digests of an earlier run, by process. A digest is taken over where the log has
-    the same parts as then.
-    """
+def digest_batches(depot: Depot) -> Stage:
+    """Return the stage that digests the logs of one partition, which holds all parts of each process in it."""
 
     def run(batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
         held: dict[str, list[tuple[bytes, int, int]]] = {}
@@ -252,23 +231,12 @@ def digest_batches(depot: Depot, known: bytes) -> Stage:
             columns = (batch.column(name).to_pylist() for name in PARTS.names)
             for process, *part in zip(*columns, strict=True):
                 held.setdefault(process, []).append(tuple(part))
-        keys = {process: _key(held[process]) for process in sorted(held)}
-        earlier: Mapping[str, str] = depot.get(known)
-        same = [process for process, key in keys.items() if earlier.get(process) == key]
-        if same:
-            yield _row(DIGESTS, same, [keys[process] for process in same], None, None)
         with depot.box() as box:
-            for processes in _together({p: held[p] for p in keys if earlier.get(p) != keys[p]}):
+            for processes in _together({p: sorted(held[p]) for p in sorted(held)}):
                 index, body = digest_logs(processes, *_gathered(depot, [held.pop(p) for p in processes]))
-                yield _row(DIGESTS, processes, [keys[p] for p in processes], box.put(index), box.put(body))
+                yield _row(DIGESTS, box.put(index), box.put(body))
 
     return run
-
-
-def _key(parts: list[tuple[bytes, int, int]]) -> str:
-    parts.sort()
-    named = [(token, group) for token, group, _ in parts]
-    return blake2b(repr(named).encode(), digest_size=16).hexdigest()
 
 
 def _together(logs: Mapping[str, list[tuple[bytes, int, int]]]) -> Iterator[list[str]]:
@@ -309,11 +277,8 @@ def replay_batches(depot: Depot, shared: bytes) -> Stage:
         clock: Clock = depot.get(shared)
         with depot.box() as box:
             for batch in batches:
-                for body, places in zip(*(batch.column(name).to_pylist() for name in BODIES.names), strict=True):
-                    bodies: Bodies = depot.get(body)
-                    chosen = np.arange(len(bodies.processes)) if places is None else np.array(places, dtype=np.int64)
-                    result = box.put(replay_logs(bodies, chosen, clock))
-                    yield _row(REPLAYS, [bodies.processes[i] for i in chosen.tolist()], chosen.tolist(), result)
+                for body in batch.column("body").to_pylist():
+                    yield _row(pa.schema([("result", pa.binary())]), box.put(replay_logs(depot.get(body), clock)))
 
     return run
 

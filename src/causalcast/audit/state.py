@@ -6,9 +6,6 @@ by its bytes. A later run reads only what is new. It takes over
 - a piece, if its file has the same size, times and inode as when it was read; or, of plain JSON lines, if its bytes
   have the same fingerprint, so that a file that grew is read from where it ended and a changed one from the first
   piece that changed;
-- the digest of a log, if the log consists of the same pieces;
-- the replay of a process, if its digest, its membership and the clocks of its topics are the same;
-- what is settled, if all that it was made of is still there and the new rows let it be (`settled`, `continued`).
 
 All of it is taken over or done anew, never patched, so the result is that of a full run. The manifest names all that
 counts. It is written to a name of its own and renamed, and only files that no manifest names are removed: a run that
@@ -32,7 +29,6 @@ import pyarrow as pa
 from causalcast.audit import direct, lines
 from causalcast.audit.depot import SUFFIX, place_of
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.stages import JSON, PARQUET
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -40,6 +36,8 @@ if TYPE_CHECKING:
     from causalcast.audit.ingest import Inputs
 
 MANIFEST: Final = "manifest.json"
+JSON: Final = 0
+PARQUET: Final = 1
 _LOCK: Final = "lock"
 _SETTLED: Final = 2 * 10**9
 """Nanoseconds after which a file's times tell that it changed: on some file systems they go in steps of two seconds."""
@@ -76,37 +74,11 @@ class Source(msgspec.Struct):
     pieces: list[Piece]
 
 
-class Digested(msgspec.Struct):
-    """The digest of a process's log; `key` stands for the parts that it was made of.
-
-    `index` and `body` are of many logs: of this one at `place`, which has `share` of all their rows.
-    """
-
-    key: str
-    index: str
-    body: str
-    place: int
-    share: float
-
-
-class Replayed(msgspec.Struct):
-    """The replay of a process; `key` stands for all that it rests on, `place` and `share` are as in `Digested`."""
-
-    key: str
-    result: str = ""
-    place: int = 0
-    share: float = 0.0
-
-
 class Manifest(msgspec.Struct):
     """All that counts of a state folder."""
 
     code: str = ""
     files: dict[str, Source] = {}
-    digests: dict[str, Digested] = {}
-    replays: dict[str, Replayed] = {}
-    settled: str = ""
-    """The token of what is settled, see `settled`; empty where nothing is."""
 
 
 class Planned(msgspec.Struct):
@@ -203,10 +175,6 @@ class State:
         self.manifest.files = files
         return found, others
 
-    def keys(self) -> dict[str, str]:
-        """Return the keys of the digests of earlier runs, by process."""
-        return {process: known.key for process, known in self.manifest.digests.items()}
-
     def commit(self, *, last: bool = False) -> None:
         """Make what was done so far count; with `last`, remove what is not needed any more."""
         if last:
@@ -243,16 +211,6 @@ class State:
             for piece in source.pieces:
                 if piece.token and place_of(piece.token.encode())[0] in sparse:
                     piece.token = ""
-        manifest.digests = {
-            process: known
-            for process, known in manifest.digests.items()
-            if not sparse & {place_of(known.index.encode())[0], place_of(known.body.encode())[0]}
-        }
-        manifest.replays = {
-            process: known
-            for process, known in manifest.replays.items()
-            if place_of(known.result.encode())[0] not in sparse
-        }
 
 
 def _tokens(manifest: Manifest) -> Iterator[tuple[str, float]]:
@@ -261,13 +219,6 @@ def _tokens(manifest: Manifest) -> Iterator[tuple[str, float]]:
         for piece in source.pieces:
             if piece.token:
                 yield piece.token, piece.rows / piece.bundled if piece.bundled else 1.0
-    for digested in manifest.digests.values():
-        yield digested.index, digested.share
-        yield digested.body, digested.share
-    for replayed in manifest.replays.values():
-        yield replayed.result, replayed.share
-    if manifest.settled:
-        yield manifest.settled, 1.0
 
 
 def _boxes(manifest: Manifest) -> set[str]:
@@ -282,7 +233,7 @@ def _make_last(path: Path) -> None:
 def _code() -> str:
     """Return what stands for the code that makes and reads the state."""
     digest = blake2b(f"{np.__version__} {pa.__version__}".encode(), digest_size=16)
-    for path in sorted(Path(__file__).parent.glob("*.py")):
+    for path in sorted(Path(__file__).parents[1].rglob("*.py")):
         digest.update(path.read_bytes())
     return digest.hexdigest()
 

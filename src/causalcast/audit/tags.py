@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
     from causalcast.audit.digests import TopicBody
-    from causalcast.audit.topic_clock import Joiner, TopicClock
+    from causalcast.audit.topic_clock import TopicClock
     from causalcast.audit.view import View
 
     Ints = NDArray[np.int64]
@@ -107,7 +107,7 @@ def _check_cover_of(view: View, rows: Ints, of: Ints, dots: Ints) -> None:
     last = topic.starts[origin] + topic.past[origin, rows[place]] - 1
     if last.size and topic.joiners:
         # A tag may reach what a joiner's message follows by the state it joined with, which no log shows.
-        touched = np.stack([_touched(covered, joiner) for joiner in topic.joiners])
+        touched = np.stack([covered[joiner.origin] >= joiner.first for joiner in topic.joiners])
         keep = np.ones(last.size, dtype=bool)
         for part in portions(last.size, len(topic.joiners)):
             keep[part] = ~(touched[:, place[part]] & ~view.after_joins(last[part], topic.joiners, last=True)).any(
@@ -120,14 +120,6 @@ def _check_cover_of(view: View, rows: Ints, of: Ints, dots: Ints) -> None:
     if short.size:
         cause = cause[cause >= 0]
         view.add("tag-mismatch", short, cause, topic.seq[short], topic.seq[cause], reason=TAG_UNDER)
-
-
-def _touched(covered: Ints, joiner: Joiner) -> Bools:
-    """Return which tags reach a joiner's first message, given how far they reach: origins x tags."""
-    reached: Bools = covered[joiner.origin] >= joiner.first
-    if joiner.since is not None:
-        reached = np.any(covered >= joiner.since[:, None], axis=0)
-    return reached
 
 
 def _covered(topic: TopicClock, rows: Ints, of: Ints, dots: Ints) -> Ints:

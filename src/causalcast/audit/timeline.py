@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from causalcast.audit.events import CRASH, EVICT, JOIN, LEAVE, NO_VALUE, RECOVER
-from causalcast.audit.metrics import Histogram, value_of
+from causalcast.audit.metrics import Histogram, logarithm, value_of
 from causalcast.audit.result import Timeline, Transport
 
 if TYPE_CHECKING:
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
     from causalcast.audit.digests import LogIndex
+    from causalcast.audit.links import Links
 
     Ints = NDArray[np.int64]
 
@@ -39,8 +40,7 @@ _STRIDE: Final = 2 * _BINS
 class Grid:
     """Equal slices of time, in nanoseconds; a width of 0 says that the logs carry no times.
 
-    The width is a power of two: when a trace grows, its slices stay, or two of them become one. `number` slices have
-    something in them.
+    The width is a power of two. `number` slices have something in them.
     """
 
     start: int = 0
@@ -73,14 +73,6 @@ class Grid:
                 last = clusters[high][1]
         width = 1 << ((last - first) // SLICES).bit_length()
         return cls(first, width, (last - first) // width + 1)
-
-    def places(self, other: Grid) -> Ints | None:
-        """Return where each slice of an earlier grid lies in this one, `None` where that is in no slice, or in two."""
-        shift = self.width.bit_length() - other.width.bit_length()
-        if self.start != other.start or shift < 0 or not other.width:
-            return None
-        places: Ints = np.append(np.append(0, (np.arange(SLICES) >> shift) + 1), SLICES + 1)
-        return places
 
     def strangers(self, logs: Iterable[LogIndex]) -> Iterator[str]:
         """Return the processes whose clocks lie wholly outside the grid."""
@@ -129,18 +121,6 @@ class Spread:
         np.add.at(numbers, inverse, np.concatenate((self.numbers, other.numbers)))
         self.keys, self.numbers = keys, numbers
 
-    def subtract(self, part: Spread) -> None:
-        """Take the counts of a part away."""
-        self.add(Spread(part.keys, -part.numbers))
-        left = self.numbers != 0
-        self.keys, self.numbers = self.keys[left], self.numbers[left]
-
-    def moved(self, places: Ints) -> Spread:
-        """Return the same in slices that lie elsewhere."""
-        moved = Spread()
-        moved.add(Spread(places[self.keys // _STRIDE] * _STRIDE + self.keys % _STRIDE, self.numbers))
-        return moved
-
     def quantile(self, share: float) -> tuple[float | None, ...]:
         """Return a quantile of each slice of the grid, in milliseconds; `None` where nothing was measured."""
         found: list[float | None] = []
@@ -185,24 +165,6 @@ class ProcessTimeline:
         self.buffered.add(other.buffered)
         self.wait.merge(other.wait)
 
-    def subtract(self, part: ProcessTimeline) -> None:
-        """Take away what a part measured; the longest wait stays that of the whole."""
-        self.counts -= part.counts
-        self.latency.subtract(part.latency)
-        self.stability.subtract(part.stability)
-        self.buffered.subtract(part.buffered)
-        self.wait.subtract(part.wait)
-
-    def moved(self, places: Ints) -> ProcessTimeline:
-        """Return the same in slices that lie elsewhere."""
-        return ProcessTimeline(
-            counts=moved(self.counts, places),
-            latency=self.latency.moved(places),
-            stability=self.stability.moved(places),
-            buffered=self.buffered.moved(places),
-            wait=self.wait,
-        )
-
     def add_deliveries(self, grid: Grid, sent: Ints, arrived: Ints, bins: NDArray[np.int32]) -> None:
         """Add messages of others, by the broadcaster's time and this process's."""
         self._count("sent", grid.slices(sent))
@@ -215,15 +177,23 @@ class ProcessTimeline:
         self._count("stable", grid.slices(until))
         self.stability.add(Spread.of(grid.slices(since), bins))
 
+    def add_links(self, grid: Grid, links: Links) -> None:
+        """Add sends, receptions, and the waits from reception to delivery."""
+        for what, times in (
+            ("received", links.received),
+            ("released", links.released),
+            ("redundant", links.redundant),
+            ("sends", links.sent),
+        ):
+            self._count(what, grid.slices(times[times != NO_VALUE]))
+        both = (links.received != NO_VALUE) & (links.released != NO_VALUE)
+        took = links.released[both] - links.received[both]
+        bins = logarithm(took)
+        self.wait.add(took, bins)
+        self.buffered.add(Spread.of(grid.slices(links.received[both]), bins))
+
     def _count(self, what: str, slices: Ints) -> None:
         self.counts[COUNTED.index(what)] += np.bincount(slices, minlength=ALL_SLICES)
-
-
-def moved(counts: Ints, places: Ints) -> Ints:
-    """Return the columns of counts by slice, added up where the slices lie now."""
-    found = np.zeros_like(counts)
-    np.add.at(found.T, places, counts.T)
-    return found
 
 
 def summarise(whole: ProcessTimeline, broadcasts: Ints, grid: Grid, logs: Mapping[str, LogIndex]) -> Timeline | None:
@@ -260,7 +230,7 @@ def summarise(whole: ProcessTimeline, broadcasts: Ints, grid: Grid, logs: Mappin
 def transport(whole: ProcessTimeline, logs: Iterable[LogIndex], deliveries: int) -> Transport | None:
     """Return what the logs say of single links, `None` where they say nothing.
 
-    The redundancy is the relative message redundancy of document 000, m / (n - 1) - 1, over all messages:
+    The redundancy is the relative message redundancy of Dias 2020, m / (n - 1) - 1, over all messages:
     receptions for each first one, or sends for each of the `deliveries` where no log has receptions, less one.
     """
     sends = receives = redundant = 0

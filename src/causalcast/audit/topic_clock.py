@@ -12,7 +12,6 @@ if TYPE_CHECKING:
 
     from numpy.typing import NDArray
 
-    from causalcast.audit.left_out import Numbers
     from causalcast.audit.reduction import Predecessors
 
     Ints = NDArray[np.int64]
@@ -22,19 +21,11 @@ NEVER: Final = 2**31 - 1
 
 
 class Joiner(NamedTuple):
-    """An origin that came while others ran: ranks of its first message after its first and its last arrival.
-
-    The last one is row `came` of its log. Where these messages are left out, `since` and `since_last` have the ranks
-    from which on each origin's messages follow them; then `origin` is -1 if none of its own are there.
-    """
+    """An origin that came while others ran: ranks of its first message after its first and its last arrival."""
 
     origin: int
     first: int
     last: int
-    process: str
-    came: int = 0
-    since: Ints | None = None
-    since_last: Ints | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,14 +92,6 @@ class TopicClock:
     def block(self, origin: int) -> slice:
         """Return the rows of one origin's messages."""
         return slice(int(self.starts[origin]), int(self.starts[origin + 1]))
-
-    def ranks_from(self, numbers: Numbers, others: int) -> Ints:
-        """Return the first rank of each origin that is of its number or a higher one; without a number, `others`."""
-        first = np.full(len(self.origins), others, dtype=np.int64)
-        for origin in numbers.keys() & self.place.keys():
-            a = self.place[origin]
-            first[a] = 1 + np.searchsorted(self.counters[self.block(a)], numbers[origin])
-        return first
 
     def locate(self, names: Sequence[str], origin: Ints, counter: Ints) -> Ints:
         """Return the row of each message, -1 where it is not in the universe; `origin` are indices of `names`."""

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
     from causalcast.audit.clocks import Clock
     from causalcast.audit.digests import LogBody, TopicBody
+    from causalcast.audit.measures import Measures
     from causalcast.audit.members import Attendance, Member
     from causalcast.audit.result import FindingKind
     from causalcast.audit.topic_clock import Joiner, TopicClock
@@ -36,19 +37,19 @@ class View:
         topic: TopicClock,
         log: TopicBody | None,
         result: Replay,
+        sums: Measures,
     ) -> None:
         self.names = body.names
         self.clock = clock
         self.topic = topic
         self.log = log
         self.result = result
+        self.sums = sums
         self.process = body.process
         self.member: Member = clock.members[body.process]
         self.arrivals = attendance.arrivals(topic.topic)
         self.spans = attendance.intervals(topic.topic)
         """When it was a member of the topic."""
-        self.dues = clock.left_out.dues.get(topic.topic, {}).get(body.process, ())
-        """What it is entitled to by each stay, where rows that said so are left out."""
         self.own = topic.place.get(body.process, -1)
         self.position = np.zeros(topic.messages, dtype=np.int64)
         self.explicit = False
@@ -134,9 +135,4 @@ class View:
         found: Bools = topic.owner[rows] == joiner[:, None]
         found &= rows - topic.starts[joiner][:, None] + 1 >= rank[:, None]
         found |= topic.past[np.ix_(joiner, rows)] >= rank[:, None]
-        owner = topic.owner[rows]
-        for i, each in enumerate(joiners):
-            since = each.since_last if last else each.since
-            if since is not None:
-                found[i] = rows - topic.starts[owner] + 1 >= since[owner]
         return found

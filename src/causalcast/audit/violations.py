@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
-
-from causalcast.audit.metrics import Histogram
-from causalcast.audit.timeline import ProcessTimeline
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -62,15 +59,6 @@ TAG_OVER: Final = 8
 TAG_UNDER: Final = 9
 TAG_UNKNOWN: Final = 10
 
-_CONCLUSIVE: Final = frozenset(
-    {
-        *((CODE[kind], NO_REASON) for kind in ("causal-order", "fifo-order", "duplicate", "altered")),
-        *((CODE["tag-mismatch"], reason) for reason in (TAG_OVER, TAG_UNDER)),
-        *((CODE["stable-order"], reason) for reason in (TWICE_STABLE, STABLE_BEFORE_DELIVERY, STABLE_OUT_OF_ORDER)),
-        (CODE["not-broadcast"], EARLY_DELIVERY),
-    }
-)
-
 
 @dataclass(frozen=True, slots=True)
 class Violations:
@@ -96,34 +84,12 @@ class Violations:
     def __len__(self) -> int:
         return int(self.message.size)
 
-    @property
-    def conclusive(self) -> bool:
-        """Whether no row to come changes them once each of their messages was delivered by all whom it concerns."""
-        return (self.kind, self.reason) in _CONCLUSIVE and self.origin is None
-
-    def those(self, chosen: Bools) -> Violations:
-        """Return some of them."""
-        columns = ("message", "cause", "at", "cause_at", "root", "origin", "counter", "because")
-        values = ((name, getattr(self, name)) for name in columns)
-        return replace(self, **{name: value[chosen] for name, value in values if value is not None})
-
-    def named(self) -> tuple[Ints, ...]:
-        """Return the messages that are named, -1 for none."""
-        return (self.message, self.cause) if self.because is None else (self.message, self.cause, self.because)
-
 
 @dataclass(slots=True)
 class Replay:
-    """What the replay of one process found and measured."""
+    """The violations of one process."""
 
     process: str
     names: Sequence[str]
     """Those that its body had when it was replayed; the origins of phantoms are indices into them."""
     violations: list[Violations] = field(default_factory=list)
-    latency: Histogram = field(default_factory=Histogram)
-    stability_delay: Histogram = field(default_factory=Histogram)
-    timeline: ProcessTimeline = field(default_factory=ProcessTimeline)
-    excused: int = 0
-    """Messages that it never delivered and was not entitled to, less all messages of the topics it was judged in."""
-    unproven: int = 0
-    """Messages that it never delivered as far as its log shows, which has holes."""

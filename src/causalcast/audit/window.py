@@ -25,20 +25,21 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from causalcast.audit.clocks import build_clock
+from causalcast.audit.columns import merge, select
 from causalcast.audit.events import BROADCAST, JOIN, LAST_MESSAGE_EVENT, SUBSCRIBE
-from causalcast.audit.findings import Case, Collection
+from causalcast.audit.findings import Collection
 from causalcast.audit.logs import digest
-from causalcast.audit.parts import merge, select
-from causalcast.audit.replay import replay
+from causalcast.audit.replay import replay_logs
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from numpy.typing import NDArray
 
+    from causalcast.audit.case import Case
     from causalcast.audit.clocks import Clock
+    from causalcast.audit.columns import LogColumns
     from causalcast.audit.log_findings import LogFinding
-    from causalcast.audit.logs import LogColumns
     from causalcast.audit.result import Finding
     from causalcast.audit.topic_clock import TopicClock
     from causalcast.audit.view import View
@@ -184,10 +185,11 @@ class Window:
         collection = Collection(clock)
         for _, body in digests:
             views: list[View] = []
-            result = replay(body, indices[body.process].marks, clock, views.append)
+            result = replay_logs(body.source, clock, views.append)
             for view in views:
                 self._find_pending(view, pending[view.topic.topic])
-            collection.add(result, indices[body.process].names)
+            for replay in result.found:
+                collection.add(replay)
         frontiers = {name: topic.frontier() for name, topic in pending.items()}
         self.unexplained = [finding.detail for finding in known.findings if self._is_unexplained(finding)]
         cases = [case for case in collection.sample() if not self._is_settled(case, clock)]

@@ -17,9 +17,9 @@ from causalcast.audit.result import PictureEvent, SpaceTime
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from causalcast.audit.case import Case
     from causalcast.audit.clocks import Clock
     from causalcast.audit.digests import LogIndex
-    from causalcast.audit.findings import Case
     from causalcast.audit.result import Role
     from causalcast.audit.topic_clock import TopicClock
 

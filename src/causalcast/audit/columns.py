@@ -1,4 +1,4 @@
-"""Parts of logs: put together where the process is digested, and packed where they must travel in Spark's rows."""
+"""Rows of logs as NumPy columns: the form in which every kernel takes them."""
 
 from __future__ import annotations
 
@@ -7,16 +7,41 @@ from typing import TYPE_CHECKING, TypeAlias
 
 import numpy as np
 
-from causalcast.audit.logs import LogColumns
-
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from numpy.typing import NDArray
 
+    Ints = NDArray[np.int64]
+
 
 Shrunk: TypeAlias = "tuple[int, int] | NDArray[np.int64]"
 """A column as its one value and its length, or in as few bytes as it needs."""
+
+
+@dataclass(frozen=True, slots=True)
+class LogColumns:
+    """Rows of logs, in any order; `n` rows.
+
+    `origin` and `topic` are indices into `names` (-1: none), `peer` holds a name or `None` and only for
+    membership rows. Absent numbers are `NO_VALUE`. `context_rows` lists the rows that carry a tag,
+    `context_ends` where each one's part of `context_origin` and `context_counter` ends.
+    """
+
+    names: Sequence[str]
+    seq: Ints
+    event: NDArray[np.int8]
+    origin: Ints
+    counter: Ints
+    topic: Ints
+    time: Ints
+    payload: Ints
+    overhead: Ints
+    peers: dict[int, str]
+    context_rows: Ints
+    context_ends: Ints
+    context_origin: Ints
+    context_counter: Ints
 
 
 def pack(rows: LogColumns) -> Packed:
