@@ -48,7 +48,7 @@ from benchmarks.report import Case, write
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.audit.digests import LogBody, LogIndex
+    from causalcast.audit.logs.digests import LogBody, LogIndex
 
 TARGET: Final = 3.0
 MILLION: Final = 1_000_000
@@ -75,12 +75,12 @@ _PERIOD: Final = 0.1
 
 def numpy_audit(folder: Path) -> dict[str, Any]:
     """Check a folder of Parquet files in this process, with the audit's kernels and no Spark."""
-    from causalcast.audit.bundles import split  # noqa: PLC0415
-    from causalcast.audit.clocks import build_clock  # noqa: PLC0415 - only the measured process pays for it
+    from causalcast.audit.causality.clock import build_clock  # noqa: PLC0415 - only the measured process pays for it
+    from causalcast.audit.checks.replay import replay_logs  # noqa: PLC0415
     from causalcast.audit.events import EVENT_CODES  # noqa: PLC0415
-    from causalcast.audit.findings import Collection  # noqa: PLC0415
-    from causalcast.audit.logs import digest  # noqa: PLC0415
-    from causalcast.audit.replay import replay_logs  # noqa: PLC0415
+    from causalcast.audit.findings.collection import Collection  # noqa: PLC0415
+    from causalcast.audit.logs.bundles import split  # noqa: PLC0415
+    from causalcast.audit.logs.digesting import digest  # noqa: PLC0415
 
     pa.set_cpu_count(1)
     codes = pa.array(list(EVENT_CODES))

@@ -33,7 +33,7 @@ from causalcast.trace import JsonLinesWriter, TraceEvent
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from causalcast.audit.live import Progress
+    from causalcast.audit.live.watcher import Progress
 
 WRITERS: Final = 3
 ROWS_PER_SECOND: Final = 500

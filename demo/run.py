@@ -15,10 +15,10 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 from rich.text import Text
 
+from causalcast.audit.engine.session import spark_session
 from causalcast.audit.errors import AuditError
 from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import finding_lines, summary_rows, write_report
-from causalcast.audit.session import spark_session
 from demo.processes import DemoError
 from demo.proxy import HIGH_SECONDS, LOW_SECONDS, SLOW, SLOW_FACTOR
 from demo.stage import PAUSE_SECONDS, PAUSED, Outcome, Watcher, perform

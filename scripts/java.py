@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
+from causalcast.audit.engine.session import find_java
 from causalcast.audit.errors import EnvironmentUnusable
-from causalcast.audit.session import find_java
 from install import JAVA, apt_install, pip_install
 
 DEBIAN_PACKAGE = "openjdk-17-jre-headless"

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.audit.session import spark_session
+from causalcast.audit.engine.session import spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

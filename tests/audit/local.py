@@ -7,18 +7,18 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
-from causalcast.audit.bundles import split
-from causalcast.audit.clocks import build_clock
+from causalcast.audit.causality.clock import build_clock
+from causalcast.audit.checks.replay import replay_logs
 from causalcast.audit.events import EVENT_CODES
-from causalcast.audit.findings import Collection
-from causalcast.audit.logs import digest
-from causalcast.audit.replay import replay_logs
+from causalcast.audit.findings.collection import Collection
+from causalcast.audit.logs.bundles import split
+from causalcast.audit.logs.digesting import digest
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from causalcast.audit.case import Case
-    from causalcast.audit.digests import LogBody, LogIndex
+    from causalcast.audit.findings.case import Case
+    from causalcast.audit.logs.digests import LogBody, LogIndex
 
 SCHEMA = pa.schema(
     [

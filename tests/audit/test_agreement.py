@@ -13,7 +13,7 @@ from tests.audit.local import judge
 from tests.audit.oracle import Contradiction, Oracle
 
 if TYPE_CHECKING:
-    from causalcast.audit.case import Case
+    from causalcast.audit.findings.case import Case
 
 Row = dict[str, Any]
 

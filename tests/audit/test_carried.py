@@ -12,9 +12,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from causalcast.audit import clock_stages as stages
+from causalcast.audit.carried import stages
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.outputs import to_json
+from causalcast.audit.findings.outputs import to_json
 from causalcast.audit.pipeline import run_audit
 from causalcast.trace.importers import ClockedEvent, opentelemetry, write_import
 from tests.trace.public_logs import LOGS, folders, items

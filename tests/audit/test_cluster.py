@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 import pyspark
 import pytest
 
-from causalcast.audit.session import find_java
+from causalcast.audit.engine.session import find_java
 from tests.audit.test_trouble import PAIR, lines, log
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ SCRIPT = """
 import json, sys
 from pathlib import Path
 from causalcast.audit.pipeline import run_audit
-from causalcast.audit.session import spark_session
+from causalcast.audit.engine.session import spark_session
 
 trace, out = Path(sys.argv[1]), Path(sys.argv[2])
 with spark_session(sys.argv[3]) as session:

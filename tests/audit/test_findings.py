@@ -9,21 +9,22 @@ from typing import TYPE_CHECKING, Any
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import findings, findings_file
-from causalcast.audit.bundles import split
-from causalcast.audit.clocks import build_clock
-from causalcast.audit.findings import SAMPLE, Case, Collection
-from causalcast.audit.findings_file import FindingsFile
-from causalcast.audit.logs import digest
-from causalcast.audit.replay import replay_logs
-from causalcast.audit.violations import KINDS
+from causalcast.audit.causality.clock import build_clock
+from causalcast.audit.checks.replay import replay_logs
+from causalcast.audit.checks.violations import KINDS
+from causalcast.audit.findings import collection as findings
+from causalcast.audit.findings import file as findings_file
+from causalcast.audit.findings.collection import SAMPLE, Case, Collection
+from causalcast.audit.findings.file import FindingsFile
+from causalcast.audit.logs.bundles import split
+from causalcast.audit.logs.digesting import digest
 from tests.audit.local import judge, table
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from causalcast.audit.clocks import Clock
-    from causalcast.audit.violations import Replay
+    from causalcast.audit.causality.clock import Clock
+    from causalcast.audit.checks.violations import Replay
 
 
 def replays(processes: int) -> tuple[Clock, list[Replay]]:

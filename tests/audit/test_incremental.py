@@ -17,8 +17,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import depot, ingest, intake, pipeline, stages, state
+from causalcast.audit import ingest, intake, pipeline, stages, state
 from causalcast.audit import lines as odd_lines
+from causalcast.audit.engine import depot
 from causalcast.audit.errors import BoxDamaged, InputUnusable
 from causalcast.audit.pipeline import run_audit
 from tests.audit import unsparked

@@ -6,7 +6,9 @@ import random
 
 import pytest
 
-from causalcast.audit import clocks, ranges, tags
+from causalcast.audit import arrays as ranges
+from causalcast.audit.causality import clock as clocks
+from causalcast.audit.checks import tags
 from tests.audit.churn import Churn, Row
 from tests.audit.histories import mutate
 from tests.audit.local import judge

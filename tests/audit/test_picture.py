@@ -8,12 +8,12 @@ from xml.etree import ElementTree
 import pytest
 from rich.cells import cell_len
 
-from causalcast.audit.bundles import split
-from causalcast.audit.clocks import build_clock
-from causalcast.audit.logs import digest
-from causalcast.audit.picture import NEVER, draw_svg, draw_text, shorten, visible
+from causalcast.audit.causality.clock import build_clock
+from causalcast.audit.findings.witness import Witness
+from causalcast.audit.logs.bundles import split
+from causalcast.audit.logs.digesting import digest
+from causalcast.audit.report.picture import NEVER, draw_svg, draw_text, shorten, visible
 from causalcast.audit.result import PictureEvent, SpaceTime
-from causalcast.audit.witness import Witness
 from tests.audit.local import judge, table
 
 SVG = "{http://www.w3.org/2000/svg}"

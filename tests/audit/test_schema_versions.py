@@ -11,9 +11,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from causalcast.audit import files, pipeline
-from causalcast.audit.depot import Depot
+from causalcast.audit.engine.depot import Depot
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.live import Watcher
+from causalcast.audit.live.watcher import Watcher
 from causalcast.audit.pipeline import run_audit
 from causalcast.cli import app
 from causalcast.trace import JsonLinesWriter, ParquetWriter, TraceEvent

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.audit import daemon, pipeline, session
+from causalcast.audit import pipeline
+from causalcast.audit.engine import daemon, session
 from causalcast.audit.errors import AuditError, EnvironmentUnusable, InputUnusable
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from causalcast.audit import direct, files, ingest, lines, pipeline
-from causalcast.audit.depot import Depot
+from causalcast.audit.engine.depot import Depot
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.pipeline import run_audit
 from tests.audit.test_trouble import PAIR, log

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pytest
 
-from causalcast.audit.bundles import split
-from causalcast.audit.clocks import build_clock
-from causalcast.audit.logs import digest
-from causalcast.audit.measures import Measures
-from causalcast.audit.replay import replay_logs
-from causalcast.audit.timeline import SLICES, ProcessTimeline, summarise, transport
+from causalcast.audit.causality.clock import build_clock
+from causalcast.audit.checks.replay import replay_logs
+from causalcast.audit.logs.bundles import split
+from causalcast.audit.logs.digesting import digest
+from causalcast.audit.measures.sums import Measures
+from causalcast.audit.measures.timeline import SLICES, ProcessTimeline, summarise, transport
 from tests.audit.local import table
 
 if TYPE_CHECKING:

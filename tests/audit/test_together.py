@@ -8,12 +8,13 @@ from unittest import mock
 
 import numpy as np
 
-from causalcast.audit import plain, replay
-from causalcast.audit.bundles import bundle
-from causalcast.audit.clocks import build_clock
-from causalcast.audit.logs import digest, digest_logs
-from causalcast.audit.measures import Measures
-from causalcast.audit.replay import replay_logs
+from causalcast.audit.causality import many_topics as plain
+from causalcast.audit.causality.clock import build_clock
+from causalcast.audit.checks import replay
+from causalcast.audit.checks.replay import replay_logs
+from causalcast.audit.logs.bundles import bundle
+from causalcast.audit.logs.digesting import digest, digest_logs
+from causalcast.audit.measures.sums import Measures
 from tests.audit.churn import Churn
 from tests.audit.histories import mutate
 from tests.audit.local import judge, table
@@ -21,8 +22,8 @@ from tests.audit.local import judge, table
 if TYPE_CHECKING:
     import pytest
 
-    from causalcast.audit.digests import LogBody, LogIndex
-    from causalcast.audit.violations import Replay
+    from causalcast.audit.checks.violations import Replay
+    from causalcast.audit.logs.digests import LogBody, LogIndex
 
 Row = dict[str, Any]
 

@@ -13,16 +13,16 @@ import pyarrow.parquet as pq
 import pytest
 
 from causalcast.audit import direct, files, ingest, pipeline
-from causalcast.audit.clocks import build_clock
+from causalcast.audit.causality.clock import build_clock
+from causalcast.audit.checks.replay import replay_logs
 from causalcast.audit.columns import LogColumns
-from causalcast.audit.depot import Depot
+from causalcast.audit.engine.depot import Depot
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.events import BROADCAST, DELIVER, NO_VALUE
 from causalcast.audit.files import MAX_LINE
-from causalcast.audit.logs import digest
-from causalcast.audit.outputs import to_json
+from causalcast.audit.findings.outputs import to_json
+from causalcast.audit.logs.digesting import digest
 from causalcast.audit.pipeline import run_audit
-from causalcast.audit.replay import replay_logs
 from tests.audit.local import judge
 
 if TYPE_CHECKING:

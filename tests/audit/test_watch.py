@@ -11,9 +11,9 @@ import pytest
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.files import WATCH_STATE
 from causalcast.audit.ingest import find_inputs
-from causalcast.audit.live import Watcher
+from causalcast.audit.live.tail import whole_lines
+from causalcast.audit.live.watcher import Watcher
 from causalcast.audit.pipeline import run_audit
-from causalcast.audit.tail import whole_lines
 from causalcast.cli.watch import _verdict
 from tests.audit.test_trouble import PAIR, lines, log
 

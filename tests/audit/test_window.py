@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING, Any
 
-from causalcast.audit.bundles import split
-from causalcast.audit.window import Window
+from causalcast.audit.live.window import Window
+from causalcast.audit.logs.bundles import split
 from tests.audit.churn import Churn
 from tests.audit.histories import mutate
 from tests.audit.local import judge, table

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
+from causalcast.audit.engine.session import spark_session
 from causalcast.audit.pipeline import run_audit
-from causalcast.audit.session import spark_session
 from causalcast.cli.audit import print_result
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -10,17 +10,17 @@ import pyarrow as pa
 
 from causalcast.audit import files, state
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.notes import MAX_NOTED, place_of_row
+from causalcast.audit.findings.notes import MAX_NOTED, place_of_row
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from pyspark.sql import DataFrame, Observation, SparkSession
 
-    from causalcast.audit.depot import Depot
-    from causalcast.audit.digests import Indices, LogIndex
+    from causalcast.audit.engine.depot import Depot
     from causalcast.audit.ingest import BadRows, Inputs
-    from causalcast.audit.log_findings import LogFinding
+    from causalcast.audit.logs.digests import Indices, LogIndex
+    from causalcast.audit.logs.faults import LogFinding
 
 MOST_LEFT: Final = 20_000
 """Lines, of all files together, up to which they are left to Spark by themselves."""
@@ -152,7 +152,10 @@ class Intake:
         from pyspark.sql import Observation  # noqa: PLC0415
         from pyspark.sql import functions as F  # noqa: N812, PLC0415
 
-        from causalcast.audit import ingest, stages  # noqa: PLC0415
+        from causalcast.audit import (  # noqa: PLC0415
+            ingest,
+            stages,
+        )
 
         if not self._any_by_spark:
             return None

@@ -9,22 +9,22 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit import files, stages, state
-from causalcast.audit.carried import add_carried, check_carried, find_carried
-from causalcast.audit.clocks import build_clock
-from causalcast.audit.depot import Depot
+from causalcast.audit.carried.check import add_carried, check_carried, find_carried
+from causalcast.audit.causality.clock import build_clock
+from causalcast.audit.engine.depot import Depot
+from causalcast.audit.engine.session import spark_session
 from causalcast.audit.errors import AuditError, BoxDamaged, FolderNotShared, InputUnusable
+from causalcast.audit.findings.judged import Judged
+from causalcast.audit.findings.notes import bad_row_findings, unfinished_findings
+from causalcast.audit.findings.outputs import FINDINGS, write_outputs
 from causalcast.audit.intake import Intake
-from causalcast.audit.judgement import Judged
-from causalcast.audit.notes import bad_row_findings, unfinished_findings
-from causalcast.audit.outputs import FINDINGS, write_outputs
-from causalcast.audit.session import spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from pyspark.sql import DataFrame
 
-    from causalcast.audit.digests import LogIndex
+    from causalcast.audit.logs.digests import LogIndex
     from causalcast.audit.result import AuditResult
 
 STATE: Final = ".state"

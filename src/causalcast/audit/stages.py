@@ -14,10 +14,10 @@ import numpy as np
 import pyarrow as pa
 
 from causalcast.audit import direct, lines
-from causalcast.audit.bundles import bundle, split
+from causalcast.audit.checks.replay import replay_logs
 from causalcast.audit.columns import Packed, merge, pack
-from causalcast.audit.logs import digest_logs
-from causalcast.audit.replay import replay_logs
+from causalcast.audit.logs.bundles import bundle, split
+from causalcast.audit.logs.digesting import digest_logs
 from causalcast.audit.state import PARQUET
 
 if TYPE_CHECKING:
@@ -25,10 +25,10 @@ if TYPE_CHECKING:
 
     from numpy.typing import NDArray
 
-    from causalcast.audit.bundles import Bundle
-    from causalcast.audit.clocks import Clock
+    from causalcast.audit.causality.clock import Clock
     from causalcast.audit.columns import LogColumns
-    from causalcast.audit.depot import Box, Depot
+    from causalcast.audit.engine.depot import Box, Depot
+    from causalcast.audit.logs.bundles import Bundle
 
     Ints: TypeAlias = NDArray[np.int64]
 

@@ -27,7 +27,7 @@ import numpy as np
 import pyarrow as pa
 
 from causalcast.audit import direct, lines
-from causalcast.audit.depot import SUFFIX, place_of
+from causalcast.audit.engine.depot import SUFFIX, place_of
 from causalcast.audit.errors import InputUnusable
 
 if TYPE_CHECKING:
@@ -233,7 +233,7 @@ def _make_last(path: Path) -> None:
 def _code() -> str:
     """Return what stands for the code that makes and reads the state."""
     digest = blake2b(f"{np.__version__} {pa.__version__}".encode(), digest_size=16)
-    for path in sorted(Path(__file__).parents[1].rglob("*.py")):
+    for path in sorted(Path(__file__).parent.rglob("*.py")):
         digest.update(path.read_bytes())
     return digest.hexdigest()
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 def draw(replay: Replay, violation: Violation | None, console: Console) -> str:
     """The picture as text for this console."""
-    from causalcast.audit.picture import draw_text  # noqa: PLC0415 - most commands draw nothing
+    from causalcast.audit.report.picture import draw_text  # noqa: PLC0415 - most commands draw nothing
 
     return draw_text(picture(replay, violation), min(console.width, 120))
 

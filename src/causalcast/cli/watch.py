@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from rich.console import Console
 
-    from causalcast.audit.live import Progress
+    from causalcast.audit.live.watcher import Progress
 
 
 def watch(
@@ -57,7 +57,7 @@ def watch(
     if missing:
         raise CommandError(f"watch needs {', '.join(missing)}: run pip install 'causalcast[audit]'", EXIT_ENVIRONMENT)
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark
-    from causalcast.audit.live import Watcher  # noqa: PLC0415
+    from causalcast.audit.live.watcher import Watcher  # noqa: PLC0415
 
     screen = _Screen(stderr_console())
 

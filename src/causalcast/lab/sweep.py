@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
-from causalcast.audit.session import spark_session
+from causalcast.audit.engine.session import spark_session
 from causalcast.lab import records
 from causalcast.lab.metrics import AUDIT
 from causalcast.lab.task import Failure, execute

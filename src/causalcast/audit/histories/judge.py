@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 import pyarrow as pa
 
-from causalcast.audit.depot import Depot
+from causalcast.audit.engine.depot import Depot
+from causalcast.audit.engine.session import spark_session
 from causalcast.audit.graph import circle
 from causalcast.audit.histories.guarantees import CC, DEMANDS_SCHEMA, GUARANTEES, MW, ROWS, demand_batches, demands
 from causalcast.audit.histories.lists import list_orders
@@ -27,7 +28,6 @@ from causalcast.audit.histories.reading import Loaded, load_history
 from causalcast.audit.histories.resolve import Past, Resolved, past_of, resolve
 from causalcast.audit.histories.result import HistoryFinding, HistoryResult, Judgement, Unjudged, Verdict
 from causalcast.audit.histories.words import Words
-from causalcast.audit.session import spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, Any, Final
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup, escape
 
-from causalcast.audit.picture import SVG_DARK, SVG_LIGHT, SVG_STYLE, draw_svg, draw_text, visible
 from causalcast.audit.report.charts import CHARTS, draw_chart
 from causalcast.audit.report.groups import Group, group_findings
+from causalcast.audit.report.picture import SVG_DARK, SVG_LIGHT, SVG_STYLE, draw_svg, draw_text, visible
 from causalcast.audit.report.words import clip, count, elapsed, percent, plural, quantity
 
 if TYPE_CHECKING:
@@ -114,7 +114,7 @@ def _render(result: AuditResult, limits: _Limits) -> str:
 
 
 def _asset(name: str) -> str:
-    return (files("causalcast.audit") / "templates" / name).read_text("utf-8")
+    return (files("causalcast.audit.report") / "templates" / name).read_text("utf-8")
 
 
 def _style() -> str:
@@ -129,7 +129,7 @@ def _style() -> str:
 
 def _environment(text: int) -> Environment:
     templates = Environment(
-        loader=PackageLoader("causalcast.audit"),
+        loader=PackageLoader("causalcast.audit.report"),
         autoescape=True,
         finalize=_finalize,
         undefined=StrictUndefined,

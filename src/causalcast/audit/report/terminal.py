@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from rich.table import Table
 from rich.text import Text
 
-from causalcast.audit.picture import draw_text, visible
+from causalcast.audit.report.picture import draw_text, visible
 from causalcast.audit.report.words import clip, count, quantity
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from causalcast.audit.picture import visible
+from causalcast.audit.report.picture import visible
 
 if TYPE_CHECKING:
     from causalcast.audit.result import FindingKind

@@ -1,0 +1,1 @@
+"""Checks of the clocks that traces carry."""

@@ -1,0 +1,1 @@
+"""The properties, P1 to P6."""

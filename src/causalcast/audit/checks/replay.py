@@ -1,0 +1,145 @@
+"""Logs judged against the clock: the *replay* stage, pure NumPy.
+
+What is plainly right is found for many processes and topics at once. The rest is judged topic by topic.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from causalcast.audit.arrays import keys_of, places
+from causalcast.audit.checks.entitlement import entitle
+from causalcast.audit.checks.integrity import check_payloads, place_deliveries
+from causalcast.audit.checks.order import check_order, check_undelivered
+from causalcast.audit.checks.screening import Chosen, screen
+from causalcast.audit.checks.stability import check_stability
+from causalcast.audit.checks.tags import check_tags
+from causalcast.audit.checks.view import View
+from causalcast.audit.checks.violations import Replay
+from causalcast.audit.events import SUBSCRIBE, UNSUBSCRIBE
+from causalcast.audit.logs.membership import Attendance
+from causalcast.audit.measures.sums import Measures
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from numpy.typing import NDArray
+
+    from causalcast.audit.causality.clock import Clock
+    from causalcast.audit.logs.digests import Bodies, LogBody
+
+    Ints = NDArray[np.int64]
+    Bools = NDArray[np.bool_]
+
+
+@dataclass(frozen=True, slots=True)
+class Replays:
+    """The replays of some logs: the processes with violations, and the measures of all."""
+
+    found: list[Replay]
+    sums: Measures
+
+
+def replay_logs(bodies: Bodies, clock: Clock, inspect: Callable[[View], None] | None = None) -> Replays:
+    """Judge logs in every topic of the clock; `inspect` is shown each process in each topic once it is judged."""
+    return _Replaying(bodies, clock, inspect).run()
+
+
+class _Replaying:
+    def __init__(self, bodies: Bodies, clock: Clock, inspect: Callable[[View], None] | None) -> None:
+        self.bodies = bodies
+        self.chosen = np.arange(len(bodies.processes))
+        self.clock = clock
+        self.inspect = inspect
+        # A process is excused from every message, but in the topics that it is judged in.
+        self.sums = Measures(excused=clock.messages * len(bodies.processes))
+
+    def run(self) -> Replays:
+        bodies = self.bodies
+        if bodies.links is not None:
+            self.sums.timeline.add_links(self.clock.grid, bodies.links)
+        sections = np.arange(bodies.topic.size)
+        log = np.repeat(self.chosen, np.diff(bodies.sections))
+        clean = np.zeros(sections.size, dtype=bool) if self.inspect else self._screen(sections, log)
+        closer: dict[int, set[str]] = {}
+        for place, code in zip(log[~clean].tolist(), bodies.topic[sections[~clean]].tolist(), strict=True):
+            closer.setdefault(place, set()).add(self._names[code])
+        for place, topic in self._silent(log, bodies.topic[sections]):
+            closer.setdefault(place, set()).add(topic)
+        found = (self._closely(bodies.log(place), sorted(topics)) for place, topics in sorted(closer.items()))
+        return Replays([replay for replay in found if replay.violations], self.sums)
+
+    @cached_property
+    def _names(self) -> list[str]:
+        """The names of topics by their codes, the last that of none."""
+        return [*self.bodies.names, ""]
+
+    def _screen(self, sections: Ints, log: Ints) -> Bools:
+        """Return which sections need no closer look."""
+        bodies = self.bodies
+        clean = np.zeros(sections.size, dtype=bool)
+        quiet = (np.diff(bodies.tag_starts) == 0) & (np.diff(bodies.stable_starts) == 0)
+        for flat in self.clock.flat:
+            numbers = np.array([flat.number.get(name, -1) for name in self._names], dtype=np.int64)
+            topic = numbers[bodies.topic[sections]]
+            fit = (topic >= 0) & quiet[sections]
+            fit[fit] = ~flat.stability[topic[fit]]
+            if not fit.any():
+                continue
+            chosen = Chosen(sections[fit], log[fit], topic[fit])
+            right = screen(bodies, flat, chosen, self.sums, self.clock.grid)
+            clean[np.flatnonzero(fit)[right]] = True
+            self.sums.excused -= int(np.diff(flat.messages.first)[chosen.topic[right]].sum())
+        return clean
+
+    def _silent(self, log: Ints, topic: Ints) -> Iterator[tuple[int, str]]:
+        """Yield the logs and topics of which they were members, or may have been, and of which they say nothing."""
+        marks, clock = self.bodies.marks, self.clock
+        if not clock.subscriptions:
+            number = np.bincount(log, minlength=len(self.bodies.processes))
+            for place in self.chosen[number[self.chosen] < len(clock.topics)].tolist():
+                mine = {self._names[code] for code in topic[log == place].tolist()}
+                yield from ((place, name) for name in clock.topics if name not in mine)
+            return
+        sizes = marks.starts[self.chosen + 1] - marks.starts[self.chosen]
+        at, who = places(marks.starts[self.chosen], sizes), np.repeat(self.chosen, sizes)
+        told = (marks.event[at] == SUBSCRIBE) | (marks.event[at] == UNSUBSCRIBE)
+        who, about = who[told], marks.topic[at[told]]
+        both = keys_of(np.concatenate((who, log)), np.concatenate((about, topic)))
+        for i in np.flatnonzero(~np.isin(both[: who.size], both[who.size :])).tolist():
+            if (name := self._names[about[i]]) in clock.topics:
+                yield int(who[i]), name
+
+    def _closely(self, body: LogBody, topics: Sequence[str]) -> Replay:
+        """Judge one process in some topics, one after the other."""
+        clock, result = self.clock, Replay(body.process, body.names)
+        marks = self.bodies.marks.of(body.place)
+        attendance = Attendance(body.process, marks, clock.subscriptions)
+        for name in topics:
+            topic = clock.topics[name]
+            self.sums.excused -= topic.messages
+            view = View(body, attendance, clock, topic, body.topics.get(name), result, self.sums)
+            _replay_topic(view)
+            if self.inspect is not None:
+                self.inspect(view)
+        return result
+
+
+def _replay_topic(view: View) -> None:
+    """Run the checks; each adds to the result."""
+    if view.log is not None:
+        place_deliveries(view, view.log)
+    if view.position.size and int(view.position.max()) < 2**31:
+        view.position = view.position.astype(np.int32)
+    entitle(view)
+    check_order(view, view.position, stable=False)
+    check_undelivered(view)
+    if view.log is not None:
+        check_payloads(view, view.log)
+        check_tags(view, view.log)
+    if view.topic.stability:
+        check_stability(view)

@@ -1,0 +1,1 @@
+"""Where the stages run: this process, or Spark."""

@@ -1,0 +1,50 @@
+"""One violation, with the rows that its picture is drawn from."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from causalcast.audit.checks.violations import KINDS, PROPERTY
+from causalcast.audit.result import Finding, FindingKind
+
+
+@dataclass(frozen=True, slots=True)
+class Case:
+    """One violation with the places a witness needs: rows of the topic's clock and of the process's log."""
+
+    kind: FindingKind
+    process: str | None
+    topic: str
+    message: str | None
+    cause: str | None
+    row: int
+    cause_row: int
+    at: int
+    cause_at: int
+    root: bool
+    detail: str
+    effect_row: int = -1
+    effect_at: int = 0
+    culprit: str | None = None
+    explains: int = 0
+
+    @property
+    def order(self) -> tuple[Any, ...]:
+        """Roots first, then by kind, then where it happened."""
+        place = (self.process or "", self.at, self.message or "", self.cause or "")
+        return (not self.root, KINDS.index(self.kind), *place)
+
+    def finding(self) -> Finding:
+        """Return the finding, without its picture."""
+        return Finding(
+            property=PROPERTY[self.kind],
+            kind=self.kind,
+            process=self.process,
+            message=self.message,
+            cause=self.cause,
+            detail=self.detail,
+            root=self.root,
+            culprit=self.culprit,
+            explains=self.explains,
+        )

@@ -1,0 +1,86 @@
+"""The Parquet file with all findings: those of the logs, then process by process, by topic, kind and row."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from causalcast.audit.checks.violations import PROPERTY
+from causalcast.audit.findings.outputs import unfinished
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+    from types import TracebackType
+
+    from causalcast.audit.findings.case import Case
+
+SCHEMA: Final = pa.schema(
+    [
+        ("property", pa.string()),
+        ("kind", pa.string()),
+        ("process", pa.string()),
+        ("topic", pa.string()),
+        ("message", pa.string()),
+        ("cause", pa.string()),
+        ("seq", pa.int64()),
+        ("cause_seq", pa.int64()),
+        ("root", pa.bool_()),
+        ("culprit", pa.string()),
+        ("detail", pa.string()),
+    ]
+)
+AT_ONCE: Final = 20_000
+"""Rows that are written at once."""
+
+
+def as_table(cases: Sequence[Case]) -> pa.Table:
+    """Return the rows of some findings."""
+    rows = {
+        "property": [PROPERTY[case.kind] for case in cases],
+        "kind": [case.kind for case in cases],
+        "process": [case.process for case in cases],
+        "topic": [case.topic or None for case in cases],
+        "message": [case.message for case in cases],
+        "cause": [case.cause for case in cases],
+        "seq": [case.at or None for case in cases],
+        "cause_seq": [case.cause_at or None for case in cases],
+        "root": [case.root for case in cases],
+        "culprit": [case.culprit for case in cases],
+        "detail": [case.detail for case in cases],
+    }
+    return pa.table(rows, schema=SCHEMA)
+
+
+class FindingsFile:
+    """Writes the file, whole or not at all."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._unwritten: list[Case] = []
+        self._writer = pq.ParquetWriter(unfinished(path), SCHEMA, compression="zstd")
+
+    def __enter__(self) -> FindingsFile:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        with self._writer:
+            if kind is not None:
+                return
+            self._write_out()
+        unfinished(self._path).replace(self._path)
+
+    def add(self, cases: Sequence[Case]) -> None:
+        """Add findings, in their order."""
+        self._unwritten += cases
+        if len(self._unwritten) >= AT_ONCE:
+            self._write_out()
+
+    def _write_out(self) -> None:
+        cases, self._unwritten = self._unwritten, []
+        if cases:
+            self._writer.write_table(as_table(cases))

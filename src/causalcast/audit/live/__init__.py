@@ -1,0 +1,1 @@
+"""Watching traces that are being written."""
