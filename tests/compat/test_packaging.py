@@ -1,0 +1,120 @@
+"""Every way to build the package gives a version that an installer can order, and a package that is complete."""
+
+from __future__ import annotations
+
+import email
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tomllib
+import zipfile
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.version import Version
+
+import causalcast
+from scripts.package_metadata import NEXT_RELEASE, REPOSITORY_VARIABLE, repository, version
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+def call(folder, *command, **variables):
+    done = subprocess.run(command, cwd=folder, env=os.environ | variables, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def git(folder, *arguments, when="2027-01-02T03:04:05Z"):
+    author = ("-c", "user.name=test", "-c", "user.email=test@example.org")
+    return call(folder, "git", *author, *arguments, GIT_COMMITTER_DATE=when, GIT_CONFIG_GLOBAL=os.devnull)
+
+
+@pytest.fixture
+def clone(tmp_path, monkeypatch):
+    monkeypatch.delenv(REPOSITORY_VARIABLE, raising=False)
+    folder = tmp_path / "clone"
+    folder.mkdir()
+    for name in (".gitattributes", ".git_archival.txt", "pyproject.toml", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, folder)
+    git(folder, "init")
+    git(folder, "add", ".")
+    git(folder, "commit", "-m", "First")
+    return folder
+
+
+def test_a_later_commit_has_a_higher_version_and_a_release_the_highest(clone):
+    first = version(clone)
+    git(clone, "commit", "--allow-empty", "-m", "Second", when="2027-01-01T23:00:00-08:00")
+    second = version(clone)
+    git(clone, "tag", f"v{NEXT_RELEASE}")
+    assert Version("0.1.0") < Version(first) < Version(second) < Version(version(clone)) == Version(NEXT_RELEASE)
+
+
+@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="an archive's .git_archival.txt is filled in already")
+def test_an_archive_and_a_shallow_clone_have_the_version_of_their_commit(clone, tmp_path):
+    git(clone, "archive", "-o", tmp_path / "source.zip", "HEAD")
+    git(tmp_path, "clone", "--depth=1", clone.as_uri(), "shallow")
+    wanted = version(clone)
+    shutil.unpack_archive(tmp_path / "source.zip", clone / "vendored")
+    git(clone, "commit", "--allow-empty", "-m", "Of the project around the archive")
+    assert version(clone / "vendored") == version(tmp_path / "shallow") == wanted != version(clone)
+    shutil.rmtree(clone / ".git")
+    assert version(clone) == f"{NEXT_RELEASE}.dev0"
+
+
+@pytest.mark.parametrize(
+    "remote", ["https://me:secret@example.org/a/b.git", "git@example.org:a/b.git", "ssh://git@example.org:22/a/b/"]
+)
+def test_links_come_from_the_remote_without_its_credentials(clone, remote):
+    assert repository(clone) is None
+    git(clone, "remote", "add", "origin", remote)
+    assert repository(clone) == "https://example.org/a/b"
+
+
+def test_a_wheel_built_from_the_source_distribution_is_complete(clone, tmp_path):
+    for name in ("src", "scripts"):
+        shutil.copytree(ROOT / name, clone / name, ignore=shutil.ignore_patterns("__pycache__"))
+    git(clone, "remote", "add", "origin", "https://example.org/a/b")
+    build = (sys.executable, "-m", "hatchling", "build", "-d", tmp_path, "-t")
+    call(clone, *build, "sdist")
+    shutil.unpack_archive(next(tmp_path.glob("*.tar.gz")), tmp_path / "source", filter="data")
+    call(next((tmp_path / "source").iterdir()), *build, "wheel")
+    site = tmp_path / "site"
+    with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
+        wheel.extractall(site)
+
+    metadata = email.message_from_string(next(site.glob("*/METADATA")).read_text(encoding="utf-8"))
+    assert (metadata["License-Expression"], metadata["License"]) == ("Apache-2.0", None)
+    assert "Source, https://example.org/a/b" in metadata.get_all("Project-URL")
+    assert metadata.get_payload().count("](") == metadata.get_payload().count("](https://") > 0
+
+    def installed(*arguments):
+        return call(tmp_path, sys.executable, "-m", "causalcast", *arguments, PYTHONPATH=str(site))
+
+    assert installed("--version") == f"causalcast {version(clone)}\n"
+    assert all(each["results"] for each in json.loads(installed("lab", "list", "--json"))["experiments"])
+    assert json.loads(installed("lab", "show", "choosing", "--json"))["cells"]
+    assert json.loads(installed("lab", "compare", "--all", "--json"))["summary"]["met"] > 0
+
+
+def test_the_command_and_the_package_name_one_version(tmp_path):
+    assert call(tmp_path, sys.executable, "-m", "causalcast", "--version") == f"causalcast {causalcast.__version__}\n"
+
+
+@pytest.mark.parametrize(("file", "left_out"), [("constraints.txt", ()), ("constraints-oldest.txt", ("dev", "docs"))])
+def test_every_requirement_is_pinned_within_its_range(file, left_out):
+    lines = [Requirement(line) for line in (ROOT / file).read_text().splitlines() if not line.startswith("#")]
+    assert not any(line.url for line in lines)
+    pins = {line.name: str(line.specifier).removeprefix("==") for line in lines}
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    extras = [
+        each for name, extra in project["optional-dependencies"].items() if name not in left_out for each in extra
+    ]
+    for wanted in map(Requirement, [*project["dependencies"], *extras]):
+        if wanted.name != "causalcast":
+            assert wanted.name in pins, "run scripts/pins.py --keep"
+            assert pins[wanted.name] in wanted.specifier
