@@ -1,0 +1,185 @@
+"""New lines of the JSON lines files in a folder, while others write and rotate them.
+
+A file is known by its first row, not by its name or inode. So its offset stays with its content when it is renamed,
+copied or compressed, and a file that was truncated is a new one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import zlib
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import msgspec
+
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.reading import rotation, storage, text
+from causalcast.audit.reading.formats import HEAD, TRACE_NAME, File, sniff
+from causalcast.audit.reading.json_rows import parsed
+from causalcast.audit.reading.sources import find_inputs
+from causalcast.audit.reading.values import Refused
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+BYTES_PER_STEP: Final = 8 * 2**20
+"""Of one file, in one step: the memory of a step is bounded by this and the number of files."""
+_CHECKED: Final = 256
+"""Bytes before an offset that must be unchanged for a file to be read on."""
+
+
+class Lines(NamedTuple):
+    """Whole lines of a file, and the number of its lines before them."""
+
+    path: str
+    data: bytes
+    before: int
+
+
+class _Position(msgspec.Struct, array_like=True):
+    log: str
+    offset: int = 0
+    lines: int = 0
+    checksum: int = 0
+
+
+class _Offsets(msgspec.Struct):
+    positions: dict[str, _Position] = {}
+    """By the hash of a file's first row."""
+    done: dict[str, storage.Look] = {}
+    """Files that were read to their end, as they looked then."""
+
+
+def poll(folder: Path, offsets: str) -> tuple[list[Lines], str]:
+    """Return the whole lines that are new since `offsets` (empty at first), and the offsets behind them.
+
+    A line without its end waits. So does a file that cannot be read now: it may be half compressed. See `unread`.
+
+    Raises:
+        InputUnusable: the folder cannot be listed.
+    """
+    state = _decoded(offsets)
+    looks = {
+        storage.canonical(entry.path): entry.look
+        for entry in storage.listing(folder)
+        if entry.look is not None
+        and TRACE_NAME.fullmatch(entry.path)
+        and not any(name.startswith((".", "_")) for name in entry.below)
+    }
+    state.done = {path: look for path, look in state.done.items() if looks.get(path) == look}
+    logs: dict[str, list[File]] = {rotation.log_of(path): [] for path in looks if path not in state.done}
+    for path, look in looks.items():
+        if (log := logs.get(rotation.log_of(path))) is not None:
+            with contextlib.suppress(InputUnusable):
+                seen = sniff(path, look)
+                if seen.file.form == "lines" and not (seen.empty or seen.foreign):
+                    log.append(seen.file)
+    found: list[Lines] = []
+    for files in logs.values():
+        with contextlib.suppress(InputUnusable, Refused):
+            _follow(files, state, found)
+    return found, offsets if state == _decoded(offsets) else msgspec.json.encode(state).decode()
+
+
+def unread(folder: Path, offsets: str) -> list[str]:
+    """Return why a batch audit of the folder may say more than the lines up to `offsets` do."""
+    state = _decoded(offsets)
+    try:
+        inputs = find_inputs([folder])
+    except InputUnusable as error:
+        return [str(error)]
+    behind = [file.path for file in inputs.files if not _was_read(file, state)]
+    present = {rotation.log_of(file.path) for file in inputs.files}
+    return [
+        *(each.detail for each in inputs.unread if each.suspect),
+        *(f"{path}: it has what was not read while watching" for path in (*inputs.imports, *behind)),
+        *(f"{log}: it is gone" for log in sorted({at.log for at in state.positions.values()} - present)),
+    ]
+
+
+def _decoded(offsets: str) -> _Offsets:
+    return msgspec.json.decode(offsets or "{}", type=_Offsets)
+
+
+def _was_read(file: File, state: _Offsets) -> bool:
+    if state.done.get(file.path) == file.look:
+        return True
+    with contextlib.suppress(InputUnusable, Refused):
+        position = state.positions.get(_identity(file)) if file.form == "lines" else None
+        found = None if position is None else _behind(file, position)
+        return found is not None and not found[1]
+    return False
+
+
+def _follow(files: list[File], state: _Offsets, found: list[Lines]) -> None:
+    """Read on in the files of one log, the oldest first."""
+    keys = {file.path: _identity(file) for file in files if file.path not in state.done}
+    if len(files) > 1:
+        earlier = rotation.earlier_runs(files)
+        files = [file for file in files if file.path not in earlier]
+        if any(keys.get(file.path) and keys[file.path] not in state.positions for file in files):
+            files = rotation.mended(files)
+    for file in sorted(files, key=rotation.age):
+        if not (key := keys.get(file.path)):
+            continue
+        at = state.positions.get(key, _Position(""))
+        read = _behind(file, at)
+        if _identity(file) != key:
+            return  # it was rotated just now
+        if read is None:
+            continue
+        checked, new, ended = read
+        completed = ended and new and file.completion
+        taken = new if completed else new[: new.rfind(b"\n") + 1]
+        data = taken + file.completion + b"\n" if completed else taken
+        if file.headless and not at.offset:
+            data = data[data.find(b"\n") :]
+        if data:
+            found.append(Lines(file.path, data, at.lines))
+        checksum = zlib.crc32((checked + taken[-_CHECKED:])[-_CHECKED:])
+        log = rotation.log_of(file.path)
+        state.positions[key] = _Position(log, at.offset + len(taken), at.lines + data.count(b"\n"), checksum)
+        if not ended:
+            return
+        if len(taken) == len(new):
+            state.done[file.path] = file.look
+
+
+def _identity(file: File) -> str:
+    """Return a hash of a file's first line, of two if that is no row; empty as long as they are not whole."""
+    head = b""
+    for block in text.as_utf8(text.blocks(file.path, file.compression, size=HEAD)):
+        head += block
+        if head.count(b"\n") > 1 or len(head) > text.MAX_LINE:
+            break
+    lines = head.split(b"\n", 2)[:-1]
+    wanted = 1 if lines and isinstance(parsed(lines[0]), dict) else 2
+    return blake2b(b"\n".join(lines[:wanted]), digest_size=12).hexdigest() if len(lines) >= wanted else ""
+
+
+def _behind(file: File, at: _Position) -> tuple[bytes, bytes, bool] | None:
+    """Return the bytes just before a position, a step's bytes behind it, and whether the file ends with them.
+
+    `None` where the file does not have what was read: it is an unfinished copy, or was written anew.
+    """
+    checked = min(at.offset, _CHECKED)
+    data, ended = bytearray(), True
+    for block in _text_from(file, at.offset - checked):
+        data += block
+        if len(data) - checked > BYTES_PER_STEP + (0 if b"\n" in block else text.MAX_LINE):
+            ended = False
+            break
+    if len(data) < checked or zlib.crc32(data[:checked]) != at.checksum:
+        return None
+    return bytes(data[:checked]), bytes(data[checked:]), ended
+
+
+def _text_from(file: File, offset: int) -> Iterator[bytes]:
+    if file.utf8 and b"".join(text.blocks(file.path, last=1)) == b"{":
+        yield from text.blocks(file.path, first=offset)
+        return
+    for block in text.as_utf8(text.blocks(file.path, file.compression)):
+        yield block[offset:]
+        offset = max(0, offset - len(block))

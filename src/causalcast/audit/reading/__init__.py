@@ -1,0 +1,1 @@
+"""From files, in any format and storage, to usable rows as columns."""

@@ -1,0 +1,164 @@
+"""Rows of CSV and TSV as spreadsheets and data frames write them.
+
+The standard library's parser is used, not Arrow's: it knows the line of each row, and takes rows of unequal length.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import csv
+import itertools
+import re
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from causalcast.audit.reading.tables import Chunk, Reject, from_records, known_columns, with_partition
+from causalcast.audit.reading.text import whole_lines
+from causalcast.audit.reading.values import NAMES, NULL_WORDS, REQUIRED, Refused, field_named, shown
+from causalcast.trace.schema import EVENTS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+
+MOST_TITLE_LINES: Final = 50
+"""Lines within which the header is looked for."""
+_SEPARATORS: Final = ",;\t|"
+_ROWS: Final = 20_000
+_NULLS: Final = pa.array(["", "\\N"])
+
+
+class Header(NamedTuple):
+    """The line that names the columns, from 1."""
+
+    line: int
+    separator: str
+    titles: list[str]
+
+
+def find_header(lines: Iterable[str]) -> Header | None:
+    """Return the first of the lines that name the most fields, if that is three or more, or two required ones."""
+    best, most = None, 0
+    for number, line in enumerate(itertools.islice(lines, MOST_TITLE_LINES), start=1):
+        for separator in _SEPARATORS:
+            with contextlib.suppress(csv.Error):
+                titles = next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])
+                fields = {field_named(title) for title in titles} - {None}
+                if fields.issuperset(REQUIRED):
+                    return Header(number, separator, titles)
+                if len(fields) > most and (len(fields) > 2 or len(fields.intersection(REQUIRED)) > 1):
+                    best, most = Header(number, separator, titles), len(fields)
+    return best
+
+
+def is_event(line: str) -> bool:
+    """Return whether a line has the name of an event in one cell and a number in another, and a third cell."""
+    cells = [bare for cell in re.split(f"[{_SEPARATORS}]", line) if (bare := cell.strip(' "\r\n').lower())]
+    return len(cells) > 2 and not EVENTS.isdisjoint(cells) and any(cell[0].isdigit() for cell in cells)
+
+
+def csv_chunks(text: Iterable[bytes], partition: Mapping[str, str]) -> Iterator[Chunk]:
+    """Yield the rows below the header. Titles above it, empty rows and repetitions of the header are skipped.
+
+    Raises:
+        Refused: there is no header, it lacks a column, or quotes do not match.
+    """
+    lines = (
+        line.decode(errors="surrogateescape")
+        for _, _, data in whole_lines(text)
+        for line in data.splitlines(keepends=True)
+    )
+    top = list(itertools.islice(lines, MOST_TITLE_LINES))
+    header = find_header(top)
+    if header is None:
+        begins = shown("".join(top[:1]).strip())
+        raise Refused(1, f"no trace: expected a header with the columns process, seq and event, found {begins}")
+    rows = _Rows(header, partition)
+    for number, line in enumerate(top[: header.line - 1], start=1):
+        if is_event(line):
+            rows.rejects.append(Reject(number, "an event above the header, expected the header first", line.strip()))
+    reader = csv.reader(
+        itertools.chain(top[header.line :], lines),
+        delimiter=header.separator,
+        skipinitialspace=True,
+        strict=True,
+        escapechar="\\" if re.search(r'[\[{]\\"', "".join(top)) else None,  # Spark's way with quotes in a cell
+    )
+    done = header.line
+    try:
+        for cells in reader:
+            rows.add(done + 1, cells)
+            done = header.line + reader.line_num
+            if len(rows.lines) + len(rows.rejects) >= _ROWS:
+                yield rows.chunk(done)
+                rows = _Rows(header, partition)
+    except csv.Error as error:
+        raise Refused(done + 1, f"not CSV ({error}): check the quotes of this row") from None
+    yield rows.chunk(done)
+
+
+class _Rows:
+    """The rows of one chunk."""
+
+    def __init__(self, header: Header, partition: Mapping[str, str]) -> None:
+        self.header = header
+        self.partition = partition
+        self.columns = known_columns([title.strip() for title in header.titles], partition, header.line)
+        self.cells: list[tuple[str, ...]] = []
+        self.lines: list[int] = []
+        self.rejects: list[Reject] = []
+
+    def add(self, line: int, cells: list[str]) -> None:
+        titles = self.header.titles
+        if not "".join(cells).strip() or (cells[-1] == titles[-1] and cells[1:] == titles[1:]):
+            return
+        if len(cells) != len(titles):
+            if "".join(cells[len(titles) :]).strip():
+                reason = f"{len(cells)} cells, expected the header's {len(titles)}: quote a cell that has a separator"
+                self.rejects.append(Reject(line, reason, self.header.separator.join(cells)))
+                return
+            cells = (cells + [""] * len(titles))[: len(titles)]
+        self.cells.append(tuple(cells))
+        self.lines.append(line)
+
+    def chunk(self, end: int) -> Chunk:
+        try:
+            columns = {name: _column([row[index] for row in self.cells]) for name, index in self.columns.items()}
+        except UnicodeError:
+            records = ({name: row[index].strip() for name, index in self.columns.items()} for row in self.cells)
+            chunk = from_records(zip(self.lines, records, self._texts(), strict=True), end, self.partition)
+            chunk.rejects += self.rejects
+            return chunk
+        table = _plain_names(with_partition(pa.table(columns), self.partition))
+        return Chunk(table, self.lines, end, self.rejects, self._texts)
+
+    def _texts(self) -> list[str]:
+        return [self.header.separator.join(row) for row in self.cells]
+
+
+def _column(cells: list[str]) -> pa.Array:
+    column = pc.utf8_trim_whitespace(pa.array(cells, pa.string()))
+    return pc.if_else(pc.is_in(column, _NULLS), None, column)
+
+
+def _plain_names(table: pa.Table) -> pa.Table:
+    """Undo what data frames do to a column of names that has empty cells: `1.0` for `1`, and `NA` for no peer.
+
+    The column `process` has no empty cell, so it tells whether names really look like that.
+    """
+    columns = {name: table.column(name) for name in table.column_names}
+
+    def has_point(name: str) -> bool:
+        return bool(pc.any(pc.match_substring_regex(columns[name].unique(), r"^-?\d+[.,]\d+$")).as_py())
+
+    if not has_point("process") or has_point("seq"):
+        for name in filter(has_point, columns.keys() & NAMES):
+            columns[name] = pc.replace_substring_regex(columns[name], r"^(-?\d+)[.,]0$", r"\1")
+    if "peer" in columns:
+        # An eviction always has a peer, so there the word is a name.
+        absent = pc.is_in(pc.utf8_lower(columns["peer"]), pa.array(sorted(NULL_WORDS)))
+        absent = pc.and_not(absent, pc.is_in(columns["peer"], columns["process"].unique()))
+        absent = pc.and_not(absent, pc.equal(pc.utf8_lower(columns["event"]), "evict"))
+        columns["peer"] = pc.if_else(absent, None, columns["peer"])
+    return pa.table(columns)

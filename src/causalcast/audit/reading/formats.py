@@ -1,0 +1,137 @@
+"""The format of a file. Its name decides whether it is read; its first bytes decide how."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from urllib.parse import unquote
+
+import msgspec
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, find_header, is_event
+from causalcast.audit.reading.json_rows import is_document, parsed
+from causalcast.audit.reading.storage import Look, named_errors, open_file
+from causalcast.audit.reading.text import as_utf8, blocks, compression_of
+from causalcast.audit.reading.values import FIELDS, REQUIRED, Refused, Unfit
+from causalcast.trace.encoding import UTF8, encoding_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+Form: TypeAlias = Literal["lines", "document", "csv", "parquet", "archive"]
+
+ENDINGS: Final = "jsonl|ndjson|json|csv|tsv|parquet|pq"
+_PACKED: Final = r"(?:\.(?:gz|gzip|zst|zstd|bz2|xz|lz4|snappy))?"
+TRACE_NAME: Final = re.compile(
+    rf"(?P<log>.*\.(?P<ending>{ENDINGS})){_PACKED}(?P<rotation>[._-]\d[\d._:TZ+-]*?)?{_PACKED}", re.I | re.DOTALL
+)
+"""Names of trace files: `paris.jsonl`, `paris.jsonl.1`, `paris.jsonl-20240131.gz`."""
+HEAD: Final = 16 * 2**10
+"""Bytes by which a format is told."""
+_ARCHIVES: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
+_NO_PARTITION: Final = "__HIVE_DEFAULT_PARTITION__"
+
+
+class File(msgspec.Struct, frozen=True):
+    """A trace file as it was when it was listed, and how to read it."""
+
+    path: str
+    look: Look
+    form: Form = "lines"
+    compression: str = ""
+    utf8: bool = True
+    partition: tuple[tuple[str, str], ...] = ()
+    """Fields that the names of its folders give."""
+    headless: bool = False
+    """Its first line is the `completion` of the file that was rotated before it."""
+    completion: bytes = b""
+    """The rest of its last line, which a rotation cut off."""
+
+    @property
+    def size(self) -> int:
+        """Its bytes in the storage."""
+        return self.look[0]
+
+    @property
+    def appendable(self) -> bool:
+        """Whether it is plain JSON lines, which can be read from any line on."""
+        return self.form == "lines" and self.utf8 and not (self.compression or self.headless or self.completion)
+
+
+@dataclass(frozen=True, slots=True)
+class Sniffed:
+    """A file, and what its first bytes say of its content."""
+
+    file: File
+    empty: bool
+    """It has no row."""
+    events: bool
+    """It seems to hold events."""
+    foreign: bool
+    """It is a well-formed table or document about something else."""
+
+
+def sniff(path: str, look: Look) -> Sniffed:
+    """Tell a file's format.
+
+    Raises:
+        InputUnusable: the file cannot be read.
+    """
+    with named_errors(path), open_file(path) as opened:
+        raw = opened.read(HEAD)
+    compression, utf8 = compression_of(raw), encoding_of(raw) == UTF8
+    head = head_of(path, compression) if compression or not utf8 or raw[:1] in b"\0\xef" else raw
+    name = TRACE_NAME.fullmatch(path)
+    ending = name["ending"].lower() if name else ""
+    whole = len(head) < HEAD
+    empty, events, foreign = whole and head.strip() in (b"", b"[]", b"[\n]"), False, False
+    form: Form = "document" if is_document(head) else "lines"
+    if head.startswith(_ARCHIVES) or head[257:262] == b"ustar":
+        form = "archive"
+    elif head.startswith(b"PAR1") or ending in ("parquet", "pq"):
+        form, events = "parquet", True
+        with contextlib.suppress(OSError, ValueError, pa.ArrowException):
+            empty = whole and pq.read_metadata(pa.BufferReader(head)).num_rows == 0
+    else:
+        lowered = head.lower()
+        keys = sum(b'"%s"' % field.encode() in lowered for field in REQUIRED)
+        events = keys == len(REQUIRED)
+        foreign = ending == "json" and not keys and b"deliver" not in lowered and not isinstance(parsed(head), Unfit)
+        if not empty and not re.match(rb"\s*(\[\s*)?\{", head):
+            lines = [line.decode(errors="replace") for line in head.splitlines()]
+            header = find_header(lines)
+            if header is not None or ending in ("csv", "tsv"):
+                form, rows = "csv", any(map(is_event, lines[:MOST_TITLE_LINES]))
+                events, foreign = header is not None, header is None and not rows
+                empty = whole and not rows and header is not None and not "".join(lines[header.line :]).strip(" ,;\t|")
+    return Sniffed(File(path, look, form, compression, utf8, tuple(_partition(path))), empty, events, foreign)
+
+
+def head_of(path: str, compression: str) -> bytes:
+    """Return at least the first `HEAD` bytes of a file's text, in UTF-8.
+
+    Raises:
+        InputUnusable: the file cannot be read.
+    """
+    head = b""
+    try:
+        with contextlib.closing(blocks(path, compression, size=HEAD)) as raw:
+            for block in as_utf8(raw):
+                head += block
+                if len(head) >= HEAD:
+                    break
+    except Refused as error:
+        raise InputUnusable(f"{path}: {error.reason}") from None
+    return head
+
+
+def _partition(path: str) -> Iterator[tuple[str, str]]:
+    for folder in path.split("/")[:-1]:
+        name, _, value = folder.partition("=")
+        if name in FIELDS and value not in ("", _NO_PARTITION):
+            yield name, unquote(value)

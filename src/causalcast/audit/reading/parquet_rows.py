@@ -1,0 +1,92 @@
+"""Rows of Parquet files and of Arrow tables."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING, Final
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.reading.storage import is_remote, open_file
+from causalcast.audit.reading.tables import Chunk, known_columns, with_partition
+from causalcast.audit.reading.text import blocks
+from causalcast.audit.reading.values import WORDS, Refused
+from causalcast.trace.schema import SCHEMA_KEY, other_schema
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from causalcast.audit.reading.formats import File
+
+
+SMALL: Final = 4 * 2**20
+"""Bytes up to which a file is fetched in one go and is not cut."""
+
+
+def group_sizes(file: File) -> list[int]:
+    """Return the rows in each row group of a file.
+
+    Raises:
+        InputUnusable: it is no Parquet file, or cut short.
+    """
+    with _opened(file) as source:
+        meta = pq.read_metadata(source)
+    return [meta.row_group(group).num_rows for group in range(meta.num_row_groups)]
+
+
+def parquet_chunk(file: File, first: int, last: int) -> Chunk:
+    """Return row groups `first` to `last - 1` of a file, all where `last` is -1. Words stay dictionaries.
+
+    Raises:
+        InputUnusable: it is no Parquet file, or cut short.
+        Refused: it says another schema version, or lacks a column.
+    """
+    partition = dict(file.partition)
+    with _opened(file) as source:
+        meta = pq.read_metadata(source)
+        if reason := other_schema((meta.metadata or {}).get(SCHEMA_KEY)):
+            raise Refused(None, reason)
+        schema = meta.schema.to_arrow_schema()
+        fields = {name: schema.field(index) for name, index in known_columns(schema.names, partition).items()}
+        words = [field.name for name, field in fields.items() if name in WORDS and not pa.types.is_nested(field.type)]
+        titles = [field.name for field in fields.values()]
+        reader = pq.ParquetFile(source, metadata=meta, read_dictionary=words, pre_buffer=file.size > SMALL)
+        groups = range(first, last if last >= 0 else meta.num_row_groups)
+        table = reader.read_row_groups(groups, columns=titles, use_threads=False).select(titles)
+    return _chunk(with_partition(table.rename_columns(list(fields)), partition))
+
+
+def arrow_chunk(table: pa.Table) -> Chunk:
+    """Return the rows of a table.
+
+    Raises:
+        Refused: it says another schema version, or lacks a column.
+    """
+    if reason := other_schema((table.schema.metadata or {}).get(SCHEMA_KEY)):
+        raise Refused(None, reason)
+    columns = known_columns(table.column_names, {})
+    return _chunk(table.select(list(columns.values())).rename_columns(list(columns)))
+
+
+def _chunk(table: pa.Table) -> Chunk:
+    if "context" in table.column_names:
+        tags = table.column("context")
+        # Python would see a list of pairs; a map is more likely a vector clock, which is no tag.
+        if pa.types.is_map(tags.type) and tags.null_count < len(tags):
+            raise Refused(None, f"its column context is of type {tags.type}, expected a list of [origin, counter]")
+    return Chunk(table, range(1, table.num_rows + 1), table.num_rows)
+
+
+@contextlib.contextmanager
+def _opened(file: File) -> Iterator[pa.NativeFile]:
+    try:
+        if file.compression or file.size <= SMALL:
+            yield pa.BufferReader(b"".join(blocks(file.path, file.compression, size=min(file.size + 1, SMALL))))
+        else:
+            with open_file(file.path) if is_remote(file.path) else pa.OSFile(file.path) as source:
+                yield source
+    except (OSError, UnicodeError, pa.ArrowException) as error:
+        reason = (str(error).strip().splitlines() or [type(error).__name__])[0]
+        raise InputUnusable(f"{file.path}: not readable as Parquet: {reason}") from error

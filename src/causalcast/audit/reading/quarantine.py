@@ -1,0 +1,111 @@
+"""The account of what was read: rows that were set aside, with file, line and reason, and implausible times."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.audit.result import Quarantined
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+MAX_QUARANTINED: Final = 1000
+"""Quarantined rows that are kept with their text; their number is always exact."""
+MAX_TEXT: Final = 2000
+_UNITS: Final = {"seconds": 1, "milliseconds": 10**3, "microseconds": 10**6}
+_OUR_ERA: Final = range(1_400_000_000, 2_200_000_000)
+"""Seconds since 1970, from 2014 to 2039."""
+_LONGEST_RUN: Final = 7 * 24 * 3600
+"""Seconds. Times that spread further are more likely nanoseconds since a start."""
+_ROUNDED: Final = 10**12
+"""A spreadsheet saves a time as 1.70001E+18."""
+
+
+class Facts(msgspec.Struct):
+    """The account of one span of a file. Lines count from the start of the span; in Parquet they are rows."""
+
+    fingerprint: str = ""
+    rows: int = 0
+    """Usable rows."""
+    lines: int = 0
+    bad: int = 0
+    sample: list[tuple[int, str, str]] = []
+    """Line, reason and text of the first bad rows."""
+    doubtful: set[str] = set()
+    """Processes that bad rows name."""
+    unnamed: int = 0
+    """Bad rows that name no process."""
+    peers: set[str] = set()
+    """Processes that sends and receptions name as their peer."""
+    times: tuple[int, int] | None = None
+    """The lowest and the highest time."""
+
+
+@dataclass(frozen=True, slots=True)
+class BadRows:
+    """The quarantine: a bounded sample of the rows, their number, and the processes whose logs they touch."""
+
+    count: int
+    rows: tuple[Quarantined, ...]
+    per_file: tuple[tuple[str, str, int], ...]
+    """File, its first reason, number of rows."""
+    processes: frozenset[str]
+    """Named by the rows themselves."""
+    unnamed: tuple[tuple[str, int], ...]
+    """Files with rows that name no process, and how many."""
+
+
+NO_BAD_ROWS: Final = BadRows(0, (), (), frozenset(), ())
+
+
+def bad_rows(spans: Iterable[tuple[str, Facts]]) -> BadRows:
+    """Return the quarantine of all spans, each given with its file's path, those of a file in their order."""
+    lines, bad, unnamed = Counter[str](), Counter[str](), Counter[str]()
+    rows: list[Quarantined] = []
+    reasons: dict[str, str] = {}
+    processes: set[str] = set()
+    for path, facts in spans:
+        if facts.bad:
+            sample = facts.sample[: MAX_QUARANTINED - len(rows)]
+            rows += [Quarantined(path, lines[path] + line, reason, text) for line, reason, text in sample]
+            reasons.setdefault(path, facts.sample[0][1])
+            bad[path] += facts.bad
+            unnamed[path] += facts.unnamed
+            processes |= facts.doubtful
+        lines[path] += facts.lines
+    per_file = tuple((path, reasons[path], bad[path]) for path in sorted(bad))
+    return BadRows(bad.total(), tuple(rows), per_file, frozenset(processes), tuple(sorted((+unnamed).items())))
+
+
+def time_notes(spans: Iterable[tuple[str, Facts]]) -> list[str]:
+    """Return a note on files whose times read as dates in a coarser unit than nanoseconds, or were rounded.
+
+    They are not converted: a clock that counts nanoseconds from a machine's start passes through the same values.
+    """
+    times: dict[str, list[int]] = {}
+    for path, facts in spans:
+        if facts.times is not None:
+            times.setdefault(path, []).extend(facts.times)
+    doubts: dict[str, list[str]] = {}
+    for path, ends in times.items():
+        if doubt := _doubt(min(ends), max(ends)):
+            doubts.setdefault(doubt, []).append(path)
+    return [
+        f"time_ns of {paths[0]}{f' and {len(paths) - 1} more' if paths[1:] else ''} ({min(times[paths[0]])}) {doubt}. "
+        "Times never decide the verdict."
+        for doubt, paths in doubts.items()
+    ]
+
+
+def _doubt(low: int, high: int) -> str | None:
+    for unit, per_second in _UNITS.items():
+        if low // per_second in _OUR_ERA and high - low < _LONGEST_RUN * per_second:
+            factor = 10**9 // per_second
+            return f"looks like {unit} since 1970, not nanoseconds: if so, latencies are {factor:,} times too small"
+    if low // 10**9 in _OUR_ERA and low % _ROUNDED == high % _ROUNDED == 0:
+        return "looks rounded, as a spreadsheet saves long numbers: latencies mean nothing"
+    return None

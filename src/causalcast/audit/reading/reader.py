@@ -1,0 +1,291 @@
+"""The one reader of traces: spans of files, tables or rows in, usable rows and an account of the others out.
+
+It needs pyarrow only, so it runs alike in this process and on Spark's executors.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import IO, TYPE_CHECKING, Any, Final
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.events import RECEIVE, SEND
+from causalcast.audit.reading import parquet_rows, tables, text, values
+from causalcast.audit.reading.csv_rows import csv_chunks
+from causalcast.audit.reading.formats import File
+from causalcast.audit.reading.json_rows import document_chunks, line_chunks
+from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
+from causalcast.audit.reading.storage import named_errors, open_file
+from causalcast.audit.reading.tables import Chunk, Reject
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from numpy.typing import NDArray
+
+SPAN_BYTES: Final = 32 * 2**20
+"""Bytes of JSON lines in one span, to the end of its last line."""
+SPAN_ROWS: Final = 2_000_000
+"""Rows of Parquet in one span, to the end of its last row group."""
+BATCH_ROWS: Final = 1_000_000
+"""Rows from which on a batch takes no further span."""
+_WAITING_ROWS: Final = 200_000
+"""Rows of small chunks that are checked together."""
+_MOST_SAMPLED: Final = 20 * MAX_QUARANTINED
+"""Bad rows of a batch after which only the first of each span is kept."""
+_LOOK: Final = 64 * 2**10
+_PARSERS: Final = {"lines": line_chunks, "document": document_chunks, "csv": csv_chunks}
+
+
+class Span(msgspec.Struct, frozen=True):
+    """Bytes (Parquet: row groups) `first` to `last - 1` of a file; the whole file where `last` is -1."""
+
+    file: File
+    first: int = 0
+    last: int = -1
+
+
+@dataclass(frozen=True, slots=True)
+class Batch:
+    """The usable rows of some spans, as `tables.normalized` has them; `piece` is each row's index into `facts`."""
+
+    table: pa.Table
+    piece: NDArray[np.int64]
+    facts: list[Facts]
+
+
+def cut(file: File, start: int = 0) -> list[Span]:
+    """Cut a file into spans that can be read side by side; an appendable one from byte `start` on.
+
+    A last line without its end is a span of its own, since it may still grow.
+
+    Raises:
+        InputUnusable: the file cannot be read.
+    """
+    ends = [start]
+    if file.appendable:
+        with named_errors(file.path), open_file(file.path) as opened:
+            while file.size - ends[-1] > SPAN_BYTES:
+                ends.append(_line_end(opened, ends[-1] + SPAN_BYTES, file.size))
+            ends += [_last_line_end(opened, ends[-1], file.size), file.size]
+    elif file.form == "parquet" and file.size > parquet_rows.SMALL and not file.compression:
+        sizes, rows = parquet_rows.group_sizes(file), 0
+        for group, size in enumerate(sizes, start=1):
+            rows += size
+            if rows >= SPAN_ROWS or group == len(sizes):
+                ends.append(group)
+                rows = 0
+    else:
+        return [Span(file)]
+    return [Span(file, first, last) for first, last in itertools.pairwise(ends) if first < last]
+
+
+def unchanged(span: Span, fingerprint: str) -> bool:
+    """Return whether a span of an appendable file has the bytes that it had, and ends with a whole line."""
+    if not fingerprint or not span.file.appendable or not 0 <= span.last <= span.file.size:
+        return False
+    facts, whole = Facts(), False
+    for block in _fingerprinted(span, facts):
+        whole = block.endswith(b"\n")
+    return whole and facts.fingerprint == fingerprint
+
+
+def read(spans: Iterable[Span]) -> Iterator[Batch]:
+    """Read spans in their order, small ones into one batch.
+
+    Raises:
+        InputUnusable: a file cannot be read, is no trace, or says another schema version.
+    """
+    builder = _Builder()
+    for span in spans:
+        with _located(span.file.path, span):
+            facts = Facts()
+            builder.add(_chunks(span, facts), facts)
+        if builder.rows >= BATCH_ROWS:
+            yield builder.batch()
+            builder = _Builder()
+    if builder.facts:
+        yield builder.batch()
+
+
+def from_arrow(table: pa.Table, name: str) -> Batch:
+    """Read an Arrow table as `read` does a file; messages call it `name`."""
+    with _located(name):
+        return _single([parquet_rows.arrow_chunk(table)])
+
+
+def from_rows(rows: Iterable[Any], name: str) -> Batch:
+    """Read mappings or `TraceEvent`s as `read` does a file; messages call them `name`."""
+    given = (msgspec.structs.asdict(row) if isinstance(row, msgspec.Struct) else row for row in rows)
+    records = [(number, row, None) for number, row in enumerate(given, start=1)]
+    with _located(name):
+        return _single([tables.from_records(records, len(records), {})])
+
+
+def from_lines(data: bytes, name: str, before: int = 0) -> Batch:
+    """Read whole JSON lines that stand in the file `name` behind `before` others."""
+    with _located(name, before=before):
+        return _single(line_chunks((data[at : at + text.BLOCK] for at in range(0, len(data), text.BLOCK)), {}))
+
+
+def place_in(file: File, name: str) -> str:
+    """Return where a name first stands in a file as process, origin or peer, as `path:line`."""
+    for span in cut(file):
+        with _located(file.path, span):
+            for chunk in _chunks(span, Facts()):
+                table, good = tables.normalized(tables.without_version(chunk))
+                named = [pc.equal(table.column(key), name).fill_null(False) for key in ("process", "origin", "peer")]
+                rows = np.flatnonzero(good & np.any([np.asarray(column) for column in named], axis=0))
+                if rows.size:
+                    return f"{file.path}:{_lines_before(span) + chunk.lines[int(rows[0])]}"
+    return file.path
+
+
+class _Builder:
+    """A batch in the making. Chunks of one schema wait to be checked together: there may be thousands of files."""
+
+    def __init__(self) -> None:
+        self.facts: list[Facts] = []
+        self.rows = 0
+        self._tables: list[pa.Table] = []
+        self._waiting: list[tuple[Chunk, Facts]] = []
+        self._checked = 0
+        self._sampled = 0
+
+    def add(self, chunks: Iterable[Chunk], facts: Facts) -> None:
+        self.facts.append(facts)
+        for chunk in chunks:
+            chunk.table = tables.without_version(chunk)
+            if self._waiting and not chunk.table.schema.equals(self._waiting[0][0].table.schema):
+                self._check()
+            self._waiting.append((chunk, facts))
+            facts.lines = chunk.end
+            self.rows += chunk.table.num_rows + len(chunk.rejects)
+            if self.rows - self._checked >= _WAITING_ROWS:
+                self._check()
+
+    def batch(self) -> Batch:
+        if self._waiting or not self._tables:
+            self._check()
+        piece = np.repeat(np.arange(len(self.facts)), [facts.rows for facts in self.facts])
+        return Batch(pa.concat_tables(self._tables), piece, self.facts)
+
+    def _check(self) -> None:
+        given = [chunk.table for chunk, _ in self._waiting] or [tables.PLAIN.empty_table()]
+        table, good = tables.normalized(pa.concat_tables(given))
+        usable = table if good.all() else table.filter(pa.array(good))
+        at = kept = 0
+        for chunk, facts in self._waiting:
+            size = chunk.table.num_rows
+            bad = np.flatnonzero(~good[at : at + size])
+            if bad.size or chunk.rejects:
+                self._set_aside(chunk, bad, table.column("process").take(bad + at).to_pylist(), facts)
+            _note(usable.slice(kept, size - bad.size), facts)
+            at, kept = at + size, kept + size - bad.size
+        self._tables.append(usable)
+        self._waiting, self._checked = [], self.rows
+
+    def _set_aside(self, chunk: Chunk, bad: NDArray[np.int64], processes: list[str | None], facts: Facts) -> None:
+        processes += [reject.process for reject in chunk.rejects]
+        facts.bad += len(processes)
+        facts.unnamed += processes.count(None)
+        facts.doubtful.update(filter(None, processes))
+        room = (MAX_QUARANTINED if self._sampled < _MOST_SAMPLED else 1) - len(facts.sample)
+        if room > 0:
+            rejects = [*chunk.rejects, *_explained(chunk, bad[:room].tolist())]
+            for line, reason, row, _ in sorted(rejects, key=lambda reject: reject.line)[:room]:
+                facts.sample.append((line, reason, row[:MAX_TEXT].encode(errors="replace").decode()))
+                self._sampled += 1
+
+
+def _single(chunks: Iterable[Chunk]) -> Batch:
+    builder = _Builder()
+    builder.add(chunks, Facts())
+    return builder.batch()
+
+
+def _explained(chunk: Chunk, rows: list[int]) -> Iterator[Reject]:
+    texts = chunk.texts() if rows and chunk.texts is not None else None
+    for row, record in zip(rows, tables.records_of(chunk.table, rows), strict=True):
+        try:
+            values.checked(record)
+        except values.Unfit as error:
+            yield Reject(int(chunk.lines[row]), str(error), repr(record) if texts is None else texts[row])
+        else:
+            raise AssertionError(f"the rules for columns and for rows disagree on {record}")
+
+
+def _note(usable: pa.Table, facts: Facts) -> None:
+    facts.rows += usable.num_rows
+    times, peers = usable.column("time_ns"), usable.column("peer")
+    if times.null_count < usable.num_rows:
+        ends = [*pc.min_max(times).as_py().values(), *(facts.times or ())]
+        facts.times = min(ends), max(ends)
+    if peers.null_count < usable.num_rows:
+        event = np.asarray(usable.column("event"))
+        facts.peers.update(peers.filter(pa.array((event == SEND) | (event == RECEIVE))).unique().drop_null().tolist())
+
+
+def _chunks(span: Span, facts: Facts) -> Iterable[Chunk]:
+    file = span.file
+    if file.form == "parquet":
+        return [parquet_rows.parquet_chunk(file, span.first, span.last)]
+    raw = _fingerprinted(span, facts) if file.appendable else text.blocks(file.path, file.compression)
+    blocks = raw if span.first else text.as_utf8(raw)
+    if file.headless:
+        blocks = itertools.dropwhile(lambda block: b"\n" not in block, blocks)
+        blocks = itertools.chain([b"\n" + next(blocks, b"").partition(b"\n")[2]], blocks)
+    if file.completion:
+        blocks = itertools.chain(blocks, [file.completion])
+    return _PARSERS[file.form](blocks, dict(file.partition))
+
+
+def _fingerprinted(span: Span, facts: Facts) -> Iterator[bytes]:
+    digest = sha256()
+    for block in text.blocks(span.file.path, "", span.first, span.last):
+        digest.update(block)
+        yield block
+    facts.fingerprint = digest.hexdigest()
+
+
+@contextlib.contextmanager
+def _located(name: str, span: Span | None = None, before: int = 0) -> Iterator[None]:
+    try:
+        yield
+    except values.Refused as error:
+        if error.line is not None:
+            name = f"{name}:{error.line + (before if span is None else _lines_before(span))}"
+        raise InputUnusable(f"{name}: {error.reason}") from None
+
+
+def _lines_before(span: Span) -> int:
+    if span.file.form == "parquet":
+        return sum(parquet_rows.group_sizes(span.file)[: span.first])
+    return sum(block.count(b"\n") for block in text.blocks(span.file.path, "", 0, span.first))
+
+
+def _line_end(file: IO[bytes], at: int, last: int) -> int:
+    """Return the offset behind the first line end from `at` on; `last` where none comes within `MAX_LINE`."""
+    file.seek(at)
+    for start in range(at, min(last, at + text.MAX_LINE), _LOOK):
+        if (found := file.read(_LOOK).find(b"\n")) >= 0:
+            return min(start + found + 1, last)
+    return last
+
+
+def _last_line_end(file: IO[bytes], first: int, last: int) -> int:
+    """Return the offset behind the last line end before `last`, `first` where there is none."""
+    for end in range(last, first, -_LOOK):
+        start = max(first, end - _LOOK)
+        file.seek(start)
+        if (found := file.read(end - start).rfind(b"\n")) >= 0:
+            return start + found + 1
+    return first

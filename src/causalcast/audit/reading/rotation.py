@@ -1,0 +1,96 @@
+"""The files of one rotated log: which belong to its last run, and lines that a rotation cut in two.
+
+Rows carry their process and number, so the order of the files does not matter otherwise, and rows that stand in two
+of them count once.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from causalcast.audit.reading.formats import TRACE_NAME, head_of
+from causalcast.audit.reading.json_rows import parsed
+from causalcast.audit.reading.text import as_utf8, blocks, whole_lines
+from causalcast.audit.reading.values import Refused, Unfit
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.audit.reading.formats import File
+
+
+def log_of(path: str) -> str:
+    """Return the name that a file had before it was rotated and compressed."""
+    name = TRACE_NAME.fullmatch(path)
+    return name["log"] if name else path
+
+
+def is_rotated(path: str) -> bool:
+    """Return whether a name has a number or a date behind its ending."""
+    name = TRACE_NAME.fullmatch(path)
+    return bool(name and name["rotation"])
+
+
+def earlier_runs(files: Sequence[File]) -> dict[str, str]:
+    """Return the rotated files of one log that are of an earlier run, each with the file that begins the last run.
+
+    A member that starts without its state renames its old trace as a rotation would. The difference is that two files
+    then begin with the first event of one process.
+    """
+    begun: dict[str, list[tuple[File, bool]]] = {}
+    for file in sorted(files, key=age):
+        row = parsed(_first_line(file)) if file.form == "lines" else None
+        if isinstance(row, dict):
+            begun.setdefault(str(row.get("process")), []).append((file, row.get("seq") == 1))
+    earlier: dict[str, str] = {}
+    for mine in begun.values():
+        starts = [file for file, is_start in mine if is_start]
+        # While a rotated file is being compressed it is there twice.
+        if len({_generation(file) for file in starts}) > 1:
+            last = starts[-1]
+            earlier |= {file.path: last.path for file, _ in mine if is_rotated(file.path) and age(file) < age(last)}
+    return earlier
+
+
+def mended(files: Sequence[File]) -> list[File]:
+    """Return the files of one log, with each line that a rotation cut in two given to the file with its start."""
+    found = {file.path: file for file in files}
+    texts = sorted((file for file in files if file.form == "lines"), key=age)
+    rests = {file.path: line for file in texts if (line := _first_line(file)) and not isinstance(parsed(line), dict)}
+    for file in texts if rests else ():
+        start = _unended_line(file)
+        if not start or not isinstance(parsed(start), Unfit):
+            continue
+        fits = [path for path, rest in rests.items() if path != file.path and isinstance(parsed(start + rest), dict)]
+        if len(fits) > 1:
+            fits = [path for path in fits if age(found[path]) > age(file)]
+        if fits:
+            found[file.path] = replace(found[file.path], completion=rests.pop(fits[0]))
+            found[fits[0]] = replace(found[fits[0]], headless=True)
+    return list(found.values())
+
+
+def age(file: File) -> tuple[bool, int]:
+    """Return a key by which the files of a log are sorted from the oldest on."""
+    return not is_rotated(file.path), file.look[1]
+
+
+def _generation(file: File) -> str | None:
+    name = TRACE_NAME.fullmatch(file.path)
+    return name["rotation"] if name else None
+
+
+def _first_line(file: File) -> bytes:
+    line, end, _ = head_of(file.path, file.compression).partition(b"\n")
+    return line if end else b""
+
+
+def _unended_line(file: File) -> bytes:
+    with contextlib.suppress(Refused):  # the reader says why
+        for _, _, data in deque(whole_lines(as_utf8(blocks(file.path, file.compression))), maxlen=1):
+            return data.rpartition(b"\n")[2]
+    return b""

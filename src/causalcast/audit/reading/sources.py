@@ -1,0 +1,215 @@
+"""From the sources that a user names to the files that are read, with an account of every file that is not."""
+
+from __future__ import annotations
+
+import os
+import re
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from causalcast.audit.errors import InputUnusable, NoTraceFile
+from causalcast.audit.reading import rotation, storage
+from causalcast.audit.reading.formats import ENDINGS, TRACE_NAME, File, Sniffed, sniff
+from causalcast.trace.importers.items import CLOCKS_FILE, REJECTED_FILE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+    from pathlib import Path
+
+    from causalcast.audit.reading.storage import Entry
+
+__all__ = ["WATCH_STATE", "File", "Inputs", "Unread", "find_inputs", "refuse_changed"]
+
+WATCH_STATE: Final = ".causalcast-watch"
+"""The folder among the traces where `watch` keeps its state, unless another is named."""
+_READ: Final = ", ".join(f"*.{ending}" for ending in ENDINGS.split("|"))
+_BOOKKEEPING: Final = re.compile(
+    r"_SUCCESS|_(common_)?metadata|_(started|committed)_\d+|\..*\.crc|\._.*|\.DS_Store|\.causalcast-.*"
+)
+_LIKE_A_TRACE: Final = re.compile(rf"\.({ENDINGS})\b", re.IGNORECASE)
+_BACKUP: Final = re.compile(r".*(\.bak|\.orig|\.sw[op]|~)|\.~lock\..*")
+_OUTPUT: Final = re.compile(
+    r"audit\.json|report\.html|\.state|(findings|quarantine|processes|metrics|timeline)\.parquet"
+)
+_REQUESTS: Final = 16
+"""Requests to remote storage that are under way at once."""
+
+_In = TypeVar("_In")
+_Out = TypeVar("_Out")
+
+
+@dataclass(frozen=True, slots=True)
+class Unread:
+    """A file or folder that is not read. If it is `suspect`, a log may be missing, and the audit cannot pass."""
+
+    path: str
+    detail: str
+    suspect: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Inputs:
+    """The content of the sources."""
+
+    files: tuple[File, ...]
+    unread: tuple[Unread, ...] = ()
+    imports: tuple[str, ...] = ()
+    """Files that an importer wrote: clocks, and lines that it rejected."""
+
+    @property
+    def size(self) -> int:
+        """The bytes of `files`."""
+        return sum(file.size for file in self.files)
+
+
+def find_inputs(sources: Sequence[str | Path], *, without: str | Path | None = None) -> Inputs:
+    """List the trace files of `sources`: files or folders, as paths or URIs. Folders are searched to any depth.
+
+    A file that is named itself is read whatever its name. The folder `without`, where the audit writes, is left out.
+
+    Raises:
+        InputUnusable: a source does not exist or cannot be read.
+        NoTraceFile: a folder has no trace file, or no file has a row.
+    """
+    if not sources:
+        raise InputUnusable("no trace given: name at least one file or folder")
+    search = _Search()
+    for source in sources:
+        search.add(source, None if without is None else storage.canonical(without))
+    logs: dict[str, list[Sniffed]] = {}
+    for sniffed in search.found.values():
+        logs.setdefault(rotation.log_of(sniffed.file.path), []).append(sniffed)
+    files = [file for log in logs.values() for file in search.files_of(log)]
+    read = {file.path for file in files}
+    unread = tuple(each for path, each in search.unread.items() if path not in read)
+    if not files and not search.imports:
+        raise NoTraceFile(f"{next(iter(search.found))}: no rows")
+    return Inputs(tuple(files), unread, tuple(search.imports))
+
+
+def refuse_changed(inputs: Inputs) -> None:
+    """Check that no file has changed its size or was replaced since it was listed.
+
+    Raises:
+        InputUnusable: one has, so it was judged half written.
+    """
+
+    def differs(file: File) -> bool:
+        with storage.named_errors(file.path):
+            look = storage.look_of(file.path)
+        return look is None or (look[0], look[3]) != (file.size, file.look[3])
+
+    answers = _each(differs, inputs.files, remote=any(storage.is_remote(file.path) for file in inputs.files))
+    if changed := [file.path for file, answer in zip(inputs.files, answers, strict=True) if answer]:
+        more = f" and {len(changed) - 1} more" if len(changed) > 1 else ""
+        raise InputUnusable(f"{changed[0]}{more}: written to while it was read: audit it when its writer is done")
+
+
+class _Search:
+    """The files of the sources so far, by their canonical paths."""
+
+    def __init__(self) -> None:
+        self.found: dict[str, Sniffed] = {}
+        self.unread: dict[str, Unread] = {}
+        self.imports: dict[str, None] = {}
+        self._named: set[str] = set()
+
+    def add(self, source: str | Path, without: str | None) -> None:
+        root = storage.canonical(source)
+        if root == without:
+            raise InputUnusable(f"{source}: is the folder for the output: give --out another, in it for example")
+        entries = storage.listing(source)
+        if without is not None and without.startswith(f"{root}/"):
+            entries = [entry for entry in entries if not entry.path.startswith(f"{without}/")]
+        self._named.add(root)
+        entries = list(self._visible(root, entries))
+        imports = [entry for entry in entries if os.path.basename(entry.path) in (CLOCKS_FILE, REJECTED_FILE)]
+        self.imports |= dict.fromkeys(storage.canonical(entry.path) for entry in imports)
+        seen = _each(_examine, [entry for entry in entries if entry not in imports], remote=storage.is_remote(source))
+        found = {each.file.path: each for each in seen if isinstance(each, Sniffed)}
+        unread = {each.path: each for each in seen if isinstance(each, Unread)}
+        if not found and not imports:
+            example = f"; {max(unread.values(), key=lambda each: each.suspect).detail}" if unread else ""
+            raise NoTraceFile(f"{source}: no trace file in this folder (looked for {_READ}){example}")
+        self.found |= found
+        self.unread |= unread
+
+    def files_of(self, log: Sequence[Sniffed]) -> list[File]:
+        """Return the files of one log that are read."""
+        files = [each.file for each in log if not each.empty]
+        for path in (each.file.path for each in log if each.empty):
+            # A log that was just rotated is empty, and so is a part of a data set that got no row.
+            lost = not files and not re.match(r"part[-.]\d", os.path.basename(path))
+            self.unread[path] = Unread(path, f"{path} is empty{': a log may be missing' if lost else ''}", lost)
+        if len(files) < 2:
+            return files
+        earlier = {path: last for path, last in rotation.earlier_runs(files).items() if path not in self._named}
+        for path, last in earlier.items():
+            self.unread[path] = _unread(path, f"it is of an earlier run, since {last} begins again with seq 1")
+        return rotation.mended([file for file in files if file.path not in earlier])
+
+    def _visible(self, root: str, entries: Sequence[Entry]) -> Iterator[Entry]:
+        """Leave out bookkeeping, hidden folders and the output of other audits."""
+        paths = {entry.below for entry in entries}
+        outputs = {at[:-1] for at in paths if at[-1:] == ("audit.json",) and (*at[:-1], "processes.parquet") in paths}
+        for entry in entries:
+            for depth, name in enumerate(entry.below):
+                if _BOOKKEEPING.fullmatch(name):
+                    break
+                if entry.below[:depth] in outputs and _OUTPUT.fullmatch(name):
+                    path = "/".join((root, *entry.below[:depth], "audit.json"))
+                    self.unread[path] = _unread(path, "it and its tables are the output of an audit")
+                    break
+                if depth + 1 < len(entry.below) and name.startswith((".", "_")):
+                    path = "/".join((root, *entry.below[: depth + 1]))
+                    why = f"the folder's name begins with {name[0]!r}"
+                    self.unread[path] = _unread(path, why, suspect=name == "_temporary")
+                    break
+            else:
+                yield entry
+
+
+def _examine(entry: Entry) -> Sniffed | Unread:
+    name = os.path.basename(entry.path)
+    if name.startswith(f".{CLOCKS_FILE}"):
+        raise InputUnusable(f"{entry.path}: an import was ended before it was done: import again")
+    if entry.below and (name.startswith((".", "_")) or not TRACE_NAME.fullmatch(name)):
+        return _left_out(entry, name)
+    if entry.look is None:
+        raise InputUnusable(f"{entry.path}: cannot be read: it is a link to nothing, a pipe or a device")
+    path = entry.path if entry.below and not os.path.islink(entry.path) else storage.canonical(entry.path)
+    sniffed = sniff(path, entry.look)
+    if sniffed.file.form == "archive":
+        raise InputUnusable(f"{path}: is a workbook or an archive: save it as CSV, or unpack it")
+    if sniffed.foreign and not sniffed.empty and entry.below:
+        return _unread(path, "it has no fields process, seq and event")
+    return sniffed
+
+
+def _left_out(entry: Entry, name: str) -> Unread:
+    path, alike = entry.path, _LIKE_A_TRACE.search(name) is not None
+    if _BACKUP.fullmatch(name):
+        return _unread(path, "by its name it is a backup")
+    if alike and (name.startswith(".") or name.endswith((".tmp", ".part"))):
+        return Unread(path, f"{path} is not whole yet, by its name: what it holds was not judged", suspect=True)
+    try:
+        sniffed = None if entry.look is None else sniff(path, entry.look)
+    except InputUnusable:
+        return _unread(path, "it has no name of a trace and cannot be opened", suspect=alike)
+    if sniffed is not None and sniffed.file.form == "archive":
+        return _unread(path, "it is a workbook or an archive; save it as CSV, or unpack it", suspect=alike)
+    if sniffed is not None and sniffed.events:
+        return _unread(path, "it holds events under no name of a trace; name it as a source too", suspect=True)
+    return _unread(path, "it has no name of a trace")
+
+
+def _unread(path: str, why: str, *, suspect: bool = False) -> Unread:
+    return Unread(path, f"{path.encode(errors='replace').decode()} was not read: {why}", suspect)
+
+
+def _each(function: Callable[[_In], _Out], items: Sequence[_In], *, remote: bool) -> list[_Out]:
+    if not remote:
+        return [function(item) for item in items]
+    with ThreadPoolExecutor(_REQUESTS) as pool:
+        return list(pool.map(function, items))

@@ -1,0 +1,230 @@
+"""Paths and URIs behind one interface: listing, reading and uploading, with `pyarrow.fs` for all that is not local."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+import stat
+import tempfile
+from fnmatch import fnmatchcase
+from functools import lru_cache
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from urllib.parse import unquote
+
+import pyarrow as pa
+from pyarrow import fs
+
+from causalcast.audit.errors import InputUnusable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+Look: TypeAlias = tuple[int, int, int, int]
+"""Size, modification time, change time and inode of a file; 0 for those that its storage does not have."""
+
+_URI: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://([^/]*)(.*)", re.DOTALL)
+_S3: Final = ("s3", "s3a", "s3n")
+_GCS: Final = ("gs", "gcs")
+_HDFS: Final = ("hdfs", "viewfs")
+_AZURE: Final = ("abfs", "abfss")
+_ADVICE: Final = {
+    **dict.fromkeys(_S3, "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL"),
+    **dict.fromkeys(_GCS, "GOOGLE_APPLICATION_CREDENTIALS"),
+    **dict.fromkeys(_HDFS, "HADOOP_HOME and CLASSPATH: HDFS needs Hadoop's libhdfs"),
+}
+_GCS_RETRY_SECONDS: Final = 15
+"""The client's default is a quarter of an hour."""
+
+
+class Entry(NamedTuple):
+    """A file of a listing. `below` is its path within the listed folder, empty where the file itself was named."""
+
+    path: str
+    below: tuple[str, ...]
+    look: Look | None
+    """`None` for a dangling link, a pipe or a device."""
+
+
+def is_remote(source: str | Path) -> bool:
+    """Return whether a source is a URI of other storage than this machine's files."""
+    found = _URI.match(str(source))
+    return found is not None and found[1].lower() != "file"
+
+
+def local_path(source: str | Path) -> Path:
+    """Return a path or a `file://` URI as a path."""
+    found = _URI.match(str(source))
+    if found is None:
+        return Path(source)
+    if found[2] not in ("", "localhost"):
+        raise InputUnusable(f"{source}: a file URI has three slashes before an absolute path: file:///folder")
+    return Path(unquote(found[3]))
+
+
+def canonical(source: str | Path) -> str:
+    """Return the one name under which a file or folder is known, however it was written."""
+    return str(source).rstrip("/") if is_remote(source) else os.path.realpath(local_path(source))
+
+
+@contextlib.contextmanager
+def named_errors(path: str, verb: str = "read") -> Iterator[None]:
+    """Turn errors of the storage into one line that names the file."""
+    try:
+        yield
+    except (OSError, EOFError, pa.ArrowException) as error:
+        reason = getattr(error, "strerror", None) or (str(error).strip().splitlines() or [type(error).__name__])[0]
+        advice = _ADVICE.get(path.partition("://")[0].lower()) if is_remote(path) else None
+        where = getattr(error, "filename", None) or path
+        raise InputUnusable(f"{where}: cannot be {verb}: {reason}{f' (check {advice})' if advice else ''}") from error
+
+
+def open_file(path: str) -> IO[bytes]:
+    """Open a file for reading at any offset."""
+    if not is_remote(path):
+        return Path(path).open("rb")
+    system, inner = _locate(path)
+    opened: IO[bytes] = system.open_input_file(inner)
+    return opened
+
+
+def look_of(path: str) -> Look | None:
+    """Return the size and times of a regular file, `None` where there is none."""
+    if is_remote(path):
+        system, inner = _locate(path)
+        return _remote_look(system.get_file_info(inner))
+    try:
+        status = os.stat(path)
+    except OSError:
+        return None
+    if not stat.S_ISREG(status.st_mode):
+        return None
+    return status.st_size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino
+
+
+def listing(source: str | Path) -> list[Entry]:
+    """Return the file `source`, or the files in the folder `source` at any depth, sorted.
+
+    Links to folders are followed, each folder once. A URI may be a pattern, since no shell expands it.
+
+    Raises:
+        InputUnusable: there is no such file or folder, or it cannot be listed.
+    """
+    with named_errors(str(source)):
+        found = _list(source)
+        if found is None and _URI.match(str(source)):
+            found = _matching(str(source))
+    if found is None:
+        raise InputUnusable(f"{source}: no such file or folder")
+    return sorted(found, key=lambda entry: entry.below)
+
+
+@contextlib.contextmanager
+def output_folder(out: str | Path) -> Iterator[Path]:
+    """Yield a local folder to write to. For a remote `out` its visible files are uploaded when the block ends.
+
+    Raises:
+        InputUnusable: a remote `out` cannot be written to; this is tried before the block begins.
+    """
+    if not is_remote(out):
+        yield local_path(out)
+        return
+    with tempfile.TemporaryDirectory(prefix="causalcast-out-") as folder:
+        with named_errors(str(out), "written"):
+            system, inner = _locate(canonical(out))
+            probe = f"{inner}/.{Path(folder).name}"
+            if system.type_name not in ("s3", "gcs"):
+                system.create_dir(inner)
+            system.open_output_stream(probe).close()
+        with contextlib.suppress(OSError):  # a role may be allowed to write and not to delete
+            system.delete_file(probe)
+        yield Path(folder)
+        written = [path for path in Path(folder).iterdir() if path.is_file() and not path.name.startswith(".")]
+        with named_errors(str(out), "written"):
+            # The verdict goes last, so that a reader who finds it finds the rest.
+            for path in sorted(written, key=lambda path: path.suffix == ".json"):
+                with path.open("rb") as file, system.open_output_stream(f"{inner}/{path.name}", None) as target:
+                    shutil.copyfileobj(file, target)
+
+
+def _list(source: str | Path) -> list[Entry] | None:
+    return _list_remote(canonical(source)) if is_remote(source) else _list_local(local_path(source))
+
+
+def _list_local(source: Path) -> list[Entry] | None:
+    def refuse(error: OSError) -> None:
+        raise error
+
+    if not source.is_dir():
+        return [Entry(str(source), (), look_of(str(source)))] if source.exists() else None
+    found: list[Entry] = []
+    seen: set[str] = set()
+    for at, folders, names in os.walk(source, onerror=refuse, followlinks=True):
+        real = os.path.realpath(at)
+        if real in seen:
+            folders.clear()
+            continue
+        seen.add(real)
+        folders.sort(key=lambda name: (name.startswith((".", "_")), name))  # a visible name wins over a hidden one
+        above = Path(at).relative_to(source).parts
+        for name in names:
+            path = os.path.join(real, name)
+            found.append(Entry(path, (*above, name), look_of(path)))
+    return found
+
+
+def _list_remote(uri: str) -> list[Entry] | None:
+    system, inner = _locate(uri)
+    info = system.get_file_info(inner)
+    if info.type != fs.FileType.Directory:
+        return [Entry(uri, (), _remote_look(info))] if info.is_file else None
+    found = []
+    for info in system.get_file_info(fs.FileSelector(inner, recursive=True)):
+        if info.is_file:
+            below = info.path.lstrip("/").removeprefix(inner.lstrip("/")).lstrip("/")
+            found.append(Entry(f"{uri}/{below}", tuple(below.split("/")), _remote_look(info)))
+    return found
+
+
+def _matching(uri: str) -> list[Entry] | None:
+    found = re.fullmatch(r"(.*?://[^*?\[]*)/([^/]*[*?\[].*?)/?", uri)
+    if found is None:
+        return None
+    wanted = found[2].split("/")
+    every = _list(found[1]) or []
+    return [one for one in every if len(one.below) >= len(wanted) and all(map(fnmatchcase, one.below, wanted))] or None
+
+
+def _remote_look(info: fs.FileInfo) -> Look | None:
+    return (info.size, info.mtime_ns or 0, 0, 0) if info.is_file else None
+
+
+def _locate(uri: str) -> tuple[fs.FileSystem, str]:
+    found = _URI.match(uri)
+    assert found is not None
+    scheme, authority, path = found[1].lower(), found[2], found[3]
+    if scheme not in (*_S3, *_GCS, *_HDFS, *_AZURE):
+        raise InputUnusable(f"{uri}: {scheme}:// is not read: use a path, file://, s3://, s3a://, gs:// or hdfs://")
+    if scheme in (*_S3, *_GCS) and not re.fullmatch(r"[\w.-]+", authority):
+        # Not repeated in the message: it may hold a secret.
+        raise InputUnusable(f"write {scheme}://BUCKET/PATH; server and keys are taken from {_ADVICE[scheme]}")
+    settings = tuple(sorted(item for item in os.environ.items() if item[0].startswith("AWS_")))
+    system, root = _connect(scheme, authority, settings)
+    return system, root.rstrip("/") + path or "/"
+
+
+@lru_cache(maxsize=16)
+def _connect(scheme: str, authority: str, settings: tuple[tuple[str, str], ...]) -> tuple[fs.FileSystem, str]:
+    """Return a file system and the path of `authority` in it. Changed `settings` make a new connection."""
+    if scheme in _S3:
+        given = dict(settings)
+        endpoint = given.get("AWS_ENDPOINT_URL_S3") or given.get("AWS_ENDPOINT_URL")
+        if endpoint:  # another server than Amazon's, so Amazon is not asked for the bucket's region
+            region = given.get("AWS_REGION") or given.get("AWS_DEFAULT_REGION") or "us-east-1"
+            return fs.S3FileSystem(endpoint_override=endpoint, region=region), authority
+        scheme = "s3"
+    options = f"?retry_limit_seconds={_GCS_RETRY_SECONDS}" if scheme in _GCS else ""
+    system, root = fs.FileSystem.from_uri(f"{scheme}://{authority or 'default'}/{options}")
+    return system, root

@@ -1,0 +1,103 @@
+"""The bytes of a file as blocks of UTF-8, whatever its compression, encoding and line ends."""
+
+from __future__ import annotations
+
+import codecs
+import itertools
+import lzma
+from typing import IO, TYPE_CHECKING, Final
+
+import pyarrow as pa
+
+from causalcast.audit.reading.storage import named_errors, open_file
+from causalcast.audit.reading.values import Refused
+from causalcast.trace.encoding import UTF8, encoding_of
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterable, Iterator
+
+BLOCK: Final = 2**20
+"""Bytes that are parsed at once. One irregular line sends its block, and no more, to the slow parser."""
+MAX_LINE: Final = 16 * 2**20
+"""Bytes from which on a line is no event any more."""
+_MAGIC: Final = {
+    b"\x1f\x8b": "gzip",
+    b"\x28\xb5\x2f\xfd": "zstd",
+    b"\x50\x2a\x4d\x18": "zstd",  # pzstd begins with a skippable frame
+    b"BZh": "bz2",
+    b"\xfd7zXZ\x00": "xz",
+    b"\x04\x22\x4d\x18": "lz4",
+}
+
+
+def compression_of(head: bytes) -> str:
+    """Return the compression of a file by its first bytes, empty where it has none."""
+    return next((name for magic, name in _MAGIC.items() if head.startswith(magic)), "")
+
+
+def blocks(
+    path: str, compression: str = "", first: int = 0, last: int = -1, size: int = BLOCK
+) -> Generator[bytes, None, None]:
+    """Yield bytes `first` to `last - 1` of a file, or all of it, decompressed, where `last` is -1.
+
+    Raises:
+        InputUnusable: the file cannot be read, or its compression is damaged.
+    """
+    with named_errors(path), open_file(path) as file:
+        file.seek(first)
+        stream = _decompressed(file, compression) if compression else file
+        try:
+            while first != last and (block := stream.read(size if last < 0 else min(size, last - first))):
+                first += len(block)
+                yield block
+        except lzma.LZMAError as error:
+            raise OSError(str(error)) from error
+
+
+def _decompressed(file: IO[bytes], compression: str) -> IO[bytes]:
+    return lzma.LZMAFile(file) if compression == "xz" else pa.CompressedInputStream(file, compression)
+
+
+def as_utf8(raw: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield a file's blocks in UTF-8, without a byte order mark and without leading zero bytes.
+
+    A log that is truncated under a writer that does not append begins with as many zeros as it had bytes.
+    """
+    rest = itertools.dropwhile(lambda block: not block.lstrip(b"\0"), raw)
+    head = next(rest, b"")
+    encoding = encoding_of(head)
+    if encoding == UTF8:
+        yield head.lstrip(b"\0").removeprefix(codecs.BOM_UTF8)
+        yield from rest
+        return
+    try:
+        for text in codecs.iterdecode(itertools.chain([head], rest), encoding):
+            yield text.encode()
+    except UnicodeError as error:
+        raise Refused(None, f"begins as {encoding.upper()} and does not go on so: save it as UTF-8") from error
+
+
+def whole_lines(text: Iterable[bytes]) -> Iterator[tuple[int, int, bytes]]:
+    """Yield blocks that end with a line, with line feeds only: the lines before each, up to its end, and the block.
+
+    Raises:
+        Refused: a line is longer than `MAX_LINE`.
+    """
+    before, pending = 0, b""
+    for block in text:
+        data = pending + block
+        end = data.rfind(b"\n") + 1 or data.rfind(b"\r", 0, -1) + 1
+        data, pending = _line_feeds(data[:end]), data[end:]
+        if data:
+            after = before + data.count(b"\n")
+            yield before, after, data
+            before = after
+        if len(pending) > MAX_LINE:
+            raise Refused(before + 1, f"a line of more than {MAX_LINE // 2**20} MiB: a trace has one event a line")
+    if pending:
+        data = _line_feeds(pending)
+        yield before, before + data.count(b"\n"), data
+
+
+def _line_feeds(data: bytes) -> bytes:
+    return data.replace(b"\r\n", b"\n").replace(b"\r", b"\n") if b"\r" in data else data
