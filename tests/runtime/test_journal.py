@@ -104,7 +104,7 @@ def test_another_version_is_refused(tmp_path: Path) -> None:
     connection = sqlite3.connect(path)
     connection.execute("PRAGMA user_version = 7")
     connection.close()
-    with pytest.raises(JournalError, match="version 7, and this is version 2"):
+    with pytest.raises(JournalError, match="version 7, and this is version 3"):
         Journal(path, OWNER, "interval")
 
 

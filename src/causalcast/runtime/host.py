@@ -24,6 +24,7 @@ from causalcast.protocols.wire import UNDECODABLE
 from causalcast.runtime.base_host import BaseHost
 from causalcast.runtime.frames import AWAY, LEAVING, LinkError, data_frame
 from causalcast.runtime.inputs import (
+    Began,
     Broadcast,
     Departed,
     Fired,
@@ -38,7 +39,9 @@ from causalcast.runtime.journal import JournalError
 from causalcast.runtime.limits import PENDING_MESSAGES, UNSTABLE_MESSAGES
 from causalcast.runtime.mesh import BaseMesh, Mesh
 from causalcast.runtime.recovery import Past, decode_state, encode_state, events
+from causalcast.runtime.replay import DivergenceError, Replay
 from causalcast.runtime.suspicion import Detector
+from causalcast.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -85,10 +88,13 @@ class Host(BaseHost):
         """The incarnations of peers that are in the journal, as far as this life has met them."""
         self._checkpointing = True
         """None is to begin: one is due already, or the trace is behind."""
+        self._begun = False
+        """Recovery is complete: a snapshot would tell the truth."""
         self._members = roster
         self._stack = stack
         self._encode = msgspec.msgpack.Encoder().encode
         self._decode = stack.decoder().decode
+        self._replay = Replay(self._links, self.queue, self._decode, self._note)
         self._process: Process = stack.process(self, roster)
         self._take: Callable[[Event], None] = self._process.take
 
@@ -124,12 +130,16 @@ class Host(BaseHost):
         self._begin_life(journal.life)
         try:
             rows = self._restore(journal.state)
-            steps = [step for entry in journal.log if (step := self._repeat(entry)) is not None]
-        except (*UNDECODABLE, CausalcastError, msgspec.MsgspecError, LookupError, AssertionError) as error:
+            log = self._replay.checked(journal.log)
+            steps = [step for entry in log if (step := self._repeat(entry)) is not None]
+        except (*UNDECODABLE, CausalcastError, DivergenceError, msgspec.MsgspecError, LookupError, AssertionError) as error:
             raise JournalError(
-                f"the journal {journal.path} cannot be taken up: {error}; it is left as it is"
+                f"the journal {journal.path} cannot be taken up: {error}; it is left as it is: open it once with "
+                f"causalcast {self._replay.writer}, which wrote it, and close the group in order before you upgrade"
             ) from error
         journal.log.clear()
+        journal.append(Began(__version__))
+        journal.tally = self._replay.tally
         self._full = {link for link in self._links.values() if link.full}
         if journal.life == 1:
             return None
@@ -139,6 +149,10 @@ class Host(BaseHost):
 
     def begin(self) -> None:
         self._checkpointing = False
+        self._begun = True
+        if self._journal is not None and self._journal.life > 1:
+            # No later version has to replay what an earlier one wrote.
+            self._checkpoint_soon()
 
     def _begin_life(self, number: int) -> None:
         for link in self._links.values():
@@ -153,6 +167,7 @@ class Host(BaseHost):
             self._process.start()
             return 0
         state = decode_state(snapshot)
+        self._replay.writer = state.version
         self._restore_links(state)
         self.queue.extend(events(state, self._members))
         self._process = self._stack.recover(self, self._members, state.process)
@@ -284,6 +299,8 @@ class Host(BaseHost):
         finally:
             if self._journal is not None:
                 self._written(self._journal.commit())
+                if self._begun and not self.leaves:
+                    self._checkpoint()
                 self._journal.close()
 
     # ------------------------------------------------------------------ `Port`

@@ -128,6 +128,33 @@ class Ended(Input, frozen=True, array_like=True, gc=False, tag=18):
     """This member was closed for good."""
 
 
+# The rest checks a replay, see `replay`.
+
+
+class Began(Input, frozen=True, array_like=True, gc=False, tag=19):
+    """The inputs that follow were written by this version of causalcast."""
+
+    version: str
+
+
+class Tally(Input, frozen=True, array_like=True, gc=False, tag=20):
+    """What the inputs so far have led to."""
+
+    frames: dict[str, int]
+    """By peer, the number of the next frame."""
+    events: int
+    """In the application's queue."""
+    head: tuple[str, int] | None
+    """The dot of the first of them, if that is a delivery."""
+
+
+class Renumbered(Input, frozen=True, array_like=True, gc=False, tag=21):
+    """A link in doubt has learnt which frame number its peer expects."""
+
+    peer: str
+    expected: int
+
+
 AnyInput: TypeAlias = (
     Received
     | Broadcast
@@ -147,4 +174,7 @@ AnyInput: TypeAlias = (
     | LetGo
     | Left
     | Ended
+    | Began
+    | Tally
+    | Renumbered
 )

@@ -18,6 +18,7 @@ import secrets
 import sqlite3
 import zlib
 from pathlib import Path
+from collections.abc import Callable
 from typing import Final, Literal, TypeAlias, get_args
 
 import msgspec
@@ -27,7 +28,8 @@ from causalcast.runtime.inputs import AnyInput, Taken
 from causalcast.runtime.limits import JOURNAL_BYTES, JOURNAL_INPUTS
 from causalcast.runtime.tail import Contents, Tail, TailError, parse, read
 
-FORMAT: Final = 2
+FORMAT: Final = 3
+OLDEST_FORMAT: Final = 2
 WAL_PAGES: Final = 4_096
 """Pages of SQLite's write-ahead log after which they are brought into the file: 16 MiB, about as much as is written
 until a snapshot takes its place, so that most is written once.
@@ -71,6 +73,9 @@ class Journal:
     def __init__(self, path: Path, owner: Owner, durability: Durability) -> None:
         """Open the journal at `path`, or begin one there. Raises `JournalError`."""
         self.path = path
+        self.tally: Callable[[], AnyInput] | None = None
+        """Makes the entry that is written before a result of the inputs becomes visible."""
+        self._tallied = 0
         self._durable = durability == "every-message"
         self._batch: list[AnyInput] = []
         self._bytes = 0
@@ -100,7 +105,7 @@ class Journal:
         if query("PRAGMA application_id").fetchone() != (APPLICATION,):
             raise JournalError(f"{self.path} is no journal of causalcast; it is left as it is")
         version = query("PRAGMA user_version").fetchone()[0]
-        if version != FORMAT:
+        if not OLDEST_FORMAT <= version <= FORMAT:
             raise JournalError(f"{self.path} is a journal of version {version}, and this is version {FORMAT}")
         damage = query("PRAGMA quick_check(1)").fetchone()[0]
         if damage != "ok":
@@ -206,6 +211,7 @@ class Journal:
         if not self._batch and tail is not None and tail.take(time_ns):
             self._unsynced = True
             return True
+        self._add_tally()
         self._batch.append(Taken(time_ns))
         return self.commit()
 
@@ -222,8 +228,11 @@ class Journal:
 
     def secure(self) -> bool:
         """As `commit`, and where every message counts it survives the machine too."""
+        if self._batch or self._tallied != self._open_tail.used:
+            self._add_tally()
         if not self.commit():
             return False
+        self._tallied = self._open_tail.used
         if self._durable and self._unsynced:
             tail = self._open_tail
             if self._number == tail.volume:
@@ -237,6 +246,10 @@ class Journal:
             self._unsynced = False
         return True
 
+    def _add_tally(self) -> None:
+        if self.tally is not None:
+            self._batch.append(self.tally())
+
     def replace(self, state: bytes) -> bool:
         """A snapshot after everything so far takes the place of the log; returns whether that could be written."""
         tail = self._open_tail
@@ -248,6 +261,7 @@ class Journal:
                 "UPDATE snapshot SET number = ?, data = ?, checksum = ?", (number, state, zlib.crc32(state, number))
             )
             execute("DELETE FROM log")
+            execute(f"PRAGMA user_version = {FORMAT}")
             execute("COMMIT")
         except sqlite3.Error:
             if self._connection.in_transaction:

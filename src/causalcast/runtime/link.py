@@ -33,11 +33,13 @@ from causalcast.runtime.frames import (
     PeerClosedError,
     ack_frame,
     close_frame,
+    data_frame,
     hello_frame,
     read_close,
     read_hello,
 )
 from causalcast.runtime.limits import ACK_BYTES, ACK_FRAMES, REASON_LIMIT, RESEND_BYTES, RESEND_FRAMES
+from causalcast.runtime.pieces import MORE
 from causalcast.runtime.recovery import LinkSnapshot
 
 if TYPE_CHECKING:
@@ -76,6 +78,7 @@ class Link:
         "_attempt",
         "_buffer",
         "_control",
+        "_doubted",
         "_expected",
         "_first_number",
         "_frame_limit",
@@ -94,6 +97,7 @@ class Link:
         "next_number",
         "peer",
         "resend_bytes",
+        "resolve_doubt",
     )
 
     def __init__(self, me: Identity, peer: ProcessId) -> None:
@@ -106,6 +110,10 @@ class Link:
         """The number that the next frame pushed must carry."""
         self.resend_bytes = 0
         """Bytes that are not acknowledged, sent or not."""
+        self.resolve_doubt: Callable[[Link, int], None] | None = None
+        """Called with the number that the peer expects, when a link in doubt connects; it must `renumber`."""
+        self._doubted = 0
+        """Frames below this number may have been sent under other numbers."""
         self._me = me
         self._frame_limit = me.frame_limit
         self._incarnation = 0
@@ -192,7 +200,7 @@ class Link:
     def snapshot(self, place: Callable[[bytes], int]) -> LinkSnapshot:
         """What must not be forgotten; `place` tells where each frame is kept."""
         frames = [place(frame) for frame in (*self._sent, *self._unsent)]
-        return LinkSnapshot(self._incarnation, self._first_number, frames, self._expected, self.departed)
+        return LinkSnapshot(self._incarnation, self._first_number, frames, self._expected, self.departed, self._doubted)
 
     def restore(self, state: LinkSnapshot, frames: Sequence[bytes]) -> None:
         """Take up from `state`, before anything else."""
@@ -202,6 +210,28 @@ class Link:
         for place in state.frames:
             self.push(frames[place])
         self.departed = state.departed
+        self._doubted = state.doubted
+
+    def bodies(self, first: int) -> list[bytes]:
+        """The bodies of the buffered frames from number `first` on, while there is no connection."""
+        return [frame[_HEADER_SIZE:] for number, frame in enumerate(self._unsent, self._first_number) if number >= first]
+
+    def doubt(self) -> None:
+        """The frames so far came out of a replay, and the peer may have got them under other numbers."""
+        self._doubted = self._doubted or self.next_number
+
+    def renumber(self, expected: int, repeatable: Callable[[bytes], bool]) -> None:
+        """End a doubt: go on at `expected`, with the frames that the peer seems to have too if they are repeatable."""
+        bodies = self.bodies(self._first_number)
+        had = end = min(max(0, min(expected, self._doubted) - self._first_number), len(bodies))
+        # Nothing may come between the pieces of one message.
+        while 0 < end < len(bodies) and bodies[end - 1].startswith(MORE):
+            end += 1
+        self._unsent.clear()
+        self._unsent_bytes = self.resend_bytes = self._doubted = 0
+        self._first_number = self.next_number = expected
+        for body in (*bodies[had:end], *filter(repeatable, bodies[:had]), *bodies[end:]):
+            self.push(data_frame(self.next_number, body))
 
     def begin_life(self, number: int) -> None:
         """Dials of this life count as later than those of lives with smaller numbers."""
@@ -273,7 +303,8 @@ class Link:
             )
         if self._incarnation not in (0, hello.incarnation):
             raise LinkError(f"{peer} was started again and has lost its state; {self.way_back}", REFUSED)
-        if hello.knows not in (0, me.incarnation) or not self._first_number <= hello.expects <= self.next_number:
+        ahead = hello.expects > self.next_number and not self._doubted
+        if hello.knows not in (0, me.incarnation) or hello.expects < self._first_number or ahead:
             raise LinkError(
                 f"{me.name} was started again and has lost the state that {peer} goes on from; {self.way_back}",
                 REFUSED,
@@ -282,6 +313,8 @@ class Link:
     def _open(self, hello: Hello) -> None:
         self._incarnation = hello.incarnation
         self._state = OPEN
+        if self._doubted and self.resolve_doubt is not None:
+            self.resolve_doubt(self, hello.expects)
         while self._first_number < hello.expects:
             size = len(self._unsent.popleft())
             self.resend_bytes -= size

@@ -10,6 +10,7 @@ from causalcast.model import Delivered, Lost, MembershipChanged, Message, Stable
 from causalcast.protocols.ordering.tcb_dynamic_tag import DottedTag, View
 from causalcast.runtime.book import Entry
 from causalcast.runtime.life import LifeState
+from causalcast.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -67,6 +68,8 @@ class LinkSnapshot(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Places, in a list that all links share, of the frames not acknowledged."""
     expected: int
     departed: bool
+    doubted: int = 0
+    """See `Link.doubt`."""
 
 
 class MovingState(msgspec.Struct, frozen=True, array_like=True):
@@ -97,6 +100,8 @@ class HostState(msgspec.Struct, frozen=True, array_like=True):
     """Of the messages in the queue, by version."""
     moving: MovingState | None
     """Where members come and go."""
+    version: str = "0.1.0"
+    """Of causalcast."""
 
 
 class Sent(NamedTuple):
@@ -136,7 +141,7 @@ def encode_state(
 
     kept = {peer: link.snapshot(place) for peer, link in links.items()}
     views = {view.version: view.names for view in map(_view, queue) if view is not None}
-    return _encode(HostState(process, frames, kept, [_queued(event) for event in queue], rows, views, moving))
+    return _encode(HostState(process, frames, kept, [_queued(event) for event in queue], rows, views, moving, __version__))
 
 
 def decode_state(state: bytes) -> HostState:
