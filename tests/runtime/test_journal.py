@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import random
 import sqlite3
 import subprocess
 import sys
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
+from unittest import mock
 
 import pytest
 
@@ -232,16 +234,13 @@ def test_a_full_disk_stops_broadcasts_and_nothing_else(tmp_path: Path, caplog: p
             await bob.broadcast(b"before")
             while not any(isinstance(event, Delivered) for event in ann._running.queue):
                 await asyncio.sleep(0.01)
-            journal = ann._running._journal
-            assert journal is not None
-            journal._connection.execute("PRAGMA max_page_count = 1")
+            full = mock.patch("os.pwrite", side_effect=OSError(errno.ENOSPC, "No space left on device"))
             for _ in range(3):
-                with pytest.raises(JournalError, match="nothing was done; make room"):
+                with full, pytest.raises(JournalError, match="nothing was done; make room"):
                     await ann.broadcast(bytes(TAIL_BYTES))
             event = await anext(ann)
             assert isinstance(event, Delivered)
             assert event.message.payload == b"before"
-            journal._connection.execute("PRAGMA max_page_count = 1000000")
             tag = await ann.broadcast(b"after")
             assert tag.counter == 1
             await app.until_delivered(1)

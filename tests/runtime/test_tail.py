@@ -5,14 +5,21 @@ from __future__ import annotations
 import os
 import random
 import resource
+import struct
 import sys
+import zlib
+from collections import deque
+from concurrent.futures import Future
 from itertools import count, pairwise
+from time import sleep
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import msgspec
 import pytest
 
 from causalcast import JournalError
 from causalcast.runtime import journal as journal_module
+from causalcast.runtime import journal_file, journal_writer
 from causalcast.runtime import tail as tail_module
 from causalcast.runtime.inputs import Broadcast, Taken
 from causalcast.runtime.journal import Durability, Journal, Owner
@@ -44,6 +51,53 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(os, name, lambda _: None)
 
 
+class Stepped:
+    """In place of a journal's threads: their jobs run when a test says so, or when the journal closes."""
+
+    def __init__(self, _name: str) -> None:
+        self.jobs: deque[tuple[Callable[[], object], Future[None]]] = deque()
+
+    def submit(self, job: Callable[[], object]) -> Future[None]:
+        self.jobs.append((job, Future()))
+        return self.jobs[-1][1]
+
+    def step(self) -> None:
+        if self.jobs:
+            job, done = self.jobs.popleft()
+            job()
+            done.set_result(None)
+
+    def stop(self) -> None:
+        while self.jobs:
+            self.step()
+
+
+@pytest.fixture
+def _stepped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(journal_writer, "Worker", Stepped)
+
+
+def mover(journal: Journal) -> Any:
+    return journal._writer._mover
+
+
+def first_volume(path: Path) -> tuple[tail_module.Tail, tail_module.Volume]:
+    file = tail_module.Tail(path, 5, 0)
+    volume = file.reserve(0)
+    file.begin(volume)
+    return file, volume
+
+
+def use_again(file: tail_module.Tail, volume: tail_module.Volume) -> None:
+    file.end(volume)
+    file.recycle(volume)
+    file.begin(volume)
+
+
+def entries_in(path: Path, after: int = 0) -> list[bytes | int]:
+    return [entry for volume in tail_module.read(path, 5, after) for entry in volume.entries]
+
+
 def tail_of(path: Path) -> Path:
     return path.with_name(f"{path.name}-tail")
 
@@ -66,15 +120,16 @@ def put(folder: Path, contents: dict[str, bytes]) -> Path:
 class Kept(NamedTuple):
     """What a journal gives back."""
 
-    state: bytes
     log: tuple[AnyInput, ...]
 
     def and_then(self, *entries: AnyInput) -> Kept:
-        return Kept(self.state, (*self.log, *entries))
+        return Kept((*self.log, *entries))
 
 
 def kept(journal: Journal) -> Kept:
-    return Kept(journal.state, tuple(journal.log))
+    """A snapshot of these tests is the inputs before it, so it makes no difference whether it was written yet."""
+    before = msgspec.msgpack.decode(journal.state, type=list[Broadcast | Taken]) if journal.state else []
+    return Kept((*before, *journal.log))
 
 
 class Model:
@@ -95,7 +150,7 @@ class Model:
 
     def step(self) -> None:
         steps: list[Callable[[], None]] = [self.commit, self.write_ahead, self.take, self.take, self.take, self.secure]
-        self.draw.choice([*steps, *steps, *steps, self.replace, self.reopen])()
+        self.draw.choice([*steps, *steps, *steps, self.move, self.move, self.replace, self.reopen])()
 
     def do(self, after: Kept, act: Callable[[], object]) -> None:
         self.after = after
@@ -120,8 +175,10 @@ class Model:
         self.do(self.before, self.journal.secure)
 
     def replace(self) -> None:
-        state = self.draw.randbytes(30)
-        self.do(Kept(state, ()), lambda: self.journal.replace(state))
+        self.do(self.before, lambda: self.journal.replace(msgspec.msgpack.encode(self.before.log)))
+
+    def move(self) -> None:
+        self.do(self.before, mover(self.journal).step)
 
     def reopen(self) -> None:
         self.do(self.before, self.journal.close)
@@ -133,7 +190,7 @@ class Model:
         self.journal = open_at(self.path, self.durability)
 
 
-@pytest.mark.usefixtures("_small", "_quick")
+@pytest.mark.usefixtures("_small", "_quick", "_stepped")
 @pytest.mark.parametrize("seed", range(20))
 def test_what_is_written_is_read_again(tmp_path: Path, seed: int) -> None:
     model = Model(tmp_path / "j", seed, "every-message" if seed % 2 else "interval")
@@ -149,13 +206,13 @@ def test_what_is_written_is_read_again(tmp_path: Path, seed: int) -> None:
     again.close()
 
 
-@pytest.mark.usefixtures("_small", "_quick")
+@pytest.mark.usefixtures("_small", "_quick", "_stepped")
 def test_a_kill_at_any_instruction_leaves_all_that_was_written(tmp_path: Path) -> None:
     """Before every instruction of the interpreter in the writer: what is on the disk then."""
     folder = tmp_path / "lives"
     folder.mkdir()
     found: dict[tuple[tuple[str, bytes], ...], set[Kept]] = {}
-    writers = {tail_module.__file__, journal_module.__file__}
+    writers = {tail_module.__file__, journal_module.__file__, journal_file.__file__, journal_writer.__file__}
     model: Model | None = None
 
     def trace(frame: FrameType, event: str, _: object) -> object:
@@ -164,7 +221,7 @@ def test_a_kill_at_any_instruction_leaves_all_that_was_written(tmp_path: Path) -
         frame.f_trace_opcodes = True
         if event == "opcode":
             state = tuple(sorted(files(folder).items()))
-            nothing = Kept(b"", ())
+            nothing = Kept(())
             found.setdefault(state, set()).update((model.before, model.after) if model else (nothing,))
         return trace
 
@@ -173,7 +230,17 @@ def test_a_kill_at_any_instruction_leaves_all_that_was_written(tmp_path: Path) -
         model = Model(folder / "j", 5)
         for _ in range(25):
             model.step()
-        for act in (model.replace, model.commit, model.take, model.reopen, model.take, model.reopen):
+        for act in (
+            model.replace,
+            model.commit,
+            model.move,
+            model.move,
+            model.commit,
+            model.take,
+            model.reopen,
+            model.take,
+            model.reopen,
+        ):
             act()
         model.journal.close()
     finally:
@@ -207,7 +274,7 @@ class Interruption:
         return kind is MemoryError
 
     def _trace(self, frame: FrameType, event: str, _: Any) -> TraceFunction | None:
-        if frame.f_code not in {tail_module.Tail.take.__code__, tail_module.Tail.put.__code__}:
+        if frame.f_code not in {tail_module.Volume.take.__code__, tail_module.Volume.put.__code__}:
             return None
         frame.f_trace_opcodes = True
         if event == "opcode":
@@ -218,13 +285,13 @@ class Interruption:
         return self._trace
 
 
-@pytest.mark.usefixtures("_small", "_quick")
+@pytest.mark.usefixtures("_small", "_quick", "_stepped")
 def test_an_exception_at_any_instruction_of_a_body_leaves_the_tail_usable(tmp_path: Path) -> None:
     """Takes come behind it, and they are one word each: what the body left there must not be read as records."""
     left = set()
     for instruction in count(1):
         path = tmp_path / str(instruction)
-        tail = tail_module.Tail(path, 5, 1)
+        file, tail = first_volume(path)
         assert tail.put(b"first")
         interruption = Interruption(instruction)
         with interruption:
@@ -235,15 +302,15 @@ def test_an_exception_at_any_instruction_of_a_body_leaves_the_tail_usable(tmp_pa
         assert tail.put(b"x")
         for time in range(4, 9):
             assert tail.take(time)
-        found = tail_module.read(path, 5).entries
+        found = entries_in(path)
         has_body = found[1] == b"\xff" * 100
         assert has_body or interrupted
         assert found == [b"first", *([b"\xff" * 100] if has_body else []), 1, 2, 3, b"x", 4, 5, 6, 7, 8]
-        tail.next_volume()
+        use_again(file, tail)
         for time in range(20):
             assert tail.take(time)
-        assert tail_module.read(path, 5).entries == list(range(20))
-        tail.close()
+        assert entries_in(path, 1) == list(range(20))
+        file.close()
         left.add((has_body, interrupted))
         if not interrupted:
             break
@@ -251,12 +318,12 @@ def test_an_exception_at_any_instruction_of_a_body_leaves_the_tail_usable(tmp_pa
     assert instruction > 50
 
 
-@pytest.mark.usefixtures("_small", "_quick")
+@pytest.mark.usefixtures("_small", "_quick", "_stepped")
 def test_a_kill_after_an_exception_at_any_instruction_leaves_all_that_was_written(tmp_path: Path) -> None:
     seen: set[bytes] = set()
     for instruction in count(1):
         path = tmp_path / str(instruction)
-        tail = tail_module.Tail(path, 5, 1)
+        file, tail = first_volume(path)
         assert tail.put(b"first")
         interruption = Interruption(instruction, lambda path=path: seen.add(path.read_bytes()))
         with interruption:
@@ -264,31 +331,31 @@ def test_a_kill_after_an_exception_at_any_instruction_leaves_all_that_was_writte
         with interruption:
             tail.put(b"second")
         seen.add(path.read_bytes())
-        tail.close()
+        file.close()
         if interruption.left > 0:
             break
         again = tmp_path / f"{instruction} again"
-        tail = tail_module.Tail(again, 5, 1)
+        file, tail = first_volume(again)
         assert tail.put(b"first")
         with Interruption(instruction):
             tail.take(1)
-        tail.next_volume()
+        use_again(file, tail)
         for time in range(2, 8):
             assert tail.take(time)
-            assert tail_module.read(again, 5).entries == list(range(2, time + 1))
-        tail.close()
+            assert entries_in(again, 1) == list(range(2, time + 1))
+        file.close()
     found = set()
     for number, data in enumerate(seen):
         path = tmp_path / f"seen {number}"
         path.write_bytes(data)
-        found.add(tuple(tail_module.read(path, 5).entries))
+        found.add(tuple(entries_in(path)))
     assert found == {(b"first", *rest) for rest in ((), (1,), (b"second",), (1, b"second"))}
 
 
-@pytest.mark.usefixtures("_quick")
+@pytest.mark.usefixtures("_quick", "_stepped")
 def test_a_machine_that_stops_loses_nothing_that_was_secured(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Of what was stored later any part may be on the disk."""
-    monkeypatch.setattr(tail_module, "TAIL_BYTES", 2**15)
+    monkeypatch.setattr(tail_module, "TAIL_BYTES", 2**11)
     path = tmp_path / "lives" / "j"
     path.parent.mkdir()
     draw = random.Random(2)
@@ -305,7 +372,12 @@ def test_a_machine_that_stops_loses_nothing_that_was_secured(tmp_path: Path, mon
             secured = files(path.parent)
     assert journal.commit()
     later = files(path.parent)
-    words = [(one, other) for one, other in zip(_words(secured["j-tail"]), _words(later["j-tail"]), strict=True)]
+    words = [
+        (one, other)
+        for one, other in zip(
+            _sectors(secured["j-tail"].ljust(len(later["j-tail"]), b"\0")), _sectors(later["j-tail"]), strict=True
+        )
+    ]
     monkeypatch.setattr(tail_module, "machine_start", lambda: 1)
     lengths = set()
     for number in range(100):
@@ -320,11 +392,11 @@ def test_a_machine_that_stops_loses_nothing_that_was_secured(tmp_path: Path, mon
     journal.close()
 
 
-def _words(data: bytes) -> list[bytes]:
-    return [data[place : place + 8] for place in range(0, len(data), 8)]
+def _sectors(data: bytes) -> list[bytes]:
+    return [data[place : place + 512] for place in range(0, len(data), 512)]
 
 
-@pytest.mark.usefixtures("_small", "_quick")
+@pytest.mark.usefixtures("_small", "_quick", "_stepped")
 def test_damage_in_the_tail_is_refused_or_an_earlier_end(tmp_path: Path) -> None:
     path = tmp_path / "lives" / "j"
     path.parent.mkdir()
@@ -338,10 +410,11 @@ def test_damage_in_the_tail_is_refused_or_an_earlier_end(tmp_path: Path) -> None
     words: list[str] = []
     for number in range(150):
         bad = bytearray(left["j-tail"])
-        place = draw.randrange(len(bad))
-        bad[place : place + draw.choice((1, 8))] = draw.randbytes(8)
+        place = draw.randrange(SMALL - 8)
+        size = draw.choice((1, 8))
+        bad[place : place + size] = draw.randbytes(size)
         folder = tmp_path / str(number)
-        damaged = put(folder, left | {"j-tail": bytes(bad[:SMALL])})
+        damaged = put(folder, left | {"j-tail": bytes(bad)})
         before = files(folder)
         try:
             again = open_at(damaged)
@@ -365,6 +438,7 @@ def journal_again(folder: Path, name: str, left: dict[str, bytes]) -> Journal:
     return journal
 
 
+@pytest.mark.usefixtures("_stepped")
 def test_what_is_no_tail_of_this_journal_is_refused(tmp_path: Path) -> None:
     """Another's, half of one, other bytes, none where there was one, one that is ahead; and one without its journal."""
     for name in ("mine", "other"):
@@ -374,6 +448,7 @@ def test_what_is_no_tail_of_this_journal_is_refused(tmp_path: Path) -> None:
         journal.write_ahead(Broadcast(b"1", "", 1))
     begun, other = (files(tmp_path / name) for name in ("mine", "other"))
     journals[0].replace(b"state")
+    mover(journals[0]).step()
     journals[0].write_ahead(Broadcast(b"2", "", 1))
     mine = files(tmp_path / "mine")
     for journal in journals:
@@ -383,7 +458,7 @@ def test_what_is_no_tail_of_this_journal_is_refused(tmp_path: Path) -> None:
         "belongs to another journal": mine | {"j-tail": other["j-tail"]},
         "is no tail of a journal": mine | {"j-tail": b"something else"},
         "is no tail of a journal$": mine | {"j-tail": b""},
-        "is damaged: a record is wrong": mine | {"j-tail": mine["j-tail"][:56]},
+        "is damaged: its end is missing": mine | {"j-tail": mine["j-tail"][:56]},
         "is missing, and with it the end": without,
         "is damaged: 1 is missing": begun | {"j-tail": mine["j-tail"]},
         "j-tail is there without .*: the journal is lost in part": {"j-tail": mine["j-tail"]},
@@ -407,7 +482,7 @@ def test_a_tail_that_was_moved_already_is_not_read_twice(tmp_path: Path) -> None
     tail_of(path).write_bytes(old)
     for _ in range(2):
         again = open_at(path)
-        assert kept(again) == Kept(b"", (Broadcast(b"1", "", 1),))
+        assert kept(again) == Kept((Broadcast(b"1", "", 1),))
         again.close()
 
 
@@ -426,7 +501,7 @@ def test_a_disk_without_room_for_a_tail_is_found_at_once(tmp_path: Path) -> None
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
     assert [each.name for each in tmp_path.iterdir()] == ["j"]
     again = open_at(path)
-    assert kept(again) == Kept(b"", (Broadcast(b"1", "", 1),))
+    assert kept(again) == Kept((Broadcast(b"1", "", 1),))
     # No sparse file: every block is there.
     assert tail_of(path).stat().st_blocks * 512 >= TAIL_BYTES
     again.close()
@@ -436,7 +511,7 @@ def test_a_disk_without_room_for_a_tail_is_found_at_once(tmp_path: Path) -> None
 def test_a_full_disk_is_noticed_when_the_tail_is_full(tmp_path: Path) -> None:
     path = tmp_path / "j"
     journal = open_at(path)
-    journal._connection.execute("PRAGMA max_page_count = 1")
+    journal._file._connection.execute("PRAGMA max_page_count = 1")
     error: JournalError | None = None
     written: list[AnyInput] = []
     entry = Broadcast(bytes(130), "", 0)
@@ -444,16 +519,18 @@ def test_a_full_disk_is_noticed_when_the_tail_is_full(tmp_path: Path) -> None:
         try:
             journal.write_ahead(entry)
             written.append(entry)
+            sleep(0.001)
         except JournalError as refused:
             error = refused
     assert "make room on its disk" in str(error)
     taken = [journal.take(time_ns) for time_ns in range(1, 100)]
-    assert taken[0]
     assert not taken[-1]
     assert all(one >= other for one, other in pairwise(taken))
     assert not journal.commit()
     assert not journal.replace(bytes(10**6))
-    journal._connection.execute("PRAGMA max_page_count = 1000000")
+    journal._file._connection.execute("PRAGMA max_page_count = 1000000")
+    while journal._writer.failure:
+        sleep(0.01)
     assert journal.secure()
     journal.close()
     again = open_at(path)
@@ -461,16 +538,26 @@ def test_a_full_disk_is_noticed_when_the_tail_is_full(tmp_path: Path) -> None:
     again.close()
 
 
-def test_a_wipe_that_is_cut_off_half_way_leaves_no_record(tmp_path: Path) -> None:
-    path = tmp_path / "tail"
-    tail = tail_module.Tail(path, 7, 1)
-    for number in range(20):
-        tail.put(b"%d" % number * 40)
-    used = tail.used
-    tail.close()
-    data = bytearray(path.read_bytes())
-    first = len(data) - TAIL_BYTES + 5 * 8
-    data[first : first + 8] = bytes(8)
-    data[first + used // 2 : first + used] = bytes(used - used // 2)
-    path.write_bytes(data)
-    assert tail_module.read(path, 7).entries == []
+@pytest.mark.usefixtures("_small", "_quick", "_stepped")
+@pytest.mark.parametrize("seed", range(5))
+def test_a_journal_that_moved_to_another_machine_is_whole(
+    tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    model = Model(tmp_path / "j", seed)
+    for act in [model.step] * 30 + [model.take] * 100:
+        act()
+    left = files(tmp_path)
+    model.journal.close()
+    monkeypatch.setattr(tail_module, "machine_start", lambda: 1)
+    assert kept(journal_again(tmp_path, "moved", left)) == model.before
+
+
+@pytest.mark.parametrize("stale", [False, True])
+def test_a_moved_tail_of_the_first_release_keeps_its_last_takes(tmp_path: Path, stale: bool) -> None:
+    """But not those in a sector that a loss of power left from the volume before."""
+    fields = struct.pack("=8sQQ", b"cctail 1", 5, 1)
+    header = fields + struct.pack("=QQ", zlib.crc32(fields), tail_module._volume_word(5, 1))
+    first, second = list(range(10**18, 10**18 + 59)), [10**18 + (-99 if stale else 99)] * 9
+    takes = b"".join(struct.pack("=Q", 1 << 63 | each) for each in first + second)
+    (tmp_path / "tail").write_bytes((header + takes).ljust(4096, b"\0"))
+    assert entries_in(tmp_path / "tail") == (first if stale else first + second)

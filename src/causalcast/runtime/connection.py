@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Generic, Protocol, TypeVar, cast
+from collections import deque
+from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar, cast
 
 from causalcast.runtime.frames import LinkError, close_frame, read_hello
 from causalcast.runtime.limits import HANDSHAKE_S, WRITE_CHUNK
 from causalcast.runtime.tls import require_name
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from causalcast.model import ProcessId
     from causalcast.runtime.frames import Hello, PeerClosedError
+
+HELD_BYTES: Final = 4 * 2**20
+"""Output of one connection that waits for the disk; more stays in the link."""
 
 
 class Line(Protocol):
@@ -52,6 +56,9 @@ class Owner(Protocol[L]):
     incoming: memoryview
     """Where what a connection reads is put first. They share it: the event loop gives each its bytes at once."""
 
+    barrier: Callable[[], asyncio.Future[None] | None] | None
+    """With a journal: tells what output made now must wait for, see `Journal.barrier`."""
+
     def arrived(self, connection: Connection[L]) -> None:
         """A stranger has connected."""
 
@@ -89,6 +96,9 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
         self._writable = True
         self._reading = True
         self._greeting = bytearray()
+        self._held: deque[tuple[asyncio.Future[None], bytes | memoryview]] = deque()
+        """Output that is made, each part with the sync that it waits for."""
+        self._held_bytes = 0
         self._deadline: asyncio.TimerHandle | None = None
 
     @property
@@ -182,8 +192,9 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
         link = self.link
         if self._over or transport is None or link is None or not self._owner.may_write():
             return
-        while self._writable and (data := link.output(WRITE_CHUNK)):
-            transport.write(data)
+        write = transport.write if self._owner.barrier is None else self._write
+        while self._writable and self._held_bytes < HELD_BYTES and (data := link.output(WRITE_CHUNK)):
+            write(data)
             self.wrote = True
 
     def pause_reading(self) -> None:
@@ -206,10 +217,11 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
             link = self.link
             if link is None or (not link.amid_frame and self._owner.may_write()):
                 farewell = close_frame if link is None else link.farewell
-                transport.write(farewell(error.code, error.reason))
+                self._write(farewell(error.code, error.reason))
             # Before it is closed: TLS tells of that while it happens.
             self._finish(error)
-            transport.close()
+            if not self._held:
+                transport.close()
             self._loop.call_later(HANDSHAKE_S, transport.abort)
         self._finish(error)
 
@@ -220,6 +232,39 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
         self._finish(error)
 
     # ------------------------------------------------------------------ inside
+
+    def _write(self, data: bytes | memoryview) -> None:
+        """Write `data` once all that led to it is on the disk."""
+        assert self._transport is not None
+        barrier = self._owner.barrier
+        last = self._held[-1][0] if self._held else None
+        synced = (barrier() if barrier is not None else None) or last
+        if synced is None:
+            self._transport.write(data)
+            return
+        if synced is not last:
+            synced.add_done_callback(self._release)
+        self._held.append((synced, data))
+        self._held_bytes += len(data)
+
+    def _release(self, synced: asyncio.Future[None]) -> None:
+        transport, held = self._transport, self._held
+        assert transport is not None
+        if synced.cancelled():
+            self.drop(LinkError("the journal cannot be written"))
+        was_full = self._held_bytes >= HELD_BYTES
+        parts = []
+        while held and held[0][0] is synced:
+            parts.append(held.popleft()[1])
+        data = b"".join(parts)
+        self._held_bytes -= len(data)
+        if transport.is_closing():
+            return
+        transport.write(data)
+        if self._over and not held:
+            transport.close()
+        elif was_full:
+            self.flush()
 
     def _introduce(self, data: bytes) -> L | None:
         """Find the link of a stranger, once its hello is complete; what follows the hello stays in `_greeting`."""

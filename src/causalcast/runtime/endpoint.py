@@ -16,7 +16,7 @@ from causalcast.runtime.frames import REFUSED, LinkError
 from causalcast.runtime.limits import HANDSHAKE_S, HEARTBEAT_S, READ_CHUNK, SILENCE_S, STRANGERS
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from causalcast.runtime.address import Address
     from causalcast.runtime.frames import Hello
@@ -45,6 +45,8 @@ class Endpoint(Generic[L]):
         self.address = listen
         """Where this process listens; the real port once it does."""
         self.incoming = memoryview(bytearray(READ_CHUNK))
+        """See `Owner`."""
+        self.barrier: Callable[[], asyncio.Future[None] | None] | None = None
         """See `Owner`."""
         self._name = name
         self._server_tls = tls.context(server=True) if tls is not None else None

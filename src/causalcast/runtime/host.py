@@ -81,6 +81,8 @@ class Host(BaseHost):
         self._held: set[Link] = set()
         """Links not read because messages of their peer wait for causes."""
         self._journal = journal
+        if journal is not None:
+            self._mesh.barrier = journal.barrier
         self.leaves = journal is None
         """Closing is for good."""
         self._journal_fails = False
@@ -132,10 +134,16 @@ class Host(BaseHost):
             rows = self._restore(journal.state)
             log = self._replay.checked(journal.log)
             steps = [step for entry in log if (step := self._repeat(entry)) is not None]
-        except (*UNDECODABLE, CausalcastError, DivergenceError, msgspec.MsgspecError, LookupError, AssertionError) as error:
+        except (
+            *UNDECODABLE,
+            CausalcastError,
+            DivergenceError,
+            msgspec.MsgspecError,
+            LookupError,
+            AssertionError,
+        ) as error:
             raise JournalError(
-                f"the journal {journal.path} cannot be taken up: {error}; it is left as it is: open it once with "
-                f"causalcast {self._replay.writer}, which wrote it, and close the group in order before you upgrade"
+                f"the journal {journal.path} cannot be taken up: {error}; it is left as it is: {self._replay.advice}"
             ) from error
         journal.log.clear()
         journal.append(Began(__version__))
@@ -276,6 +284,12 @@ class Host(BaseHost):
         if done == self._journal_fails:
             self._written(done)
 
+    async def durable(self) -> None:
+        """Wait until the journal, if there is one, is on the disk as it is now. Raises `JournalError`."""
+        if self._journal is not None:
+            self._before_commit()
+            await self._journal.durable()
+
     async def finish(self) -> None:
         """Wait until there is nothing left to do. Whoever comes back with a journal goes on then instead."""
         while self.leaves and not self.settled:
@@ -298,10 +312,11 @@ class Host(BaseHost):
             await self._mesh.close(LEAVING if self.leaves else AWAY)
         finally:
             if self._journal is not None:
+                self._before_commit()
                 self._written(self._journal.commit())
                 if self._begun and not self.leaves:
                     self._checkpoint()
-                self._journal.close()
+                await self._journal.aclose()
 
     # ------------------------------------------------------------------ `Port`
 
@@ -363,7 +378,10 @@ class Host(BaseHost):
             self._process.suspect(link.peer)
 
     def may_write(self) -> bool:
-        return self._journal is None or self._written(self._journal.secure())
+        if self._journal is None:
+            return True
+        self._before_commit()
+        return not self._journal.closed and self._written(self._journal.secure())
 
     def links_changed(self) -> None:
         self._settle(None)
@@ -390,6 +408,9 @@ class Host(BaseHost):
             self._note(Fired(timer))  # type: ignore[arg-type] # such are the timers of stacks that recover
         self._process.timer(timer)
         self._settle(None)
+
+    def _before_commit(self) -> None:
+        """Complete the record that the journal is about to store."""
 
     def _write_ahead(self, journal: Journal, entry: AnyInput) -> None:
         try:
@@ -435,6 +456,7 @@ class Host(BaseHost):
         journal = self._journal
         assert journal is not None
         if not journal.closed:
+            self._before_commit()
             process = self._process.snapshot()
             state = encode_state(process, self._links, self.queue, self.rows(), self._moving_state())
             self._written(journal.replace(state))

@@ -237,7 +237,6 @@ class JournaledHost(DynamicHost):
         mesh = self._dynamic
         pieces = {peer: link.pieces for peer, link in mesh.links.items() if link.pieces}
         loose = {name: code for name, (code, _) in self._loose.items()}
-        self._rested = False
         # Who comes again may have no link in it.
         self._introduced.clear()
         life = self._life.snapshot(busy=self._membership.joins.busy)

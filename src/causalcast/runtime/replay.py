@@ -13,7 +13,7 @@ Logs of 0.1.0 have no tallies and are always in doubt.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from causalcast.model import Delivered
 from causalcast.protocols import BroadcastMessage
@@ -28,6 +28,10 @@ if TYPE_CHECKING:
     from causalcast.protocols import WireMessage
     from causalcast.runtime.inputs import AnyInput
     from causalcast.runtime.link import Link
+
+
+FIRST_RELEASE: Final = "0.1.0"
+"""It wrote neither its version nor a snapshot at close."""
 
 
 class DivergenceError(Exception):
@@ -45,7 +49,7 @@ class Replay:
         note: Callable[[AnyInput], None],
     ) -> None:
         """`links` and `queue` are the host's live ones; `note` appends to its journal."""
-        self.writer = "0.1.0"
+        self.writer = FIRST_RELEASE
         """The version that wrote the part of the journal that was read last."""
         self._links = links
         self._queue = queue
@@ -54,6 +58,13 @@ class Replay:
         self._agreed: dict[ProcessId, int] = {}
         """By peer, the frame number below which no tally has differed."""
         self._shifted: set[ProcessId] = set()
+
+    @property
+    def advice(self) -> str:
+        """How to go on with a journal that cannot be replayed."""
+        if self.writer == FIRST_RELEASE:
+            return f"go on with causalcast {FIRST_RELEASE}, which wrote it, or move it away to begin as a new member"
+        return f"open it with causalcast {self.writer}, which wrote it, close the group in order, and upgrade then"
 
     def tally(self) -> Tally:
         """What the inputs so far have led to. O(links)."""
@@ -96,7 +107,7 @@ class Replay:
         for peer, link in self._links.items():
             if peer in self._shifted and not all(map(self._is_broadcast, link.bodies(self._agreed.get(peer, 1)))):
                 raise DivergenceError(f"its inputs lead to other messages to {peer} than they did")
-            if peer in self._shifted or (repeated and self.writer != __version__):
+            if peer in self._shifted or (repeated and (self.writer != __version__ or self.writer == FIRST_RELEASE)):
                 link.doubt()
         self._shifted.clear()
 

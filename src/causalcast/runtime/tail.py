@@ -1,50 +1,58 @@
 """The tail of a journal: what was written last, in a mapped file that a killed process leaves as it was. No asyncio.
 
 A store into the mapped file costs no system call and is the kernel's at once, whatever becomes of the process. The file
-is made of zeros that are on the disk before it is used: a full disk is found then, and never by a store.
+is written full of zeros before it is used: a full disk is found then, and never by a store.
 
-The file is a header, then records in order, then a zero. All is in words of 8 bytes, in the order of the machine's
-bytes. The header: a magic word, the incarnation of the member, the start of the machine, their checksum, and the
-volume, which carries its own. A record is either of these:
+The file is a row of extents, each free or holding one numbered volume: a header, records in order, then a zero. All is
+in words of 8 bytes, in the machine's byte order. The header: a magic word, the incarnation of the member, the start of
+the machine, the extent's size, their checksum, the length of the volume before, and the volume's number with a checksum
+of its own (zero: free). A record is either of these:
 
 * a take: one word, the time with the top bit set;
 * a body: its length, its checksum, its bytes up to a whole word. The checksum goes on from the one before, over the
   takes in between and the bytes. The length is stored last, so a body is there as a whole or not at all.
 
-A tail is filled, kept elsewhere by its owner, and begun anew as the next volume: it is wiped, and then its volume
-rises. What is kept elsewhere already is known by its volume. Within one start of the machine the kernel has every
-store, so a record that is wrong is damage. If the machine was started since, pages may have been lost in any order:
-then the records end where the checksums do.
+A full volume is copied into the journal's file while the next is written; then its extent is wiped, synced and free
+again. Within one start of the machine the kernel has every store, so a wrong record is damage. After a restart, or on
+another machine, pages may be missing: they read as zeros, and the tail ends at the first.
+
+The tail of 0.1.0 is a single extent with a shorter header.
 """
 
 from __future__ import annotations
 
 import mmap
 import os
-import secrets
 import struct
+import sys
+import threading
 import zlib
-from sys import byteorder
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.model import CausalcastError
+from causalcast.runtime.disk import sync_data, sync_folder
 from causalcast.runtime.limits import TAIL_BYTES
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
 _WORD: Final = 8
-_HEADER: Final = struct.Struct("=8sQQQQ")
-_MAGIC: Final = b"cctail 1"
-_VOLUME: Final = 4
-"""Word of the header."""
-_FIRST: Final = 5
-"""Word of the first record."""
+_FIELDS: Final = struct.Struct("=8sQQQ")
+_HEADER: Final = struct.Struct("=8sQQQQQQ")
+_MAGIC: Final = b"cctail 2"
+_OLD_HEADER: Final = struct.Struct("=8sQQQQ")
+_OLD_MAGIC: Final = b"cctail 1"
+_BEFORE, _VOLUME, _FIRST = 5, 6, 7
+"""Words of an extent: two of its header, and the first record."""
 _PRELUDE: Final = 2
 """Words of a body before its bytes."""
 _TAKE: Final = 1 << 63
 _CHECKED: Final = 32
 """The checksum of the volume is in the upper bits of its word."""
+_SECTOR: Final = 512
+"""Bytes that a disk writes as a whole."""
+_DAY_NS: Final = 86_400 * 10**9
 
 
 class TailError(CausalcastError):
@@ -63,46 +71,39 @@ class Records(NamedTuple):
 
 
 class Contents(NamedTuple):
-    """A tail that was left."""
+    """A volume that was left."""
 
-    volume: int
+    number: int
     data: bytes
     """The records as they are kept elsewhere."""
     entries: list[bytes | int]
 
 
-class Tail:
-    """A tail that is written."""
+class Volume:
+    """An extent of the tail, and the volume that is written into it."""
 
-    def __init__(self, path: Path, incarnation: int, volume: int) -> None:
-        """Put a new one at `path`, whatever is there; complete or not at all. Raises `OSError`."""
-        self.volume = volume
-        self._incarnation = incarnation
-        draft = path.with_name(f"{path.name}.{secrets.token_hex(4)}.new")
-        self._file = os.open(draft, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o644)
-        try:
-            # Written and not only reserved: to sync a store later then needs nothing of the file system's own.
-            _write(self._file, _header(incarnation, volume).ljust(TAIL_BYTES, b"\0"))
-            os.fsync(self._file)
-            self._map = mmap.mmap(self._file, TAIL_BYTES)
-            draft.replace(path)
-            _sync_folder(path)
-        except BaseException:
-            os.close(self._file)
-            draft.unlink(missing_ok=True)
-            raise
-        self._bytes = memoryview(self._map)
+    def __init__(self, file: int, offset: int, size: int) -> None:
+        self.size = size
+        self.number = 0
+        skip = offset % mmap.ALLOCATIONGRANULARITY
+        self._map = mmap.mmap(file, skip + size, offset=offset - skip)
+        self._bytes = memoryview(self._map)[skip:]
         self._words = self._bytes.cast("Q")
         self._room = len(self._words)
+        self._last = self._room - 1
+        self._place = _FIRST
+        self._checked = _FIRST, 0
+        """Up to where the last checksum covers all, and that. In one object, so that both change at once."""
         self._torn = False
         """An exception came while a body was written: what is behind the last record is unknown."""
-        self._begin()
 
-    def _begin(self) -> None:
+    def begin(self, incarnation: int, number: int, before: int) -> None:
+        """Make this free extent the volume `number`; the one before it has `before` bytes."""
+        self.number = number
         self._place = _FIRST
-        self._last = self._room - 1
-        self._checked = _FIRST, _seed(self._incarnation, self.volume)
-        """Up to where the last checksum covers all, and that. In one object, so that both change at once."""
+        self._checked = _FIRST, _seed(incarnation, number)
+        self._words[_BEFORE] = before
+        self._words[_VOLUME] = _volume_word(incarnation, number)
 
     @property
     def used(self) -> int:
@@ -152,11 +153,6 @@ class Tail:
         self._bytes[place * _WORD :] = bytes((self._room - place) * _WORD)
         self._torn = False
 
-    @property
-    def is_checked(self) -> bool:
-        """Whether a checksum covers all records: takes at the end have none."""
-        return self._checked[0] == self._place
-
     def _until(self, place: int) -> int:
         """The checksum up to `place`."""
         checked, checksum = self._checked
@@ -165,69 +161,203 @@ class Tail:
         return zlib.crc32(self._bytes[checked * _WORD : place * _WORD], checksum)
 
     def records(self) -> bytes:
-        """All of them, to be kept elsewhere under the number `volume`."""
+        """All of them, to be kept elsewhere under `number`."""
         return bytes(self._bytes[_FIRST * _WORD : self._place * _WORD])
 
-    def alone(self, body: bytes) -> bytes:
-        """What `records` would give if `body` were the only one, however large."""
-        words = struct.pack("=QQ", len(body), zlib.crc32(body, _seed(self._incarnation, self.volume)))
-        return words + body + bytes(-len(body) % _WORD)
+    def end(self) -> None:
+        """No more records come: remove what an exception may have left behind the last one."""
+        if self._torn:
+            self._mend()
+        self._words[self._place] = 0
 
-    def seal(self) -> None:
-        """What is in it is kept elsewhere: there is no room before the next volume."""
-        self._last = 0
+    def wipe(self) -> None:
+        """Make the extent free; its records must be kept elsewhere."""
+        self._words[_VOLUME] = 0
+        self._bytes[_FIRST * _WORD : self._place * _WORD] = bytes(self.used)
 
-    def next_volume(self) -> None:
-        """Begin anew; what was in it must be kept elsewhere."""
-        # An exception may have left a take behind the last record.
-        start, end = _FIRST * _WORD, (self._place + 1) * _WORD
-        # First, since nobody says in which order the rest is wiped: with this word at zero there are no records.
-        self._words[_FIRST] = 0
-        self._bytes[start:end] = bytes(end - start)
-        self._words[_VOLUME] = _volume_word(self._incarnation, self.volume + 1)
-        self.volume += 1
-        self._begin()
-
-    def sync(self) -> None:
-        """Bring it to the disk; raises `OSError`."""
-        os.fdatasync(self._file)
+    def flush(self) -> None:
+        """Hand the stores to the file. Raises `OSError`."""
+        self._map.flush()
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Unmap the extent."""
         self._words.release()
         self._bytes.release()
         self._map.close()
+
+
+class Tail:
+    """A tail that is written. `sync` and `recycle` may be called from other threads."""
+
+    def __init__(self, path: Path, incarnation: int, number: int) -> None:
+        """Put an empty one at `path`, to go on after volume `number`; complete or not at all. Raises `OSError`."""
+        self.path = path
+        self.number = number
+        """Of the latest volume."""
+        self._incarnation = incarnation
+        self._start = machine_start()
+        self._before = 0
+        self._extents: list[Volume] = []
+        self._sync_lock = threading.Lock()
+        self._sync_failed: OSError | None = None
+        draft = path.with_name(f"{path.name}.new")
+        self._file = os.open(draft, os.O_RDWR | os.O_CREAT | os.O_TRUNC, 0o644)
+        try:
+            self._free = [self._grow(TAIL_BYTES), self._grow(TAIL_BYTES)]
+            os.fsync(self._file)
+            draft.replace(path)
+            sync_folder(path)
+        except BaseException:
+            self.close()
+            draft.unlink(missing_ok=True)
+            raise
+
+    def reserve(self, length: int) -> Volume:
+        """A free extent with room for a body of `length` bytes; the file grows if it has none. Raises `OSError`."""
+        size = max(TAIL_BYTES, 1 << (length + (_FIRST + _PRELUDE + 2) * _WORD).bit_length())
+        for volume in self._free:
+            if volume.size == size:
+                self._free.remove(volume)
+                return volume
+        return self._grow(size)
+
+    def begin(self, volume: Volume) -> None:
+        """Begin the next volume in a reserved extent."""
+        volume.begin(self._incarnation, self.number + 1, self._before)
+        self.number += 1
+
+    def end(self, volume: Volume | None) -> None:
+        """The latest volume, if one is being written, gets no more records."""
+        if volume is not None:
+            volume.end()
+            self._before = volume.used
+
+    def recycle(self, volume: Volume) -> None:
+        """Free the extent of a volume that is kept elsewhere. Raises `OSError`."""
+        volume.wipe()
+        # Or a loss of power could leave old takes behind new records.
+        with self._sync_lock:
+            try:
+                self._sync()
+            except OSError as error:
+                # The kernel reports a failed write once, and it may be one that the next `sync` answers for.
+                self._sync_failed = error
+                raise
+        self._free.append(volume)
+
+    def sync(self) -> None:
+        """Bring all stores so far to the disk. Raises `OSError`."""
+        with self._sync_lock:
+            failed, self._sync_failed = self._sync_failed, None
+            if failed is not None:
+                raise failed
+            self._sync()
+
+    def _sync(self) -> None:
+        # Only Linux promises that syncing a file covers its mappings.
+        for volume in () if sys.platform == "linux" else list(self._extents):
+            volume.flush()
+        sync_data(self._file)
+
+    def close(self) -> None:
+        """Release the file."""
+        for volume in self._extents:
+            volume.close()
         os.close(self._file)
 
+    def _grow(self, size: int) -> Volume:
+        offset = sum(each.size for each in self._extents)
+        fields = _FIELDS.pack(_MAGIC, self._incarnation, self._start, size)
+        # Written and not only reserved: to sync a store later then needs nothing of the file system's own.
+        rest = memoryview((fields + struct.pack("=Q", zlib.crc32(fields))).ljust(size, b"\0"))
+        try:
+            while rest:
+                rest = rest[os.pwrite(self._file, rest, offset + size - len(rest)) :]
+            volume = Volume(self._file, offset, size)
+        except OSError:
+            os.ftruncate(self._file, offset)
+            raise
+        self._extents.append(volume)
+        return volume
 
-def read(path: Path, incarnation: int) -> Contents:
-    """A tail that was left, of the journal of `incarnation`. Raises `TailError` and `OSError`."""
+
+class _Extent(NamedTuple):
+    number: int
+    before: int
+    body: bytes
+
+
+def read(path: Path, incarnation: int, after: int) -> list[Contents]:
+    """The volumes after number `after` in a tail that was left, in order. Raises `TailError` and `OSError`."""
     data = path.read_bytes()
-    if len(data) < _FIRST * _WORD or len(data) % _WORD or not data.startswith(_MAGIC):
+    if len(data) < _HEADER.size or not data.startswith((_MAGIC, _OLD_MAGIC)):
         raise TailError(f"{path} is no tail of a journal")
-    _, theirs, start, checksum, volume_word = _HEADER.unpack_from(data)
-    if checksum != zlib.crc32(data[: (_VOLUME - 1) * _WORD]):
-        raise TailError(f"{path} is damaged: a checksum is wrong")
-    if theirs != incarnation:
-        raise TailError(f"{path} belongs to another journal")
-    volume = volume_word & (1 << _CHECKED) - 1
-    if volume_word != _volume_word(incarnation, volume):
-        raise TailError(f"{path} is damaged: a checksum is wrong")
-    restarted = start != machine_start()
-    body = data[_FIRST * _WORD :]
-    records = parse(body, incarnation, volume, only_checked=restarted)
-    if not records.whole and not restarted:
-        raise TailError(f"{path} is damaged: a record is wrong")
-    return Contents(volume, body[: records.end], records.entries)
+    magic, _, start, _ = _FIELDS.unpack_from(data)
+    restarted = not start or start != machine_start()
+    left: list[Contents] = []
+    extents = sorted(each for each in _extents(path, data, incarnation, restarted=restarted) if each.number > after)
+    for due, (number, before, body) in enumerate(extents, after + 1):
+        if number != due or (left and before != len(left[-1].data)):
+            if restarted and magic == _MAGIC:
+                break
+            raise TailError(f"{path} is damaged: {due if number != due else due - 1} is missing")
+        records = parse(body, incarnation, number)
+        if not records.whole and not restarted:
+            raise TailError(f"{path} is damaged: a record is wrong")
+        if restarted and magic == _OLD_MAGIC:
+            records = _without_stale_takes(records)
+        left.append(Contents(number, body[: records.end], records.entries))
+    return left
 
 
-def parse(data: bytes, incarnation: int, volume: int, *, only_checked: bool = False) -> Records:
-    """The records in `data`; with `only_checked` up to the last body that is right."""
+def _extents(path: Path, data: bytes, incarnation: int, *, restarted: bool) -> Iterator[_Extent]:
+    old = data.startswith(_OLD_MAGIC)
+    offset = 0
+    while offset + _HEADER.size <= len(data):
+        if old:
+            _, theirs, _, checksum, word = _OLD_HEADER.unpack_from(data)
+            size, before, fields, first = len(data), 0, _FIELDS.size - _WORD, _OLD_HEADER.size
+        else:
+            _, theirs, _, size, checksum, before, word = _HEADER.unpack_from(data, offset)
+            fields, first = _FIELDS.size, _HEADER.size
+        number = word & (1 << _CHECKED) - 1
+        if checksum != zlib.crc32(data[offset : offset + fields]) or word not in (0, _volume_word(theirs, number)):
+            if restarted and offset and not checksum:
+                # The file had just grown.
+                return
+            raise TailError(f"{path} is damaged: a checksum is wrong")
+        if theirs != incarnation:
+            raise TailError(f"{path} belongs to another journal")
+        if offset + size > len(data) and (not offset or (word and not restarted)):
+            raise TailError(f"{path} is damaged: its end is missing")
+        yield _Extent(number, before, data[offset + first : min(offset + size, len(data) // _WORD * _WORD)])
+        offset += size
+
+
+def _without_stale_takes(records: Records) -> Records:
+    """Records of 0.1.0, which did not sync its wipes: after a loss of power a sector may hold an older volume.
+
+    No checksum covers the last takes. They count as long as each sector goes on in time where the one before ended.
+    """
+    entries = records.entries
+    first = max((index + 1 for index, entry in enumerate(entries) if isinstance(entry, bytes)), default=0)
+    latest = 0
+    for index, entry in enumerate(entries):
+        if isinstance(entry, int):
+            place = records.end - (len(entries) - index) * _WORD
+            if index >= first and not (place + _OLD_HEADER.size) % _SECTOR and not 0 <= entry - latest < _DAY_NS:
+                return Records(entries[:index], place, records.whole)
+            latest = entry
+    return records
+
+
+def parse(data: bytes, incarnation: int, volume: int) -> Records:
+    """The records in `data`, up to the first that is wrong."""
     entries: list[bytes | int] = []
     checksum = _seed(incarnation, volume)
     words = memoryview(data).cast("Q")
     room = len(words)
-    place = checked = checked_entries = 0
+    place = checked = 0
     whole = True
     while place < room and (word := words[place]):
         if word & _TAKE:
@@ -247,10 +377,6 @@ def parse(data: bytes, incarnation: int, volume: int, *, only_checked: bool = Fa
         entries.append(body)
         checksum = follows
         place = checked = end
-        checked_entries = len(entries)
-    if only_checked:
-        del entries[checked_entries:]
-        place = checked
     return Records(entries, place * _WORD, whole)
 
 
@@ -263,29 +389,9 @@ def machine_start() -> int:
         return 0
 
 
-def _header(incarnation: int, volume: int) -> bytes:
-    fields = _MAGIC + incarnation.to_bytes(_WORD, byteorder) + machine_start().to_bytes(_WORD, byteorder)
-    return fields + struct.pack("=QQ", zlib.crc32(fields), _volume_word(incarnation, volume))
-
-
 def _seed(incarnation: int, volume: int) -> int:
     return zlib.crc32(struct.pack("=QQ", incarnation, volume))
 
 
 def _volume_word(incarnation: int, volume: int) -> int:
     return volume | _seed(incarnation, volume) << _CHECKED
-
-
-def _write(file: int, data: bytes) -> None:
-    rest = memoryview(data)
-    while rest:
-        rest = rest[os.write(file, rest) :]
-
-
-def _sync_folder(path: Path) -> None:
-    """Bring to the disk that `path` is there."""
-    folder = os.open(path.parent, os.O_RDONLY)
-    try:
-        os.fsync(folder)
-    finally:
-        os.close(folder)

@@ -1,0 +1,114 @@
+"""File system calls that differ between platforms, and the threads that make them beside the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import fcntl
+import os
+import threading
+from concurrent.futures import Future
+from queue import SimpleQueue
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+
+def sync_data(file: int) -> None:
+    """Bring a file's contents to the disk. Raises `OSError`."""
+    if hasattr(os, "fdatasync"):
+        os.fdatasync(file)
+        return
+    os.fsync(file)
+    # On macOS `fsync` stops at the drive's cache.
+    full = getattr(fcntl, "F_FULLFSYNC", None)
+    if full is not None:
+        _if_supported(lambda: fcntl.fcntl(file, full))
+
+
+def sync_folder(path: Path) -> None:
+    """Bring the directory entry of `path` to the disk. Raises `OSError`."""
+    folder = os.open(path.parent, os.O_RDONLY)
+    try:
+        _if_supported(lambda: os.fsync(folder))
+    finally:
+        os.close(folder)
+
+
+def _if_supported(call: Callable[[], object]) -> None:
+    try:
+        call()
+    except OSError as error:
+        if error.errno not in (errno.EINVAL, errno.ENOTSUP, errno.ENOTTY):
+            raise
+
+
+def publish(draft: Path, path: Path) -> None:
+    """Give `draft` the name `path`, unless another process has put a file there. Raises `OSError`."""
+    try:
+        os.link(draft, path)
+    except FileExistsError:
+        return
+    except OSError:
+        # No hard links here (FAT, SMB, some container volumes). A rename overwrites, so creators take turns.
+        folder = os.open(path.parent, os.O_RDONLY)
+        try:
+            fcntl.flock(folder, fcntl.LOCK_EX)
+            if not path.exists():
+                draft.rename(path)
+        finally:
+            os.close(folder)
+
+
+class Worker:
+    """A thread that runs jobs in order.
+
+    Unlike an executor's it is a daemon: a job that retries on a full disk must not keep the process from ending.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._jobs: SimpleQueue[tuple[Callable[[], object], Future[None]] | None] = SimpleQueue()
+        threading.Thread(target=self._run, name=name, daemon=True).start()
+
+    def submit(self, job: Callable[[], object]) -> Future[None]:
+        """Run `job` after all earlier ones."""
+        done: Future[None] = Future()
+        self._jobs.put((job, done))
+        return done
+
+    def stop(self) -> None:
+        """End the thread after the jobs so far."""
+        self._jobs.put(None)
+
+    def _run(self) -> None:
+        for job, done in iter(self._jobs.get, None):
+            try:
+                job()
+            except Exception as error:
+                done.set_exception(error)
+            else:
+                done.set_result(None)
+            # A job may hold a whole snapshot.
+            del job
+
+
+def when_done(job: Future[None], callback: Callable[[], object]) -> None:
+    """Call back in the running event loop when `job` has ended, unless that loop is closed by then."""
+    loop = asyncio.get_running_loop()
+
+    def ended(_: object) -> None:
+        with contextlib.suppress(RuntimeError):
+            loop.call_soon_threadsafe(callback)
+
+    job.add_done_callback(ended)
+
+
+async def finished(job: Future[None]) -> None:
+    """Wait for `job`, and raise what it raised. Cancelling this leaves the job running."""
+    ended = asyncio.Event()
+    when_done(job, ended.set)
+    await ended.wait()
+    job.result()

@@ -1,0 +1,157 @@
+"""The two threads of a journal: one syncs the tail, one moves full volumes and snapshots into the file.
+
+They are two so that no acknowledgement waits behind a large snapshot. A volume stays in the tail until the file that
+holds it is on the disk, so everything committed is in one of them at every moment.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+import threading
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from causalcast.runtime.disk import Worker
+from causalcast.runtime.journal_file import JournalError, explain
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+    from concurrent.futures import Future
+
+    from causalcast.runtime.journal_file import JournalFile
+    from causalcast.runtime.tail import Tail, Volume
+
+RETRY_S: Final = 0.25
+"""Pause before a write that failed is tried again."""
+
+BEHIND_BYTES: Final = 32 * 2**20
+"""Full volumes that wait to be moved; beyond, nothing is sent or acknowledged, which slows the senders down."""
+
+OVERRUN_BYTES: Final = 256 * 2**20
+"""Beyond this many, even a commit waits for the disk."""
+
+
+class Writer:
+    """The disk work of one journal. Its methods are called from one thread, and return at once unless they say so."""
+
+    def __init__(self, file: JournalFile, tail: Tail) -> None:
+        self.failure = ""
+        """Why the file cannot be written now; empty if it can."""
+        self.unsafe = 0
+        """The last volume whose sync failed. A second sync would prove nothing: it must be moved into the file."""
+        self._file = file
+        self._tail = tail
+        self._changed = threading.Condition()
+        self._waiting = 0
+        """Bytes of the volumes that wait to be moved."""
+        self._moved = file.number
+        self._closing = False
+        self._gave_up = False
+        self._syncer = Worker(f"causalcast syncs {file.path.name}")
+        self._mover = Worker(f"causalcast writes {file.path.name}")
+
+    @property
+    def behind(self) -> bool:
+        """Whether the disk is slower than the inputs, see `BEHIND_BYTES`."""
+        return self._waiting > BEHIND_BYTES
+
+    def wait_for_room(self) -> bool:
+        """Whether the tail may grow. Blocks beyond `OVERRUN_BYTES`."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._waiting <= OVERRUN_BYTES or self.failure)
+            return not self.failure
+
+    def sync(self) -> Future[None]:
+        """Bring all that is in the tail now to the disk."""
+        return self._syncer.submit(self._sync)
+
+    def move(self, volume: Volume) -> None:
+        """Move a volume that gets no more records into the file."""
+        self._submit(lambda: self._file.insert(volume.number, volume.records()), volume)
+
+    def replace(
+        self, volume: Volume | None, state: bytes, rows: Mapping[str, bytes | None], before: Callable[[], object] | None
+    ) -> Future[None]:
+        """Put a snapshot in the place of all volumes so far; `volume` is the one that was still being written."""
+        number = self._tail.number
+
+        def write() -> None:
+            if before is not None:
+                before()
+            self._file.replace(number, state, rows)
+
+        return self._submit(write, volume)
+
+    def close(self) -> Future[None]:
+        """Finish the work, without retries, and release the files. The tail stays if it is still needed."""
+        with self._changed:
+            self._closing = True
+            self._changed.notify_all()
+        done = self._mover.submit(partial(self._close, self._syncer.submit(lambda: None)))
+        self._syncer.stop()
+        self._mover.stop()
+        return done
+
+    def _submit(self, write: Callable[[], None], volume: Volume | None) -> Future[None]:
+        with self._changed:
+            self._waiting += volume.size if volume is not None else 0
+        return self._mover.submit(partial(self._write, write, volume))
+
+    # ------------------------------------------------------------------ in the threads
+
+    def _sync(self) -> None:
+        try:
+            self._tail.sync()
+        except OSError:
+            self.unsafe = self._tail.number
+        with self._changed:
+            self._changed.wait_for(lambda: (self._moved >= self.unsafe and not self.behind) or self._closing)
+            if self._moved < self.unsafe:
+                raise self._closed_early()
+
+    def _write(self, write: Callable[[], None], volume: Volume | None) -> None:
+        while not self._attempt(write):
+            with self._changed:
+                self._changed.notify_all()
+                if self._closing:
+                    self._gave_up = True
+                    raise self._closed_early()
+                self._changed.wait(RETRY_S)
+        if volume is not None:
+            number = volume.number
+            # Space that could not be wiped is not used again.
+            with contextlib.suppress(OSError):
+                if not self._closing:
+                    self._tail.recycle(volume)
+            with self._changed:
+                self._moved = number
+                self._waiting -= volume.size
+                self._changed.notify_all()
+
+    def _attempt(self, write: Callable[[], None]) -> bool:
+        if self._gave_up:
+            return False
+        try:
+            write()
+        except (OSError, sqlite3.Error, MemoryError, OverflowError, ValueError, TypeError) as error:
+            # Whatever it was, no later write may pass this one: the log would have a gap.
+            self.failure = explain(error)
+            return False
+        self.failure = ""
+        return True
+
+    def _close(self, synced: Future[None]) -> None:
+        synced.result()
+        complete = self._attempt(self._file.end_life)
+        with contextlib.suppress(OSError):
+            if complete:
+                # While the file is still locked: the next life makes a tail of its own.
+                self._tail.path.unlink()
+            else:
+                self._tail.sync()
+        self._tail.close()
+        self._file.close()
+
+    def _closed_early(self) -> JournalError:
+        return JournalError(f"the journal {self._file.path} was closed before all of it was on the disk")
