@@ -23,6 +23,7 @@ from causalcast.cli.pipes import LineReader, LineWriter
 from causalcast.model import (
     CausalcastError,
     Delivered,
+    Lost,
     MembershipChanged,
     NotAMemberError,
     PayloadTooLargeError,
@@ -41,7 +42,7 @@ from causalcast.runtime.journal import DURABILITIES
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from causalcast.model import Event, Tag
+    from causalcast.model import Dot, Event, Tag
     from causalcast.runtime import Durability, Group
 
 STDIN, STDOUT = 0, 1
@@ -307,15 +308,19 @@ def event_line(event: Event) -> bytes:
             return _message_line("delivered", message.tag, message.payload, message.topic)
         case Stable(tag, topic):
             return msgspec.json.encode(_fields("stable", tag, topic))
-        case MembershipChanged(joined, left, evicted):
-            return msgspec.json.encode({"event": "membership", "joined": joined, "left": left, "evicted": evicted})
+        case MembershipChanged(joined, left, evicted, silent, back):
+            changes = {"event": "membership", "joined": joined, "left": left, "evicted": evicted}
+            heard = {key: names for key, names in (("silent", silent), ("back", back)) if names}
+            return msgspec.json.encode(changes | heard)
+        case Lost(dot, payload, topic, certain):
+            return msgspec.json.encode(_fields("lost", dot, topic) | _payload(payload) | {"certain": certain})
         case Subscribed(topic):
             return msgspec.json.encode({"event": "subscribed", "topic": topic})
         case Unsubscribed(topic):
             return msgspec.json.encode({"event": "unsubscribed", "topic": topic})
 
 
-def _fields(event: str, tag: Tag, topic: str) -> dict[str, object]:
+def _fields(event: str, tag: Tag | Dot, topic: str) -> dict[str, object]:
     fields: dict[str, object] = {"event": event, "origin": tag.origin, "counter": tag.counter}
     if topic:
         fields["topic"] = topic
@@ -323,10 +328,11 @@ def _fields(event: str, tag: Tag, topic: str) -> dict[str, object]:
 
 
 def _message_line(event: str, tag: Tag, payload: bytes, topic: str = "") -> bytes:
-    fields = _fields(event, tag, topic)
+    return msgspec.json.encode(_fields(event, tag, topic) | _payload(payload) | {"context": tag.context})
+
+
+def _payload(payload: bytes) -> dict[str, object]:
     try:
-        fields["payload"] = payload.decode()
+        return {"payload": payload.decode()}
     except UnicodeDecodeError:
-        fields["payload_base64"] = base64.b64encode(payload).decode()
-    fields["context"] = tag.context
-    return msgspec.json.encode(fields)
+        return {"payload_base64": base64.b64encode(payload).decode()}

@@ -93,8 +93,8 @@ class Endpoint(Generic[L]):
             elif not connection.reading:
                 connection.resume_reading()
 
-    async def close(self, code: int) -> None:
-        """Say goodbye on every connection, with this code, and close everything."""
+    async def close(self, code: int, timeout: float = HANDSHAKE_S) -> None:
+        """Say goodbye on every connection, with this code, and close everything within `timeout` seconds."""
         self._closed = True
         if self._ticking is not None:
             self._ticking.cancel()
@@ -109,7 +109,12 @@ class Endpoint(Generic[L]):
         if self._server is not None:
             self._server.close()
         if open_now:
-            await asyncio.wait([connection.closed for connection in open_now], timeout=HANDSHAKE_S)
+            try:
+                await asyncio.wait([connection.closed for connection in open_now], timeout=timeout)
+            finally:
+                for connection in open_now:
+                    if not connection.closed.done():
+                        connection.drop(LinkError("its time to close is up"))
 
     # ------------------------------------------------------------------ what is different between kinds of links
 

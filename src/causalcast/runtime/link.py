@@ -214,7 +214,9 @@ class Link:
 
     def bodies(self, first: int) -> list[bytes]:
         """The bodies of the buffered frames from number `first` on, while there is no connection."""
-        return [frame[_HEADER_SIZE:] for number, frame in enumerate(self._unsent, self._first_number) if number >= first]
+        return [
+            frame[_HEADER_SIZE:] for number, frame in enumerate(self._unsent, self._first_number) if number >= first
+        ]
 
     def doubt(self) -> None:
         """The frames so far came out of a replay, and the peer may have got them under other numbers."""

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from causalcast.runtime.endpoint import Endpoint, LinkState
 from causalcast.runtime.frames import LEAVING, REFUSED, LinkError, PeerClosedError
-from causalcast.runtime.limits import ACK_DELAY_S, REDIAL_FIRST_S, REDIAL_MOST_S
+from causalcast.runtime.limits import ACK_DELAY_S, HANDSHAKE_S, REDIAL_FIRST_S, REDIAL_MOST_S
 from causalcast.runtime.link import Link
 
 if TYPE_CHECKING:
@@ -73,10 +73,10 @@ class BaseMesh(Endpoint[AnyLink]):
             for _, link in sorted(self.links.items())
         )
 
-    async def close(self, code: int = LEAVING) -> None:
+    async def close(self, code: int = LEAVING, timeout: float = HANDSHAKE_S) -> None:
         if self._acknowledging is not None:
             self._acknowledging.cancel()
-        await super().close(code)
+        await super().close(code, timeout)
 
     # ------------------------------------------------------------------ what connections tell (`Owner`)
 

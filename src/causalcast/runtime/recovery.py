@@ -141,7 +141,9 @@ def encode_state(
 
     kept = {peer: link.snapshot(place) for peer, link in links.items()}
     views = {view.version: view.names for view in map(_view, queue) if view is not None}
-    return _encode(HostState(process, frames, kept, [_queued(event) for event in queue], rows, views, moving, __version__))
+    return _encode(
+        HostState(process, frames, kept, [_queued(event) for event in queue], rows, views, moving, __version__)
+    )
 
 
 def decode_state(state: bytes) -> HostState:
