@@ -24,12 +24,13 @@ def is_name(text: str) -> bool:
 class Roster:
     """An immutable set of process names, sorted; `slot(name)` is a name's index.
 
-    Equal names in the same topic, equal rosters: tags of different topics have no order in common.
+    Equal names in the same topic make equal rosters. `group` keeps the tags of two groups with equal rosters apart.
     """
 
-    __slots__ = ("_slots", "names", "topic")
+    __slots__ = ("_slots", "group", "names", "topic")
 
-    def __init__(self, names: Iterable[ProcessId], topic: str = "") -> None:
+    def __init__(self, names: Iterable[ProcessId], topic: str = "", group: str = "") -> None:
+        self.group = group
         self.topic = topic
         given = list(names)
         for name in given:
@@ -63,7 +64,15 @@ class Roster:
 
     def of_topic(self, topic: str) -> Roster:
         """The same members in a topic."""
-        return Roster(self.names, topic)
+        return Roster(self.names, topic, self.group)
+
+    def shares_order_with(self, other: Roster) -> bool:
+        """Whether tags made in this roster compare with tags made in `other`."""
+        return type(self) is type(other) and self.group == other.group and self == other
+
+    def has_forgotten(self, name: ProcessId, known_in: Roster | None = None) -> bool:
+        """Whether `name`, which this roster lacks, is a former member; `known_in` is a roster that has it."""
+        return False
 
     def __contains__(self, name: object) -> bool:
         return name in self._slots

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, assert_never
 import msgspec
 
 from causalcast.model import Delivered, Lost, MembershipChanged, Message, Stable, Subscribed, Tag, Unsubscribed
-from causalcast.protocols.ordering.tcb_dynamic_tag import DottedTag, View
+from causalcast.model.view import View
 from causalcast.runtime.book import Entry
 from causalcast.runtime.life import LifeState
 from causalcast.version import __version__
@@ -190,7 +190,7 @@ def events(state: HostState, members: Roster) -> Iterator[Event]:
         match queued:
             case QueuedMessage(topic, origin, counter, context, counts, payload, version):
                 if version is not None:
-                    tag: Tag = DottedTag(origin, counter, context, counts, views[version])
+                    tag: Tag = Tag(origin, counter, context, counts, views[version])
                 else:
                     if topic not in rosters:
                         rosters[topic] = members.of_topic(topic)

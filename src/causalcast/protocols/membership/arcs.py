@@ -109,8 +109,8 @@ class Arcs(Overlay):
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Join, Answer, Arc, Introduce, Exchange, Leave, Meet)
     timers: ClassVar[tuple[str, ...]] = (ROUND_TIMER, LINGER_TIMER, JOIN_TIMER)
 
-    def __init__(self, port: Port, parameters: ArcParameters) -> None:
-        super().__init__(port)
+    def __init__(self, port: Port, parameters: ArcParameters, group: str) -> None:
+        super().__init__(port, group)
         self.of = parameters
         self._theirs: dict[ProcessId, None] = {}
         """Who has an arc to this process."""

@@ -187,7 +187,9 @@ class Joins:
             return
         self.note(member, address)
         where = self._address(member)
-        node = ordering.emit(lambda counter, context: JoinDot(membership.name, counter, context, member, where))
+        node = ordering.emit(
+            lambda counter, context: JoinDot(membership.name, counter, context, member, where, membership.epoch)
+        )
         membership.others[member].open = True
         membership.route()
         members = tuple(

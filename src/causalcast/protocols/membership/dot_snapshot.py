@@ -91,6 +91,8 @@ class MembershipState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     joins: JoinsState
     evictions: EvictionsState
     news: KeptNews | None
+    epoch: int = 0
+    stable_epoch: int = 0
 
 
 def membership_state(membership: DotMembership) -> MembershipState:
@@ -104,6 +106,8 @@ def membership_state(membership: DotMembership) -> MembershipState:
         membership.joins.snapshot(),
         membership.evictions.snapshot(),
         membership.news.snapshot(),
+        membership.epoch,
+        membership.stable_epoch,
     )
 
 
@@ -118,4 +122,5 @@ def restore_membership(membership: DotMembership, state: MembershipState) -> Non
     membership.joins.restore(state.joins)
     membership.evictions.restore(state.evictions)
     membership.news.restore(state.news, membership.ordering.graph)
+    membership.epoch, membership.stable_epoch = state.epoch, state.stable_epoch
     membership.route()

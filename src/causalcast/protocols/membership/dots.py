@@ -57,6 +57,7 @@ class DotMembership(Membership):
     """Who is there, at one process."""
 
     __slots__ = (
+        "epoch",
         "evictions",
         "farewells",
         "forgettable",
@@ -70,6 +71,7 @@ class DotMembership(Membership):
         "others",
         "port",
         "roster",
+        "stable_epoch",
         "state",
     )
 
@@ -97,6 +99,8 @@ class DotMembership(Membership):
         self.farewells: dict[ProcessId, Farewell] = {}
         self.forgettable: set[ProcessId] = set()
         """Whose forgetting is stable."""
+        self.epoch = self.stable_epoch = 0
+        """Of the latest forgetting that is delivered, and that is stable: see `View`."""
         self.route()
 
     # ------------------------------------------------------------------ who is sent what, and heard
@@ -291,6 +295,7 @@ class DotMembership(Membership):
             case EvictDot():
                 self.evictions.delivered(message)
             case ForgetDot(members=members):
+                self.epoch = max(self.epoch, message.epoch)
                 for name in members:
                     if name in self.others:
                         self.others[name].forgetting = True
@@ -308,7 +313,7 @@ class DotMembership(Membership):
         if name == self.name or name in self.others:
             return
         self.joins.note(name, join.address)
-        self.ordering.add(name, node.past)
+        self.ordering.add(name, node.past, join.epoch)
         self.others[name] = Other(by=join.origin)
         self.evictions.joined(name, join.origin)
         self.news.announce(MembershipChanged(joined=(name,)))
@@ -321,9 +326,10 @@ class DotMembership(Membership):
             return
         self.joins.welcome(name, node)
 
-    def may_forget(self, names: Sequence[ProcessId]) -> None:
-        """Nothing that is delivered here from now on has a dot of these in its context."""
-        self.forgettable.update(names)
+    def may_forget(self, forgetting: ForgetDot) -> None:
+        """Nothing that is delivered here from now on has a dot of its members in its context."""
+        self.forgettable.update(forgetting.members)
+        self.stable_epoch = max(self.stable_epoch, forgetting.epoch)
 
     # ------------------------------------------------------------------ what becomes possible
 
@@ -375,14 +381,14 @@ class DotMembership(Membership):
         ]
         names = tuple(name for name in closed if not self.others[name].forgetting)
         if names and self.name < min(filter(self.accepts, self.present()), default=self.name + "/"):
-            self.ordering.emit(lambda counter, context: ForgetDot(self.name, counter, context, names))
+            self.ordering.emit(lambda counter, context: ForgetDot(self.name, counter, context, names, self.epoch + 1))
         forgotten = self.forgettable.intersection(closed)
         if forgotten:
             for name in forgotten:
                 del self.others[name]
             self.gone -= forgotten
             self.evictions.forget(forgotten)
-            self.ordering.forget(forgotten)
+            self.ordering.forget(forgotten, self.stable_epoch)
         self.forgettable &= self.gone
 
     def tables(self) -> dict[str, int]:

@@ -107,7 +107,7 @@ class HyParView(Overlay):
     timers: ClassVar[tuple[str, ...]] = (ROUND_TIMER, JOIN_TIMER)
 
     def __init__(self, port: Port, roster: Roster, parameters: HyParViewParameters | None = None) -> None:
-        super().__init__(port)
+        super().__init__(port, roster.group)
         self.of = parameters or HyParViewParameters.of(len(roster) if len(roster) > 1 else DEFAULT_SIZE)
         self._passive: dict[ProcessId, None] = {}
         self._lost: dict[ProcessId, None] = {}

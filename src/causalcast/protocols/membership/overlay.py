@@ -23,9 +23,10 @@ class Overlay(Membership):
     A join is complete when its contact has answered or, if the dissemination above transfers state, with that state.
     """
 
-    __slots__ = ("_neighbours", "_port", "joining", "member", "name", "route")
+    __slots__ = ("_neighbours", "_port", "group", "joining", "member", "name", "route")
 
-    def __init__(self, port: Port) -> None:
+    def __init__(self, port: Port, group: str = "") -> None:
+        self.group = group
         self.name = port.name
         self._port = port
         self._neighbours: dict[ProcessId, None] = {}

@@ -29,7 +29,7 @@ class Spray(Arcs):
     __slots__ = ("_view",)
 
     def __init__(self, port: Port, roster: Roster, parameters: ArcParameters | None = None) -> None:
-        super().__init__(port, parameters or ArcParameters())
+        super().__init__(port, parameters or ArcParameters(), roster.group)
         self._view: list[ProcessId] = []
 
     def _arcs(self) -> Sequence[ProcessId]:

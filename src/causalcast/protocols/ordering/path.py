@@ -11,7 +11,7 @@ more than the application has seen may count as its cause, which no receiver can
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, ClassVar
 
 from causalcast.model import Message, ProtocolViolationError, Roster, Tag
 from causalcast.protocols.ordering import Ordering
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from causalcast.protocols.layers import Dissemination
     from causalcast.protocols.membership.overlay import Overlay
     from causalcast.protocols.port import Port, Timer
-
-NOBODY: Final = Roster(())
 
 
 class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=110):
@@ -36,7 +34,7 @@ class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=
 class Path(Ordering):
     """Numbers what is broadcast, delivers what arrives."""
 
-    __slots__ = ("_dissemination", "_membership", "_port", "_sent")
+    __slots__ = ("_dissemination", "_membership", "_port", "_roster", "_sent")
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (PathMessage,)
 
@@ -45,6 +43,7 @@ class Path(Ordering):
         self._membership = membership
         self._dissemination = dissemination
         self._sent = 0
+        self._roster = Roster((), group=membership.group)
 
     def start(self) -> None:
         """Nothing to do."""
@@ -55,13 +54,13 @@ class Path(Ordering):
         self._sent += 1
         message = PathMessage(self._port.name, self._sent, payload)
         self._dissemination.broadcast(message)
-        return Tag(message.origin, message.counter, (), (), NOBODY)
+        return Tag(message.origin, message.counter, (), (), self._roster)
 
     def receive(self, message: BroadcastMessage) -> None:
         """Deliver: what is new and in order is the dissemination's to know."""
         if not isinstance(message, PathMessage) or message.counter < 1:
             raise ProtocolViolationError(f"{message} is no message of this ordering")
-        self._port.deliver(Message(message.payload, Tag(message.origin, message.counter, (), (), NOBODY)))
+        self._port.deliver(Message(message.payload, Tag(message.origin, message.counter, (), (), self._roster)))
 
     def take(self, event: Event) -> None:
         """Nothing depends on what was taken."""

@@ -36,7 +36,6 @@ from causalcast.protocols.ordering.tcb_dynamic_messages import (
     column_of,
     is_process_name,
 )
-from causalcast.protocols.ordering.tcb_dynamic_tag import DottedTag
 from causalcast.protocols.ordering.tcb_graph import DELIVERED, RECEIVED, STABLE
 
 if TYPE_CHECKING:
@@ -81,7 +80,7 @@ class DynamicTCB(DottedOrdering):
         last = self.graph.nodes.get(context[0]) if context == ((me, counter - 1),) else None
         node = self._add_own(message, me, last)
         vectors = self._vectors
-        tag = DottedTag(me, counter, context if seen is None else seen, vectors.lanes.head(node.past), vectors.view)
+        tag = Tag(me, counter, context if seen is None else seen, vectors.lanes.head(node.past), vectors.view)
         node.tagged(message, tag)
         self._send(message)
         return tag
@@ -251,7 +250,7 @@ class DynamicTCB(DottedOrdering):
                 ):
                     return message
                 dot, risen = (origin, number), past + unit
-                tag = DottedTag(origin, number, before, (*left, number, *right), view)
+                tag = Tag(origin, number, before, (*left, number, *right), view)
                 index = self._deliveries + counter - first
                 node = DotNode(origin, number, DELIVERED, 0, index, risen, tag, message.payload)
                 if nodes.setdefault(dot, node) is not node:

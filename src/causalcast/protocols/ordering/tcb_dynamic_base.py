@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from causalcast.model.view import View
 from causalcast.protocols.membership.dot_snapshot import membership_state, restore_membership
 from causalcast.protocols.ordering.base import Ordering
 from causalcast.protocols.ordering.meter import Meter
@@ -39,10 +40,9 @@ from causalcast.protocols.ordering.tcb_graph import DELIVERED, STABLE
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-    from causalcast.model import ProcessId, RawDot
+    from causalcast.model import ProcessId, RawDot, Tag
     from causalcast.protocols.membership.dots import DotMembership
     from causalcast.protocols.ordering.tcb_dynamic_messages import TransferredEviction, TransferredMember
-    from causalcast.protocols.ordering.tcb_dynamic_tag import DottedTag
     from causalcast.protocols.port import BroadcastMessage, Port
 
 
@@ -58,7 +58,7 @@ class DottedOrdering(Ordering):
         self._contexts = Contexts()
         """The dots it has taken that no other dot it has taken has in its past."""
         self._meter = Meter()
-        self._vectors = Vectors(roster, roster.topic, self._meter)
+        self._vectors = Vectors(View(roster, roster.topic, 0, roster.group), self._meter)
         self.taken: dict[str, int] = dict.fromkeys(self._vectors.view.columns, 0)
         """By column, in the order of the vectors."""
         self._hidden: list[DotNode] = []
@@ -78,9 +78,9 @@ class DottedOrdering(Ordering):
     def _leave_graph(self, node: DotNode) -> None:
         self.graph.leave(node)
         if isinstance(node.message, ForgetDot) and node.stage == STABLE:
-            self._membership.may_forget(node.message.members)
+            self._membership.may_forget(node.message)
 
-    def _tag(self, message: DottedMessage, past: int) -> DottedTag:
+    def _tag(self, message: DottedMessage, past: int) -> Tag:
         return tag_of(message, self._vectors.messages(past), self._vectors.view)
 
     def _report(self, stable: Iterable[RawDot]) -> None:
@@ -113,29 +113,29 @@ class DottedOrdering(Ordering):
         self._vectors.recount()
         self._report(self._vectors.settle(self.delivered))
 
-    def add(self, name: ProcessId, past: int) -> None:
-        """`name` has joined with `past`; who is counted is not changed otherwise."""
+    def add(self, name: ProcessId, past: int, epoch: int) -> None:
+        """`name` has joined with `past`, in `epoch`; who is counted is not changed otherwise."""
         for column in columns_of(name):
             self.taken[column] = self.delivered[column] = 0
         heard = {**self._vectors.heard, name: past}
         self._vectors.heard = heard
-        self._rename([*self._vectors.view, name])
+        self._rename(self._vectors.view.with_member(name, epoch))
 
-    def forget(self, names: Collection[ProcessId]) -> None:
+    def forget(self, names: Collection[ProcessId], epoch: int) -> None:
         """Nothing names these any more."""
         for name in names:
             for column in columns_of(name):
                 del self.taken[column], self.delivered[column]
             self._last.pop(name, None)
             self.phantoms.forget(name)
-        self._rename([name for name in self._vectors.view if name not in names])
+        self._rename(self._vectors.view.without(names, epoch))
 
-    def _rename(self, names: Collection[ProcessId]) -> None:
-        self._vectors.rename(names, self.graph.nodes.values())
+    def _rename(self, view: View) -> None:
+        self._vectors.rename(view, self.graph.nodes.values())
         columns = self._vectors.view.columns
         self.taken = {column: self.taken[column] for column in columns}
         self.delivered = {column: self.delivered[column] for column in columns}
-        self._idle.members(len(names))
+        self._idle.members(len(view))
 
     def is_in(self, past: int, dot: RawDot) -> bool:
         """Whether `dot`, which is delivered here, is in `past`; what is of a forgotten member is in all."""
@@ -189,6 +189,8 @@ class DottedOrdering(Ordering):
             waiting=self.graph.received(),
             phantoms=tuple(self.phantoms.waiting.values()),
             state=state,
+            epochs=(vectors.view.epoch, self._membership.stable_epoch, self._membership.epoch),
+            born=vectors.view.born,
         )
 
     def heard(self, name: ProcessId) -> tuple[int, ...]:
@@ -201,7 +203,8 @@ class DottedOrdering(Ordering):
 
         `has_state`: the application has the contact's, and is told when messages in it become stable.
         """
-        self._vectors = Vectors(state.names, self._vectors.view.topic, self._meter)
+        epoch, self._membership.stable_epoch, self._membership.epoch = state.epochs
+        self._vectors = Vectors(View(state.names, "", 0, self._vectors.view.group, epoch, state.born), self._meter)
         self._vectors.fit(max(state.taken, default=0))
         lanes, columns = self._vectors.lanes, self._vectors.view.columns
         self.taken = dict(zip(columns, state.taken, strict=True))

@@ -6,8 +6,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from causalcast.model import InvalidNameError, ProcessId, RawDot, Roster
-from causalcast.protocols.ordering.tcb_dynamic_tag import DottedTag
+from causalcast.model import InvalidNameError, ProcessId, RawDot, Roster, Tag
 from causalcast.protocols.port import BroadcastMessage, WireMessage
 
 CONTROL: Final = "/"
@@ -33,6 +32,8 @@ class JoinDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=151)
     member: str
     address: str = ""
     """Where `member` is reached, as its contact's host writes it; see `Directory` in `dot_records`."""
+    epoch: int = 0
+    """In which `member` is born: see `View`."""
 
 
 class LeaveDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=152):
@@ -57,6 +58,8 @@ class ForgetDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=15
     counter: int
     context: tuple[RawDot, ...]
     members: tuple[str, ...]
+    epoch: int = 0
+    """Above that of every forgetting in its past: see `View`."""
 
 
 Dotted: TypeAlias = DottedMessage | JoinDot | LeaveDot | EvictDot | ForgetDot
@@ -155,6 +158,9 @@ class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
     phantoms: tuple[Spoken, ...]
     state: bytes | None
     """The application's."""
+    epochs: tuple[int, int, int] = (0, 0, 0)
+    """Of the latest forgettings that have taken effect, are stable, and are delivered."""
+    born: dict[str, int] = msgspec.field(default_factory=dict)
 
 
 class DotNode(msgspec.Struct, eq=False, gc=False):
@@ -169,7 +175,7 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
     """Place in the order of delivery at this process."""
     past: int = 0
     """Once delivered: itself and all that happened before it, packed."""
-    tag: DottedTag | None = None
+    tag: Tag | None = None
     """Once delivered, if it is a message."""
     kept: Dotted | bytes | None = None
     """What came, until the node goes, for those who lack it; of a delivered message whose tag says all the rest, its
@@ -189,7 +195,7 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
         assert self.tag is not None
         return DottedMessage(self.column, self.counter, self.tag.context, kept)
 
-    def tagged(self, message: DottedMessage, tag: DottedTag) -> None:
+    def tagged(self, message: DottedMessage, tag: Tag) -> None:
         """It is delivered, and its tag is made."""
         self.tag = tag
         self.kept = message.payload if message.seen is None else message

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.model import RawDot
+from causalcast.model import RawDot, Tag
+from causalcast.model.view import View
 from causalcast.protocols.membership.dot_snapshot import MembershipState
 from causalcast.protocols.ordering.lanes import Lanes
 from causalcast.protocols.ordering.tcb_dynamic_messages import (
@@ -21,7 +22,6 @@ from causalcast.protocols.ordering.tcb_dynamic_messages import (
     LeaveDot,
     Spoken,
 )
-from causalcast.protocols.ordering.tcb_dynamic_tag import DottedTag, View
 from causalcast.protocols.ordering.tcb_graph import RECEIVED
 
 if TYPE_CHECKING:
@@ -64,6 +64,8 @@ class VectorsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     width: int
     heard: dict[str, tuple[int, ...]]
     stable: tuple[int, ...]
+    epochs: dict[int, tuple[int, dict[str, int]]] = {}
+    """By version, `epoch` and `born` of each view."""
 
 
 class PhantomsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -94,21 +96,26 @@ class DynamicState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 def vectors_state(vectors: Vectors, nodes: Iterable[DotNode]) -> VectorsState:
     """The vectors, and the views of the tags of `nodes`."""
     unpack = vectors.lanes.unpack
-    views = {_view(node.tag).version: node.tag.roster.names for node in nodes if node.tag is not None}
-    views[vectors.view.version] = vectors.view.names
+    views = {_view(node.tag).version: _view(node.tag) for node in nodes if node.tag is not None}
+    views[vectors.view.version] = vectors.view
+    ordered = sorted(views.items())
     return VectorsState(
-        dict(sorted(views.items())),
+        {version: view.names for version, view in ordered},
         vectors.view.version,
         vectors.lanes.width,
         {name: unpack(past) for name, past in vectors.heard.items()},
         vectors.stable,
+        {version: (view.epoch, view.born) for version, view in ordered},
     )
 
 
 def restore_vectors(vectors: Vectors, state: VectorsState) -> dict[int, View]:
     """Take up from `state`; returns the views by version."""
-    topic = vectors.view.topic
-    views = {version: View(names, topic, version) for version, names in state.views.items()}
+    group = vectors.view.group
+    views = {
+        version: View(names, "", version, group, *state.epochs.get(version, (0, {})))
+        for version, names in state.views.items()
+    }
     vectors.view = views[state.version]
     vectors.lanes = lanes = Lanes(2 * len(vectors.view), state.width)
     vectors.heard = {name: lanes.pack(counts) for name, counts in state.heard.items()}
@@ -154,13 +161,13 @@ def restore_nodes(graph: DotGraph, states: Iterable[DotNodeState], lanes: Lanes,
             graph.nodes[state.column, state.counter].succ = [graph.nodes[dot] for dot in state.succ]
 
 
-def tag_of(message: DottedMessage, counts: tuple[int, ...], view: View) -> DottedTag:
+def tag_of(message: DottedMessage, counts: tuple[int, ...], view: View) -> Tag:
     """The tag of `message`, which has `counts` behind it."""
     seen = message.context if message.seen is None else message.seen
-    return DottedTag(message.origin, message.counter, seen, counts, view)
+    return Tag(message.origin, message.counter, seen, counts, view)
 
 
-def _view(tag: DottedTag) -> View:
+def _view(tag: Tag) -> View:
     assert isinstance(tag.roster, View)
     return tag.roster
 

@@ -10,12 +10,12 @@ from itertools import repeat
 from typing import TYPE_CHECKING
 
 from causalcast.protocols.ordering.lanes import Lanes, Minima
-from causalcast.protocols.ordering.tcb_dynamic_tag import View
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
     from causalcast.model import ProcessId, RawDot
+    from causalcast.model.view import View
     from causalcast.protocols.ordering.meter import Meter
     from causalcast.protocols.ordering.tcb_dynamic_messages import DotNode
 
@@ -23,10 +23,9 @@ if TYPE_CHECKING:
 class Vectors:
     """Shape, contents and minimum of the vectors."""
 
-    def __init__(self, names: Iterable[ProcessId], topic: str, meter: Meter) -> None:
+    def __init__(self, view: View, meter: Meter) -> None:
         self._meter = meter
-        self._topic = topic
-        self.view = View(names, topic, 0)
+        self.view = view
         self.lanes = Lanes(2 * len(self.view))
         self.heard: dict[ProcessId, int] = {}
         """By member that is counted, the past of its latest dot or phantom that counts here."""
@@ -126,9 +125,8 @@ class Vectors:
         while largest >= self.lanes.limit:
             self.widen(())
 
-    def rename(self, names: Iterable[ProcessId], nodes: Iterable[DotNode]) -> None:
+    def rename(self, view: View, nodes: Iterable[DotNode]) -> None:
         """Other members are known now; `nodes` are all that hold a vector."""
-        view = View(names, self._topic, self.view.version + 1)
         self._reshape(view, Lanes(2 * len(view), self.lanes.width), nodes)
 
     def _reshape(self, view: View, lanes: Lanes, nodes: Iterable[DotNode]) -> None:
