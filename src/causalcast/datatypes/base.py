@@ -1,0 +1,69 @@
+"""The contract of a replicated data type.
+
+Each type's docstring gives its value as a function of the delivered operations and happens-before. An operation
+*has seen* those that happened before it, earlier ones of its own batch included. The state holds only what that
+function still needs: `apply` drops what has become redundant, `settle` drops stamps (Younes 2023, section 9.2).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, ClassVar, Self
+
+import msgspec
+
+if TYPE_CHECKING:
+    from causalcast.datatypes.timeline import Context
+
+PACKED_ENTRIES = 16
+"""A value of up to so many entries is kept as bytes while it is not in use."""
+
+encode = msgspec.msgpack.Encoder().encode
+
+
+class DataType(msgspec.Struct, array_like=True):
+    """The state of one replicated value. Operations are plain MessagePack data, checked by their author."""
+
+    code: ClassVar[str]
+    """The letter that stands for the type in batches and stored states."""
+    title: ClassVar[str]
+    """The type's name in messages."""
+
+    def apply(self, operation: Any, context: Context) -> None:
+        """Apply an operation, in causal order. Never fails for what a correct member sent."""
+        raise NotImplementedError
+
+    def observed(self) -> Any:
+        """The data that a reset must carry beside its tag to remove exactly what is here now."""
+        return None
+
+    def reset(self, observed: Any, context: Context) -> None:
+        """Remove the operations that `context` has seen."""
+        raise NotImplementedError
+
+    def skip(self, operation: Any, context: Context) -> None:
+        """Leave an operation out of a clone, keeping only what later ones may refer to."""
+
+    def settle(self, horizon: int) -> bool:
+        """Drop the stamps up to the epoch `horizon`, and return whether none is left. Never changes any value."""
+        raise NotImplementedError
+
+    def read(self) -> Any:
+        """The plain Python value; the caller may change it."""
+        raise NotImplementedError
+
+    def exists(self) -> bool:
+        """Whether there is anything to read. A map shows no empty values."""
+        raise NotImplementedError
+
+    def compact(self) -> bool:
+        """Pack inner values, and return whether this one is small enough to be unpacked at each use."""
+        raise NotImplementedError
+
+    def dump(self) -> bytes:
+        """The state as bytes."""
+        return encode(self)
+
+    @classmethod
+    def load(cls, data: bytes) -> Self:
+        """The inverse of `dump`. Raises `msgspec.DecodeError`."""
+        return msgspec.msgpack.decode(data, type=cls)

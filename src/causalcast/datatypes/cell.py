@@ -1,0 +1,260 @@
+"""The cell: a number or a string that can be assigned, added to and patched."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Any, ClassVar, Self
+
+import msgspec
+
+from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
+from causalcast.datatypes.timeline import Stamp, epoch_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.datatypes.timeline import Context
+
+ASSIGN, PATCH = range(2)
+_BIG_INTEGER = 1  # MessagePack extension: sums may outgrow its 64 bits
+
+
+class RunningSum(msgspec.Struct, array_like=True, gc=False):
+    """The additions of one author in one epoch. Of `count` additions the first `removed_count` are removed."""
+
+    last: Stamp
+    count: int
+    total: Any
+    removed_count: int = 0
+    removed_total: Any = 0
+
+    @property
+    def live(self) -> bool:
+        return self.count > self.removed_count
+
+
+class Cell(DataType):
+    """A variable. An operation is *live* unless an assignment or a reset has seen it.
+
+    The value is the last live assignment in arbitration order, plus the live additions, then the live patches in
+    arbitration order. An addition that has seen a live patch comes after it: its author sends it as a patch while
+    that one is unsettled. `None` is no value. An edit that does not fit the value, such as an addition to a string
+    that was assigned concurrently, has no effect.
+
+    Additions take constant space for each author and epoch. Patches are kept until they are settled, and one that
+    arrives out of order replays them. Subclasses may replace `plus` and `patched`.
+    """
+
+    code: ClassVar[str] = "c"
+    title: ClassVar[str] = "cell"
+
+    value: Any = None
+    assigned: list[tuple[Stamp, Any]] = msgspec.field(default_factory=list)
+    sums: dict[bytes, RunningSum] = msgspec.field(default_factory=dict)
+    base: Any = None
+    """The settled value beneath `sums` and `patches`, while there are any."""
+    patches: list[tuple[Stamp, Any]] = msgspec.field(default_factory=list)
+
+    @staticmethod
+    def plus(value: Any, amount: int) -> Any:
+        """The value after an addition; total and pure."""
+        if value is None:
+            return amount
+        return value if isinstance(value, (str, bytes)) else value + amount
+
+    @staticmethod
+    def patched(value: Any, patch: Any) -> Any:
+        """The value after a patch: a float to add, or `(offset, part)` to write, at the end if `offset` is None."""
+        if isinstance(patch, float):
+            if isinstance(value, (str, bytes)):
+                return value
+            total = (value or 0) + patch
+            return 0.0 if math.isnan(total) else total  # opposite infinities
+        offset, part = patch
+        if value is None:
+            value = part[:0]
+        if type(value) is not type(part):
+            return value
+        if offset is None:
+            return value + part
+        padding = "\0" if isinstance(part, str) else b"\0"
+        return value[:offset].ljust(offset, padding) + part + value[offset + len(part) :]
+
+    def addition(self, amount: float) -> Any:
+        """The operation that adds `amount`. Floats are patches, since their sum depends on the order."""
+        if self.patches or isinstance(amount, float) or isinstance(self.value, float):
+            return PATCH, amount
+        return amount
+
+    def apply(self, operation: Any, context: Context) -> None:
+        if type(operation) is int:
+            self.add(operation, context)
+        elif operation[0] == ASSIGN:
+            self.assign(operation[1], operation[2], context)
+        elif operation[0] == PATCH:
+            self.patch(operation[1], context)
+        else:
+            raise ValueError(f"unknown operation {operation!r:.40}")
+
+    def assign(self, value: Any, observed: Any, context: Context) -> None:
+        """Replace what `context` has seen by `value`."""
+        self._remove(observed, context)
+        self.assigned.append((context.stamp, value))
+        self._evaluate()
+
+    def add(self, amount: int, context: Context) -> None:
+        """Add to the author's running sum. An author whose cell has `patches` must use `patch` instead."""
+        if self.patches:
+            self.settle(context.horizon)  # the patches that the author had settled come first
+        running = self.sums.get(context.series)
+        if running is None:
+            self._keep_base()
+            self.sums[context.series] = RunningSum(context.stamp, 1, amount)
+        else:
+            running.last = context.stamp
+            running.count += 1
+            running.total += amount
+        if type(self.value) is int and not self.patches:
+            self.value += amount
+        else:
+            self._evaluate()
+
+    def patch(self, patch: Any, context: Context) -> None:
+        """Edit the value. An integer is added; anything else goes to `patched`."""
+        self._keep_base()
+        patches = self.patches
+        at = len(patches)
+        while at and patches[at - 1][0] > context.stamp and not context.saw(patches[at - 1][0]):
+            at -= 1
+        patches.insert(at, (context.stamp, patch))
+        if at == len(patches) - 1:
+            self.value = self._edited(self.value, patch)
+        else:
+            self._evaluate()
+
+    def observed(self) -> Any:
+        if not self.sums:
+            return None
+        return {series: (running.count, str(running.total)) for series, running in self.sums.items()}
+
+    def reset(self, observed: Any, context: Context) -> None:
+        self._remove(observed, context)
+        self._evaluate()
+
+    def discard(self, unwanted: Callable[[Stamp], bool]) -> None:
+        """Drop unsettled operations by their stamps. A running sum goes whole and must not be continued."""
+        self._keep_base()
+        self.assigned = [entry for entry in self.assigned if not unwanted(entry[0])]
+        self.patches = [entry for entry in self.patches if not unwanted(entry[0])]
+        self.sums = {series: running for series, running in self.sums.items() if not unwanted(running.last)}
+        self._evaluate()
+
+    def stamps(self) -> list[Stamp]:
+        """The stamps of the live operations that are not settled; of a running sum, the last."""
+        sums = [running.last for running in self.sums.values() if running.live]
+        return [stamp for stamp, _ in self.assigned + self.patches] + sums
+
+    def settle(self, horizon: int) -> bool:
+        if self.assigned:
+            # A reset may still come that has seen everything here but an unsettled assignment.
+            if any(epoch_of(stamp) > horizon for stamp, _ in self.assigned):
+                return False
+            self.base = self._start()
+            self.assigned = []
+        if self.sums:
+            done = [series for series, running in self.sums.items() if epoch_of(running.last) <= horizon]
+            self.base = self._summed(self.base, {series: self.sums.pop(series) for series in done})
+        if self.patches and not any(running.live for running in self.sums.values()):
+            folded = 0
+            for stamp, patch in self.patches:
+                if epoch_of(stamp) > horizon:
+                    break
+                self.base = self._edited(self.base, patch)
+                folded += 1
+            del self.patches[:folded]
+        if self.sums or self.patches:
+            return False
+        self.base = None
+        return True
+
+    def read(self) -> Any:
+        return self.value
+
+    def exists(self) -> bool:
+        return self.value is not None
+
+    def compact(self) -> bool:
+        return len(self.patches) <= PACKED_ENTRIES
+
+    def copy(self) -> Self:
+        """An independent cell with the same state."""
+        sums = {series: msgspec.structs.replace(running) for series, running in self.sums.items()}
+        return msgspec.structs.replace(self, assigned=self.assigned[:], sums=sums, patches=self.patches[:])
+
+    def dump(self) -> bytes:
+        cell = self
+        if self.assigned or self.sums or self.patches:
+            cell = msgspec.structs.replace(self, value=None)  # it follows from the rest
+        try:
+            return encode(cell)
+        except OverflowError:
+            cell = cell.copy()
+            cell.value, cell.base = _widened(cell.value), _widened(cell.base)
+            for running in cell.sums.values():
+                running.total, running.removed_total = _widened(running.total), _widened(running.removed_total)
+            return encode(cell)
+
+    @classmethod
+    def load(cls, data: bytes) -> Self:
+        cell = msgspec.msgpack.decode(data, type=cls, ext_hook=_big_integer)
+        if cell.assigned or cell.sums or cell.patches:
+            cell._evaluate()
+        return cell
+
+    def _keep_base(self) -> None:
+        if not (self.assigned or self.sums or self.patches):
+            self.base = self.value
+
+    def _remove(self, observed: Any, context: Context) -> None:
+        self.base = None
+        if context.missed:
+            self.assigned = [entry for entry in self.assigned if not context.saw(entry[0])]
+            self.patches = [entry for entry in self.patches if not context.saw(entry[0])]
+        else:
+            self.assigned, self.patches = [], []
+        # A sum stays until it is settled, even if nothing of it is live: its author may continue it.
+        for series, running in self.sums.items():
+            if context.saw(running.last):
+                running.removed_count, running.removed_total = running.count, running.total
+            elif observed and series in observed:
+                count, total = observed[series]
+                if count > running.removed_count:
+                    running.removed_count, running.removed_total = count, int(total)
+
+    def _start(self) -> Any:
+        return max(self.assigned)[1] if self.assigned else self.base
+
+    def _summed(self, value: Any, sums: dict[bytes, RunningSum]) -> Any:
+        # Series sort by epoch, so a float is rounded alike however many of them a member has settled.
+        for series in sorted(sums):
+            running = sums[series]
+            if running.live:
+                value = self.plus(value, running.total - running.removed_total)
+        return value
+
+    def _edited(self, value: Any, patch: Any) -> Any:
+        return self.plus(value, patch) if type(patch) is int else self.patched(value, patch)
+
+    def _evaluate(self) -> None:
+        value = self._summed(self._start(), self.sums) if self.sums else self._start()
+        for _, patch in self.patches:
+            value = self._edited(value, patch)
+        self.value = value
+
+
+def _widened(value: Any) -> Any:
+    return msgspec.msgpack.Ext(_BIG_INTEGER, b"%d" % value) if type(value) is int else value
+
+
+def _big_integer(_code: int, digits: memoryview) -> int:
+    return int(bytes(digits))

@@ -1,0 +1,27 @@
+"""Errors of the replicated data types."""
+
+from causalcast.model import CausalcastError
+
+
+class InvalidValueError(CausalcastError, TypeError, ValueError):
+    """A value or a name that the data type cannot hold; nothing was changed."""
+
+
+class WrongTypeError(CausalcastError, TypeError):
+    """A name that holds a value of another data type; nothing was changed."""
+
+
+class BatchError(CausalcastError, RuntimeError):
+    """A batch that gave up control before its end, or a replica used from another thread; the batch was undone."""
+
+
+class TokenError(CausalcastError, ValueError):
+    """A token that is damaged or belongs to another group."""
+
+
+class FormatError(CausalcastError, ValueError):
+    """A state or a batch that is damaged or of another version; none of it was applied."""
+
+
+class HistoryError(CausalcastError, LookupError):
+    """A clone that needs batches which this replica does not have."""

@@ -1,0 +1,217 @@
+"""The order of batches: hybrid clock, happens-before, and stability counted in epochs.
+
+A *batch* is the operations of one message. Beside its tag it carries two numbers:
+
+- A hybrid clock reading (Kulkarni et al. 2014): wall time, but later than every reading its author has seen.
+- An *epoch*. A member's epoch is the greatest it has received, plus one once a batch of that epoch is stable there.
+
+When a batch is stable, all that is concurrent with it has been delivered. So a batch of epoch e has seen every batch
+of epoch e - 2 or less, and a member in epoch e receives only batches of epoch e - 1 or more. Everything up to its
+*horizon* e - 3 is therefore stable and complete, and may lose its stamp. As in epoch-based memory reclamation, one
+integer replaces a record of what each unstable message touched, which would grow while a member is away.
+"""
+
+from __future__ import annotations
+
+import base64
+import zlib
+from typing import TYPE_CHECKING, Self, TypeAlias
+
+import msgspec
+
+from causalcast.datatypes.errors import FormatError, TokenError
+from causalcast.model import ProcessId, RawDot
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from causalcast.model import Tag
+
+Stamp: TypeAlias = bytes
+"""The mark of a batch on an unsettled operation: clock (7 bytes), counter (6), epoch (5), origin, optional label.
+
+`<` on stamps is the *arbitration order*: total, and consistent with happens-before. A stamp is packed because each
+changed value holds one for as long as a member is away.
+"""
+
+HORIZON_LAG = 3
+MAX_CLOCK = 2**56 - 1
+MAX_EPOCH = 2**40 - 1
+MAX_TOKEN_CHARACTERS = 1 << 20
+_TOKEN_PREFIX = "t1."
+_COUNTER_AT, _EPOCH_AT, _ORIGIN_AT = 7, 13, 18
+_LABEL_MARK = b" "  # no member's name has one
+
+
+def clock_of(stamp: Stamp) -> int:
+    """The hybrid clock reading of a stamp, in microseconds."""
+    return int.from_bytes(stamp[:_COUNTER_AT])
+
+
+def epoch_of(stamp: Stamp) -> int:
+    """The epoch of a stamp."""
+    return int.from_bytes(stamp[_EPOCH_AT:_ORIGIN_AT])
+
+
+def dot_of(stamp: Stamp) -> RawDot:
+    """The dot of the message that a stamp stands for."""
+    return stamp[_ORIGIN_AT:].partition(_LABEL_MARK)[0].decode(), int.from_bytes(stamp[_COUNTER_AT:_EPOCH_AT])
+
+
+def label_of(stamp: Stamp) -> bytes:
+    """The label given by `Context.labelled`, or nothing."""
+    return stamp[_ORIGIN_AT:].partition(_LABEL_MARK)[2]
+
+
+class Context:
+    """The batch being applied, as its operations see it.
+
+    `missed` has, for each origin of which more is applied here than the batch has seen, how much it has seen.
+    """
+
+    __slots__ = ("clock", "counter", "epoch", "missed", "origin", "series", "stamp")
+
+    def __init__(
+        self, origin: ProcessId, counter: int, clock: int, epoch: int, missed: Mapping[ProcessId, int]
+    ) -> None:
+        self.origin = origin
+        self.counter = counter
+        self.clock = clock
+        self.epoch = epoch
+        self.missed = missed
+        self.stamp: Stamp = (clock << 88 | counter << 40 | epoch).to_bytes(_ORIGIN_AT) + origin.encode()
+        self.series = self.stamp[_EPOCH_AT:]
+        """Epoch, origin and label: additions of one series form one running sum."""
+
+    @property
+    def horizon(self) -> int:
+        """The author's horizon. It holds at every member that applies this batch."""
+        return self.epoch - HORIZON_LAG
+
+    def saw(self, stamp: Stamp) -> bool:
+        """Whether an operation applied earlier happened before the current one."""
+        if not self.missed:
+            return True
+        origin, counter = dot_of(stamp)
+        return counter <= self.missed.get(origin, counter)
+
+    def labelled(self, label: bytes) -> Context:
+        """The same batch with a label in its stamp, by which its operations can be found again."""
+        other = Context(self.origin, self.counter, self.clock, self.epoch, self.missed)
+        other.stamp += _LABEL_MARK + label
+        other.series += _LABEL_MARK + label
+        return other
+
+
+class Token(msgspec.Struct, frozen=True, array_like=True):
+    """A causal cut: the batches up to `counts`, and all up to the epoch `horizon`. `str` gives URL-safe text."""
+
+    group: str
+    horizon: int
+    counts: dict[ProcessId, int]
+
+    def __str__(self) -> str:
+        body = msgspec.msgpack.encode(self)
+        return _TOKEN_PREFIX + base64.urlsafe_b64encode(body + zlib.crc32(body).to_bytes(4)).decode().rstrip("=")
+
+    @classmethod
+    def parse(cls, text: str, group: str) -> Self:
+        """The token written as `text`. Raises `TokenError` if it is damaged or not of `group`."""
+        damaged = TokenError(f"{text!r:.60} is not a token; pass the whole text that a member of the group gave")
+        if not isinstance(text, str) or len(text) > MAX_TOKEN_CHARACTERS or not text.startswith(_TOKEN_PREFIX):
+            raise damaged
+        try:
+            data = base64.urlsafe_b64decode(text.removeprefix(_TOKEN_PREFIX) + "==")
+            token = msgspec.msgpack.decode(data[:-4], type=cls)
+        except (ValueError, msgspec.DecodeError):
+            raise damaged from None
+        if zlib.crc32(data[:-4]).to_bytes(4) != data[-4:]:
+            raise damaged
+        if token.group != group:
+            raise TokenError(f"the token belongs to group {token.group!r:.80}, not {group!r}; use it in its own group")
+        return token
+
+    def includes(self, origin: ProcessId, counter: int, epoch: int) -> bool:
+        """Whether a batch lies within the cut."""
+        return epoch <= self.horizon or counter <= self.counts.get(origin, 0)
+
+
+class Timeline(msgspec.Struct, array_like=True):
+    """The batches that a member has applied. Each costs O(members that wrote lately)."""
+
+    clock: int = 0
+    epoch: int = 0
+    seen: dict[ProcessId, int] = {}
+    """The number of batches of each origin that ever wrote."""
+    recent: dict[ProcessId, int] = {}
+    """The epoch of each origin's last batch, while that is beyond the horizon."""
+    awaited: dict[ProcessId, int] = {}
+    """Each origin's first batch in the current epoch. The epoch ends when one of them is stable."""
+
+    @property
+    def horizon(self) -> int:
+        """The last epoch whose operations may be settled."""
+        return self.epoch - HORIZON_LAG
+
+    @property
+    def idle(self) -> bool:
+        """Whether the epoch needs a batch to end. A member with unsettled values then sends an empty one."""
+        return not self.awaited
+
+    def begin(self, origin: ProcessId, now_us: int) -> Context:
+        """The context of this member's next batch. Nothing may be recorded between this call and its sending."""
+        return Context(origin, self.seen.get(origin, 0) + 1, max(self.clock + 1, now_us), self.epoch, {})
+
+    def context(self, tag: Tag, clock: int, epoch: int) -> Context:
+        """The context of a delivered batch."""
+        # An origin that the tag's roster lacks is forgotten, so all its batches are stable and seen.
+        slots, counts, seen = tag.roster.slots, tag.counts, self.seen
+        missed = {
+            origin: counts[slots[origin]]
+            for origin in self.recent
+            if origin in slots and counts[slots[origin]] < seen[origin]
+        }
+        return Context(tag.origin, tag.counter, clock, epoch, missed)
+
+    def record(self, context: Context) -> None:
+        """Count a batch as applied."""
+        self.clock = max(self.clock, context.clock)
+        self.seen[context.origin] = context.counter
+        self.recent[context.origin] = context.epoch
+        if context.epoch > self.epoch:
+            self._enter(context.epoch)
+        if context.epoch == self.epoch:
+            self.awaited.setdefault(context.origin, context.counter)
+
+    def stable(self, dot: RawDot) -> bool:
+        """Note that a batch is stable, and return whether the horizon has moved."""
+        first = self.awaited.get(dot[0])
+        if first is None or dot[1] < first:
+            return False
+        self._enter(self.epoch + 1)
+        return True
+
+    def token(self, group: str) -> Token:
+        """The cut of all that is applied. Origins that have not written lately are implied by the others."""
+        return Token(group, self.horizon, {origin: self.seen[origin] for origin in self.recent})
+
+    def covers(self, token: Token) -> bool:
+        """Whether all batches of the cut are applied."""
+        return all(self.seen.get(origin, 0) >= count for origin, count in token.counts.items())
+
+    def dump(self) -> bytes:
+        """The timeline as bytes, for a restart or a joiner; neither can count on old `Stable` events."""
+        return msgspec.msgpack.encode(msgspec.structs.replace(self, awaited={}))
+
+    @classmethod
+    def load(cls, data: bytes) -> Self:
+        """The inverse of `dump`. Raises `FormatError`."""
+        try:
+            return msgspec.msgpack.decode(data, type=cls)
+        except (ValueError, msgspec.DecodeError) as error:
+            raise FormatError(f"the stored timeline is damaged ({error}); join again with a new journal") from None
+
+    def _enter(self, epoch: int) -> None:
+        self.epoch = epoch
+        self.awaited = {}
+        self.recent = {origin: last for origin, last in self.recent.items() if last > self.horizon}
