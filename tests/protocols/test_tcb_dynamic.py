@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from causalcast.model import Delivered, MembershipChanged, ProtocolViolationError, Roster, Stable
 from causalcast.protocols import stack
-from causalcast.protocols.ordering.tcb_dynamic_messages import JoinDot, JoinRequest, Refusal
+from causalcast.protocols.ordering.tcb_dynamic_messages import JoinRequest, Refusal
 from causalcast.simulation.properties import Judge, own_tables
 from causalcast.simulation.steps import Broadcast, Crash, Fire, Join, Leave, Receive, Suspect, Take
 from causalcast.simulation.world import ImpossibleStepError, World
@@ -395,7 +395,7 @@ def test_the_join_through_a_crashed_contact_reaches_all_if_anybody_has_it() -> N
     through(run, "cat", "ann")
     crash_having_told(run, "ann", {"cat": 1, "bob": 1})
     run.settle()
-    assert isinstance(next(iter(run.processes["bob"].ordering.graph.nodes.values())).message, JoinDot)  # type: ignore[attr-defined]
+    assert "cat" in others(run, "dan")
     run.do(Suspect("bob", "ann"))
     judged(run)
     assert others(run, "dan") == ["bob", "cat"]
@@ -464,6 +464,7 @@ class Drawn:
             membership: Any = run.processes[name].membership  # type: ignore[attr-defined]
             for peer in gone:
                 awaits = state(run, name) == "joining" and membership.joins.contact == peer
+                awaits = awaits or membership.joins.waits(peer)
                 if awaits or (peer in membership.present() and not membership.evictions.closed_to(peer)):
                     run.do(Suspect(name, peer))
                     return True
@@ -542,7 +543,11 @@ OTHERS = (
     st.tuples(st.just(156), NAMES)
     | st.tuples(st.sampled_from([157, 159]), st.lists(BODIES, max_size=2))
     | st.tuples(st.just(158), NUMBERS, NUMBERS)
-    | st.tuples(st.just(160))
+    | st.tuples(st.sampled_from([160, 164]))
+    | st.tuples(st.just(162), DOTS)
+    | st.tuples(st.just(163), st.lists(BODIES, max_size=3), st.booleans(), st.booleans())
+    | st.tuples(st.just(165), NUMBERS, st.lists(NAMES, max_size=2))
+    | st.tuples(st.just(167), NUMBERS)
 )
 
 

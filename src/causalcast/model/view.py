@@ -33,7 +33,7 @@ class ViewState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class View(Roster):
     """The members known to a process at one time, including those that are gone and not forgotten."""
 
-    __slots__ = ("_next", "born", "columns", "epoch", "version")
+    __slots__ = ("_next", "born", "column_names", "columns", "epoch", "version")
 
     def __init__(
         self,
@@ -56,6 +56,7 @@ class View(Roster):
         self.columns = dict(self.slots)
         """The place of each column in a vector: messages first, then the other dots, as `NAME/`."""
         self.columns.update((f"{name}/", size + slot) for slot, name in enumerate(self.names))
+        self.column_names = tuple(self.columns)
 
     @classmethod
     def of(cls, state: ViewState, group: str) -> View:

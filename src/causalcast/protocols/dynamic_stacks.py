@@ -23,6 +23,8 @@ DYNAMIC_STACKS: Final = (
         message_cost="1 dot + 1 per immediate predecessor; n-1 sends",
         process_cost="1 node with its payload per unstable message, O(n) vector",
         recovers=True,
+        topics=True,
+        one_order=True,
         source="004, algorithms 12 and 13; evictions are ours",
     ),
 )

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from causalcast.model import Event, ProcessId, Roster, Tag
     from causalcast.protocols.layers import Dissemination, Membership, Recoverable
     from causalcast.protocols.ordering import Ordering
+    from causalcast.protocols.ordering.tcb_dynamic import DynamicTCB
     from causalcast.protocols.port import Port, Process, Timer, WireMessage
 
 PROPERTIES: dict[str, str] = {
@@ -64,6 +65,8 @@ class Stack:
     """Whether its static members are told who is taken for crashed (`suspect`), and when that was wrong (`trust`)."""
     recovers: bool = False
     """Whether its processes can be made again from what they wrote down: the ordering is `Recoverable`."""
+    one_order: bool = False
+    """Whether topics are labels within one causal order, with counters that run over all of them."""
 
     def process(self, port: Port, roster: Roster) -> StackProcess:
         """One process of this stack, for the member that `port` names.
@@ -79,7 +82,8 @@ class Stack:
         """The process of a topic that is a group of its own; `port` stands before that of the whole process."""
         membership = self.membership(port, roster)
         dissemination = self.dissemination(port, membership)
-        return StackProcess(membership, dissemination, self.ordering(port, membership, dissemination))
+        kind = LabellingProcess if self.one_order else StackProcess
+        return kind(membership, dissemination, self.ordering(port, membership, dissemination))
 
     def recover(self, port: Port, roster: Roster, snapshot: bytes) -> Process:
         """The process of which `snapshot` was taken, as it was then; no `start` follows.
@@ -229,6 +233,23 @@ class StackProcess(BaseProcess):
         if state.topics:
             assert self._topics is not None
             self._topics.restore(state.topics)
+
+
+class LabellingProcess(StackProcess):
+    """A process whose ordering carries topics itself: see `Stack.one_order`."""
+
+    __slots__ = ()
+
+    ordering: DynamicTCB
+
+    def broadcast(self, payload: bytes, topic: str = "") -> Tag:
+        return self.ordering.broadcast(payload, topic)
+
+    def subscribe(self, topic: str) -> None:
+        self.ordering.subscribe(topic)
+
+    def unsubscribe(self, topic: str) -> None:
+        raise UnsupportedByStackError(f"everyone is subscribed to every topic of this stack, so to {topic!r} too")
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode

@@ -33,6 +33,16 @@ TOPIC_TIMER: Final = "topic"
 """The first word of timers of topics; then come the topic and the timer."""
 
 
+def check_topic(topic: str) -> None:
+    """Raises `TopicError` unless `topic` can name a topic."""
+    try:
+        size = len(topic.encode())
+    except UnicodeEncodeError:
+        size = 0
+    if not 1 <= size <= MAX_TOPIC_BYTES:
+        raise TopicError(f"{topic!r} cannot name a topic: use 1 to {MAX_TOPIC_BYTES} bytes of UTF-8")
+
+
 def any_of(wire_types: Sequence[type[WireMessage]]) -> type[WireMessage]:
     """The union of these types, as msgspec takes it."""
     return reduce(or_, wire_types)
@@ -129,8 +139,7 @@ class Topics:
         """The process of `topic`, which begins now if it is new. Raises `TopicError`."""
         process = self.processes.get(topic)
         if process is None:
-            if not topic or len(topic.encode(errors="surrogatepass")) > MAX_TOPIC_BYTES:
-                raise TopicError(f"{topic!r} cannot name a topic: use 1 to {MAX_TOPIC_BYTES} bytes of UTF-8")
+            check_topic(topic)
             if len(self.processes) >= TOPICS:
                 raise TopicError(f"{topic!r} would be topic number {TOPICS + 1:,}: a process has at most {TOPICS:,}")
             process = self.processes[topic] = self._process(topic)

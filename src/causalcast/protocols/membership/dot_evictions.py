@@ -12,11 +12,12 @@ Source: ours; document 004 has no evictions, and stops being stable when a membe
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from causalcast.model import MembershipChanged
+from causalcast.protocols.membership.dot_repair import batch_of
 from causalcast.protocols.membership.dot_snapshot import EvictionsState
 from causalcast.protocols.ordering.tcb_dynamic_messages import (
     Carried,
@@ -33,6 +34,9 @@ if TYPE_CHECKING:
     from causalcast.protocols.membership.dots import DotMembership
     from causalcast.protocols.ordering.tcb_dynamic_messages import Dotted, Transfer
 
+FINAL_COUNTS: Final = 1024
+"""How many evicted members' final counts are remembered."""
+
 
 class Eviction(msgspec.Struct, eq=False):
     """One that is not decided here."""
@@ -46,7 +50,7 @@ class Eviction(msgspec.Struct, eq=False):
 class Evictions:
     """The evictions under way, as one process sees them."""
 
-    __slots__ = ("_carried", "_membership", "met", "open")
+    __slots__ = ("_carried", "_membership", "final_counts", "met", "open")
 
     def __init__(self, membership: DotMembership) -> None:
         self._membership = membership
@@ -56,6 +60,8 @@ class Evictions:
         """Dots that some `EvictDot` here carries."""
         self.met = False
         """Whether one has begun here while this process was leaving."""
+        self.final_counts: dict[ProcessId, int] = {}
+        """By evicted member, how many of its messages the group has delivered: those beyond are lost."""
 
     def closed_to(self, name: ProcessId) -> bool:
         """Whether nothing is accepted from `name` any more, and its eviction is not decided."""
@@ -69,11 +75,16 @@ class Evictions:
         self.open[name] = Eviction(set(), set())
         membership.is_calm = False
         membership.joins.awaited.discard(name)
+        membership.stop_listening(name)
+        membership.joins.introduce()
         if membership.leaving:
             self.met = True
             self.carry(membership.neighbours)
         else:
             dots = membership.ordering.graph.held(self.open.keys() | membership.evicted(), self._carried)
+            if batch_of(dots)[1] and not membership.first_rules:
+                # What is taken is in the past of the report, so a member that lacks it fetches it.
+                dots = tuple(dot for dot in dots if dot.counter > membership.ordering.taken.get(column_of(dot), 0))
             self._note(dots)
             node = membership.ordering.emit(
                 lambda counter, context: EvictDot(membership.name, counter, context, name, dots)
@@ -125,7 +136,7 @@ class Evictions:
 
     def advance(self) -> None:
         """Decide what can be decided."""
-        while any(self._decide(self._together(name)) for name in list(self.open)):
+        while self.open and any(self._decide(self._together(name)) for name in list(self.open)):
             pass
 
     def _together(self, name: ProcessId) -> list[ProcessId]:
@@ -160,6 +171,9 @@ class Evictions:
             del self.open[name]
             if membership.leave_behind(name):
                 evicted.append(name)
+                self.final_counts[name] = ordering.delivered[name]
+                if len(self.final_counts) > FINAL_COUNTS:
+                    del self.final_counts[next(iter(self.final_counts))]
         if evicted:
             membership.news.announce(MembershipChanged(evicted=tuple(sorted(evicted))))
         membership.recount()
@@ -180,6 +194,7 @@ class Evictions:
     def install(self, state: Transfer) -> None:
         """Take up from there."""
         self._take_up(state.evictions, state.carried)
+        self.final_counts = dict(state.final_counts)
 
     def _take_up(self, evictions: Iterable[TransferredEviction], carried: Iterable[RawDot]) -> None:
         self.open = {each.member: Eviction(set(each.reporters), set(each.excused)) for each in evictions}
@@ -187,12 +202,12 @@ class Evictions:
 
     def snapshot(self) -> EvictionsState:
         """To be written down."""
-        return EvictionsState(*self.transfer(), self.met)
+        return EvictionsState(*self.transfer(), self.met, self.final_counts)
 
     def restore(self, state: EvictionsState) -> None:
         """Take up from there."""
         self._take_up(state.evictions, state.carried)
-        self.met = state.met
+        self.met, self.final_counts = state.met, state.final_counts
 
     def tables(self) -> dict[str, int]:
         """See `Membership.tables`."""

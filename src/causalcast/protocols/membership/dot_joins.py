@@ -5,16 +5,19 @@ See `docs/membership.md`; document 004, section 6.2.2.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from causalcast.model import ProtocolViolationError, StateTransferError
 from causalcast.protocols.membership.dot_records import INSTALLED, PRESENT, Other
+from causalcast.protocols.membership.dot_repair import batch_of
 from causalcast.protocols.membership.dot_snapshot import JoinsState
 from causalcast.protocols.membership.dot_transfers import check_transfer
 from causalcast.protocols.ordering.tcb_dynamic_messages import (
     Carried,
     JoinDot,
     JoinRequest,
+    Pages,
+    Parked,
     Refusal,
     TransferredMember,
     Welcome,
@@ -31,11 +34,16 @@ if TYPE_CHECKING:
     from causalcast.protocols.ordering.tcb_dynamic_messages import DotNode, Transfer
     from causalcast.protocols.port import WireMessage
 
+PAGES_AT_ONCE: Final = 4
+"""Pages of the backlog in one message to a joiner."""
+
 
 class Joins:
     """Both sides of joins at one process."""
 
     __slots__ = (
+        "_copied",
+        "_copying",
         "_dot",
         "_early",
         "_membership",
@@ -44,6 +52,7 @@ class Joins:
         "contact",
         "directory",
         "give_state",
+        "refusal",
         "requests",
         "take_state",
     )
@@ -67,14 +76,20 @@ class Joins:
         self._early: list[tuple[ProcessId, WireMessage]] = []
         """What arrived before the state."""
         self.awaited: set[ProcessId] = set()
-        """Whose welcome is missing until this process is a member."""
+        """The members whose welcome is missing."""
         self.requests: dict[ProcessId, str] = {}
         """Who waits to be let in, and where each is reached if another member says so."""
+        self._copying: dict[ProcessId, str] = {}
+        """As `requests`, of joiners that first get the pages of the backlog."""
+        self._copied: dict[ProcessId, int] = {}
+        """By joiner, the number of the last page that it has."""
+        self.refusal = ""
+        """The reason why this process was not let in, if one was given."""
 
     @property
     def waiting(self) -> int:
         """How much of what came waits here."""
-        return len(self._early) + len(self.requests)
+        return len(self._early) + len(self.requests) + len(self._copying)
 
     # ------------------------------------------------------------------ the joiner
 
@@ -95,6 +110,8 @@ class Joins:
         """Take over what `contact` has. Raises `ProtocolViolationError`, and takes nothing, if that cannot be."""
         membership = self._membership
         check_transfer(state, contact, membership.name)
+        if state.backlog is not None:
+            membership.ordering.backlog.install(state.backlog)
         self.contact = contact
         self._dot = state.join
         membership.others = {
@@ -130,6 +147,29 @@ class Joins:
                 membership.ordering.receive(message)  # type: ignore[arg-type] # it came from there
         membership.ordering.settle()
 
+    @property
+    def is_welcome(self) -> bool:
+        """Whether more than half of the other members have this process's join."""
+        membership = self._membership
+        return not self.awaited or (not membership.first_rules and 2 * len(self.awaited) < len(membership.present()))
+
+    def go_ahead(self) -> None:
+        """Complete the join without a majority. If all that have the join crash, this process is put out later."""
+        if self._membership.state == INSTALLED:
+            self._membership.enter()
+            self._membership.ordering.settle()
+
+    @property
+    def is_orphaned(self) -> bool:
+        """Whether all that are known to have this process's join are gone, and others remain."""
+        membership = self._membership
+        return bool(self.awaited) and self.awaited >= set(filter(membership.listens_to, membership.others))
+
+    def introduce(self) -> None:
+        """Have those that have not welcomed this member fetch from it: all whom they know may be gone by now."""
+        if self._membership.speaks and self.awaited:
+            self._membership.port.send(sorted(self.awaited), Parked())
+
     def plead(self) -> None:
         """The contact seems to have crashed, and may have told nobody of the join: then it is time to know."""
         membership = self._membership
@@ -147,27 +187,51 @@ class Joins:
         known = membership.others.get(member)
         if known is not None or membership.evictions.closed_to(member):
             if known is None or known.by != membership.name:
-                membership.port.send([member], Refusal())
+                self.refuse(member, f"the name {member!r} is or was another member's")
         elif membership.leaving:
             heirs = [name for name in membership.present() if membership.others[name].open]
             if heirs:
                 membership.port.send([min(heirs)], JoinRequest(member, address or self._address(member)))
             else:
-                membership.port.send([member], Refusal())
+                self.refuse(member, f"{membership.name} is leaving, and is the last member")
+        elif not self.waits(member):
+            self._copying[member] = address
+            self.copy(member, 0)
+
+    def copy(self, member: ProcessId, stored: int) -> None:
+        """Send `member` the pages after number `stored`; the last few go with the `Transfer`."""
+        if member not in self._copying:
+            return
+        membership, backlog = self._membership, self._membership.ordering.backlog
+        self._copied[member] = stored
+        numbers = backlog.numbers_after(stored)
+        if len(numbers) > PAGES_AT_ONCE:
+            membership.port.send([member], Pages({number: backlog.store[number] for number in numbers[:PAGES_AT_ONCE]}))
         else:
-            self.requests.setdefault(member, address)
+            self.requests[member] = self._copying.pop(member)
             membership.is_calm = False
+
+    def refuse(self, member: ProcessId, reason: str) -> None:
+        """Tell `member` that it is not let in."""
+        self.withdraw(member)
+        self._membership.port.send([member], Refusal(reason))
 
     def waits(self, member: ProcessId) -> bool:
         """Whether `member` waits to be let in."""
-        return member in self.requests
+        return member in self.requests or member in self._copying
 
     def withdraw(self, member: ProcessId) -> None:
         """`member` is gone before it was let in."""
         self.requests.pop(member, None)
+        self._copying.pop(member, None)
+        self._copied.pop(member, None)
 
     def pass_on(self) -> None:
         """This process leaves: others serve who waits here."""
+        for member in list(self._copying):
+            # Pages that are on their way would be mistaken for those of the next contact.
+            self.refuse(member, f"{self._membership.name} is leaving: join through another member")
+        self._copied.clear()
         requests, self.requests = self.requests, {}
         for member, address in requests.items():
             self.request(member, address)
@@ -182,8 +246,8 @@ class Joins:
         membership, ordering = self._membership, self._membership.ordering
         try:
             state = None if self.give_state is None else self.give_state()
-        except StateTransferError:
-            membership.port.send([member], Refusal())
+        except StateTransferError as error:
+            self.refuse(member, str(error))
             return
         self.note(member, address)
         where = self._address(member)
@@ -207,22 +271,27 @@ class Joins:
             for name, other in sorted(membership.others.items())
             if name != member
         )
-        transfer = ordering.transfer(node, members, *membership.evictions.transfer(), state)
+        transfer = ordering.transfer(
+            node, members, *membership.evictions.transfer(), state, self._copied.pop(member, 0)
+        )
         membership.port.send([member], transfer)
+        membership.votes.repeat_to(member)
 
     # ------------------------------------------------------------------ recovery
 
     def snapshot(self) -> JoinsState:
         """To be written down; not what the host has set, and whether its application is busy, which ends with it."""
         early = cast("tuple[tuple[ProcessId, AnyMessage], ...]", tuple(self._early))
-        return JoinsState(self.contact, self._dot, early, tuple(sorted(self.awaited)), self.requests)
+        return JoinsState(
+            self.contact, self._dot, early, tuple(sorted(self.awaited)), self.requests, self._copying, self._copied
+        )
 
     def restore(self, state: JoinsState) -> None:
         """Take up from there."""
         self.contact, self._dot = state.contact, state.dot
         self._early = list(state.early)
         self.awaited = set(state.awaited)
-        self.requests = state.requests
+        self.requests, self._copying, self._copied = state.requests, state.copying, state.copied
 
     # ------------------------------------------------------------------ everybody
 
@@ -238,14 +307,24 @@ class Joins:
         """`name`, whom another let in with the dot `join`, is a member; send it what it lacks if it knows this one."""
         membership, ordering = self._membership, self._membership.ordering
         if self._dot is None or ordering.is_in(join.past, self._dot):
-            membership.others[name].open = True
-            membership.route()
-            membership.port.send([name], Welcome(ordering.own_since(name)))
+            self._open(name)
             if membership.leaving:
                 membership.evictions.carry([name])
         else:
             # If its own welcome came before its join, it comes again when it has this one.
             membership.port.send([name], Welcome())
+
+    def _open(self, name: ProcessId) -> None:
+        """Send `name` the own dots that it lacks, and from now on all; if they are many it fetches the rest."""
+        membership = self._membership
+        membership.others[name].open = True
+        membership.route()
+        lacking = membership.ordering.own_since(name)
+        dots, more = (tuple(lacking), False) if membership.first_rules else batch_of(lacking)
+        membership.port.send([name], Welcome(dots))
+        membership.votes.repeat_to(name)
+        if more:
+            membership.repair.park(name)
 
     def welcomed(self, sender: ProcessId, welcome: Welcome) -> None:
         """`sender` counts this process among the members: send it what it lacks, and from now on all."""
@@ -254,9 +333,7 @@ class Joins:
             return
         other = membership.others[sender]
         if not other.open and not other.left_taken:
-            other.open = True
-            membership.route()
-            membership.port.send([sender], Welcome(ordering.own_since(sender)))
+            self._open(sender)
             if membership.speaks:
                 # It has missed the phantoms so far.
                 ordering.may_speak()

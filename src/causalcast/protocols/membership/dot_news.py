@@ -34,8 +34,8 @@ class News:
         self._kept = None
         self.deliver: Callable[[Message], None] = self._port.deliver
         """Called with a message of another member."""
-        self.stable: Callable[[Tag], None] = self._port.stable
-        """Called with the tag of a message that is stable."""
+        self.stable: Callable[[Tag, str], None] = self._port.stable
+        """Called with the tag and topic of a message that is stable."""
 
     def _keep(self, kept: list[AnyNews]) -> None:
         self._kept = kept
@@ -46,9 +46,9 @@ class News:
         assert self._kept is not None
         self._kept.append(Delivered(message))
 
-    def _keep_stable(self, tag: Tag) -> None:
+    def _keep_stable(self, tag: Tag, topic: str) -> None:
         assert self._kept is not None
-        self._kept.append(Stable(tag))
+        self._kept.append(Stable(tag, topic))
 
     def hold(self) -> None:
         """Keep what comes from now on."""
@@ -62,8 +62,8 @@ class News:
             match event:
                 case Delivered(message):
                     self._port.deliver(message)
-                case Stable(tag):
-                    self._port.stable(tag)
+                case Stable(tag, topic):
+                    self._port.stable(tag, topic)
                 case _:
                     self._port.announce(event)
 
@@ -104,4 +104,6 @@ def _event(kept: KeptMessage | KeptMembership, graph: DotGraph) -> AnyNews:
     node = graph.nodes[kept.dot]
     assert node.tag is not None
     assert isinstance(node.message, DottedMessage)
-    return Stable(node.tag) if kept.stable else Delivered(Message(node.message.payload, node.tag))
+    return (
+        Stable(node.tag, node.topic) if kept.stable else Delivered(Message(node.message.payload, node.tag, node.topic))
+    )

@@ -16,11 +16,16 @@ from causalcast.protocols.ordering.tcb_dynamic_messages import (
     ForgetDot,
     JoinDot,
     JoinRequest,
+    Lacking,
     LeaveDot,
+    PagesStored,
+    Parked,
     Refusal,
     Spoken,
+    Supply,
     Transfer,
     TransferredEviction,
+    Vote,
     Welcome,
 )
 
@@ -40,6 +45,11 @@ AnyMessage: TypeAlias = (
     | Carried
     | Refusal
     | Transfer
+    | Lacking
+    | Supply
+    | Parked
+    | Vote
+    | PagesStored
 )
 
 
@@ -70,6 +80,8 @@ class JoinsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     early: tuple[tuple[str, AnyMessage], ...]
     awaited: tuple[str, ...]
     requests: dict[str, str]
+    copying: dict[str, str] = {}
+    copied: dict[str, int] = {}
 
 
 class EvictionsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -78,6 +90,18 @@ class EvictionsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     evictions: tuple[TransferredEviction, ...]
     carried: tuple[RawDot, ...]
     met: bool
+    final_counts: dict[str, int] = {}
+
+
+class RepairState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """What `Repair` must not forget."""
+
+    parked: list[str]
+    sources: list[str]
+    asked: list[str]
+    current: str
+    tried: dict[str, int]
+    stood: dict[str, int] | None
 
 
 class MembershipState(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -93,6 +117,8 @@ class MembershipState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     news: KeptNews | None
     epoch: int = 0
     stable_epoch: int = 0
+    repair: RepairState | None = None
+    votes: dict[str, Vote] = {}
 
 
 def membership_state(membership: DotMembership) -> MembershipState:
@@ -108,6 +134,8 @@ def membership_state(membership: DotMembership) -> MembershipState:
         membership.news.snapshot(),
         membership.epoch,
         membership.stable_epoch,
+        membership.repair.snapshot(),
+        membership.votes.latest,
     )
 
 
@@ -123,4 +151,7 @@ def restore_membership(membership: DotMembership, state: MembershipState) -> Non
     membership.evictions.restore(state.evictions)
     membership.news.restore(state.news, membership.ordering.graph)
     membership.epoch, membership.stable_epoch = state.epoch, state.stable_epoch
+    membership.votes.latest = state.votes
+    if state.repair is not None:
+        membership.repair.restore(state.repair)
     membership.route()

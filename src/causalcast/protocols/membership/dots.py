@@ -29,6 +29,8 @@ from causalcast.protocols.membership.dot_records import (
     PRESENT,
     Other,
 )
+from causalcast.protocols.membership.dot_repair import REPAIR_TIMER, Repair
+from causalcast.protocols.membership.dot_votes import Votes
 from causalcast.protocols.ordering.tcb_dynamic_messages import (
     Carried,
     DotNode,
@@ -38,9 +40,15 @@ from causalcast.protocols.ordering.tcb_dynamic_messages import (
     ForgetDot,
     JoinDot,
     JoinRequest,
+    Lacking,
     LeaveDot,
+    Pages,
+    PagesStored,
+    Parked,
     Refusal,
+    Supply,
     Transfer,
+    Vote,
     Welcome,
     columns_of,
 )
@@ -50,7 +58,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
     from causalcast.protocols.ordering.tcb_dynamic import DynamicTCB
-    from causalcast.protocols.port import BroadcastMessage, Port, WireMessage
+    from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
 
 
 class DotMembership(Membership):
@@ -60,6 +68,7 @@ class DotMembership(Membership):
         "epoch",
         "evictions",
         "farewells",
+        "first_rules",
         "forgettable",
         "gone",
         "is_calm",
@@ -70,12 +79,28 @@ class DotMembership(Membership):
         "ordering",
         "others",
         "port",
+        "repair",
         "roster",
         "stable_epoch",
         "state",
+        "votes",
     )
 
-    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (JoinRequest, Transfer, Welcome, Farewell, Carried, Refusal)
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (
+        JoinRequest,
+        Transfer,
+        Welcome,
+        Farewell,
+        Carried,
+        Refusal,
+        Lacking,
+        Supply,
+        Parked,
+        Vote,
+        Pages,
+        PagesStored,
+    )
+    timers: ClassVar[tuple[str, ...]] = (REPAIR_TIMER,)
 
     ordering: DynamicTCB
     """Set by the ordering."""
@@ -94,6 +119,10 @@ class DotMembership(Membership):
         self.news = News(port)
         self.joins = Joins(self)
         self.evictions = Evictions(self)
+        self.repair = Repair(self)
+        self.votes = Votes(self)
+        self.first_rules = False
+        """Set while inputs of release 0.1.0 are replayed: joins wait for all members, and nothing moves to pages."""
         self.gone: set[ProcessId] = set()
         """Those of the others that have left or are evicted."""
         self.farewells: dict[ProcessId, Farewell] = {}
@@ -107,7 +136,8 @@ class DotMembership(Membership):
 
     def route(self) -> None:
         """Who is sent what this process broadcasts has changed."""
-        self.neighbours: Sequence[ProcessId] = tuple(sorted(name for name, other in self.others.items() if other.open))
+        reached = {name for name, other in self.others.items() if other.open}
+        self.neighbours: Sequence[ProcessId] = tuple(sorted(reached - self.repair.parked))
 
     def close(self, name: ProcessId) -> None:
         """Send it no more."""
@@ -157,6 +187,20 @@ class DotMembership(Membership):
         """Whether what comes from `sender` itself counts."""
         return sender in self.others and not self.is_evicted(sender) and not self.evictions.closed_to(sender)
 
+    def listens_to(self, name: ProcessId) -> bool:
+        """Whether `name` is present, and not being evicted."""
+        return self.accepts(name) and self.others[name].status == PRESENT
+
+    def is_stranger(self, name: ProcessId) -> bool:
+        """Whether `name` may be a member whose join is not delivered here."""
+        evictions = self.evictions
+        return name not in self.others and name not in evictions.open and name not in evictions.final_counts
+
+    def stop_listening(self, name: ProcessId) -> None:
+        """Drop the vote and the fetches of `name`, which has left or is being evicted."""
+        self.repair.forget(name)
+        self.votes.latest.pop(name, None)
+
     def is_evicted(self, name: ProcessId) -> bool:
         """Whether its eviction is decided."""
         other = self.others.get(name)
@@ -183,6 +227,7 @@ class DotMembership(Membership):
         """Who is present has changed."""
         self.route()
         self.ordering.count(self.present())
+        self.votes.count_again()
 
     # ------------------------------------------------------------------ what the host asks
 
@@ -220,6 +265,10 @@ class DotMembership(Membership):
             self.evictions.begin(peer)
             self.ordering.settle()
 
+    def timer(self, timer: Timer) -> None:
+        """See `Layer.timer`."""
+        self.repair.timer()
+
     def expelled(self, by: ProcessId) -> None:
         """`by`, whose link says so, has evicted this process: as its `Evict` would, it counts from those heard."""
         if self.state == JOINING:
@@ -238,6 +287,7 @@ class DotMembership(Membership):
         self.state = OUT
         self.is_calm = False
         self.joins.drop()
+        self.repair.stop()
         self.news.drop()
         self.ordering.is_silent()
         self.port.announce(event)
@@ -250,7 +300,11 @@ class DotMembership(Membership):
         if self.state == JOINING:
             if isinstance(message, Transfer):
                 self.joins.install(sender, message)
+            elif isinstance(message, Pages):
+                self.ordering.backlog.receive(message.pages)
+                self.port.send([sender], PagesStored(max(message.pages, default=0)))
             elif isinstance(message, Refusal):
+                self.joins.refusal = message.reason
                 self._end(MembershipChanged(evicted=(self.name,)))
             else:
                 self.joins.keep(sender, message)
@@ -266,7 +320,7 @@ class DotMembership(Membership):
                 self.joins.welcomed(sender, message)
             case Farewell() if self.state == LEAVING:
                 self.farewells[sender] = message
-            case Carried(dots) if self.accepts(sender) and self.others[sender].status == PRESENT:
+            case Carried(dots) if self.listens_to(sender):
                 for dot in dots:
                     if dot.origin != self.name:
                         self.ordering.accept(dot)
@@ -275,9 +329,31 @@ class DotMembership(Membership):
                 if self.accepts(contact):
                     self.ordering.accept(join)
                 else:
-                    self.port.send([sender], Refusal())
-            case Refusal() if self.state == INSTALLED and not self.accepts(self.joins.contact):
+                    self.port.send([sender], Refusal(f"its contact {contact} was evicted before the join was known"))
+            case Refusal(reason) if self._is_refusable():
+                self.joins.refusal = reason
                 self._end(MembershipChanged(evicted=(self.name,)))
+            case PagesStored(number):
+                self.joins.copy(sender, number)
+            case _ if self.listens_to(sender) or (self.is_stranger(sender) and isinstance(message, Parked | Supply)):
+                self._receive_of_member(sender, message)
+
+    def _is_refusable(self) -> bool:
+        """Whether the others may never get this process's join."""
+        if self.state == INSTALLED:
+            return not self.accepts(self.joins.contact)
+        return self.state == MEMBER and self.joins.is_orphaned
+
+    def _receive_of_member(self, sender: ProcessId, message: WireMessage) -> None:
+        match message:
+            case Lacking():
+                self.repair.answer(sender, message)
+            case Supply():
+                self.repair.supplied(sender, message)
+            case Parked():
+                self.repair.fetch(sender)
+            case Vote():
+                self.votes.receive(sender, message)
 
     # ------------------------------------------------------------------ dots
 
@@ -290,6 +366,8 @@ class DotMembership(Membership):
                 self.others[origin].status = LEFT
                 self._goes(origin)
                 self.joins.awaited.discard(origin)
+                self.stop_listening(origin)
+                self.joins.introduce()
                 self.news.announce(MembershipChanged(left=(origin,)))
                 self.recount()
             case EvictDot():
@@ -337,12 +415,10 @@ class DotMembership(Membership):
         """Do what has become possible."""
         if self.is_calm or self.state == OUT:
             return
+        self.votes.advance()
         self.evictions.advance()
-        if self.state == INSTALLED and not self.joins.awaited:
-            self.state = MEMBER
-            self.port.announce(MembershipChanged(joined=(self.name,)))
-            self.news.release()
-            self.ordering.may_speak()
+        if self.state == INSTALLED and self.joins.is_welcome:
+            self.enter()
         if self.state == LEAVING:
             if not self.holding():
                 self._end(MembershipChanged(left=(self.name,)))
@@ -350,7 +426,18 @@ class DotMembership(Membership):
         self._forget()
         if self.state == MEMBER:
             self.joins.admit()
+            self.votes.advance()
             self.is_calm = not self.gone and not self.evictions.open and not self.joins.requests
+
+    def enter(self) -> None:
+        """Complete the join of this process."""
+        self.state = MEMBER
+        self.port.announce(MembershipChanged(joined=(self.name,)))
+        self.news.release()
+        self.ordering.may_speak()
+        self.ordering.release()
+        if self.gone or self.evictions.open:
+            self.joins.introduce()
 
     def holding(self) -> list[ProcessId]:
         """For whom this process, which leaves, waits."""
@@ -363,7 +450,7 @@ class DotMembership(Membership):
         farewell = self.farewells.get(name)
         if farewell is None:
             return False
-        if self.evictions.met:
+        if self.evictions.met or self.repair.fetches_from(name):
             # What came before may depend on what nobody sends to this process any more.
             return True
         messages, others = columns_of(name)
@@ -372,7 +459,7 @@ class DotMembership(Membership):
 
     def _forget(self) -> None:
         """Forget who is gone, or have all do so, once all that came of it is stable, and taken here."""
-        if not self.gone or self.ordering.has_hidden:
+        if not self.gone or self.ordering.backlog.pages or self.ordering.has_hidden:
             return
         closed = [
             name

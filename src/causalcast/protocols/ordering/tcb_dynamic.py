@@ -14,15 +14,20 @@ Departures from `tcb`:
 * A context may name a process that is not known yet: it waits, by number of missing predecessors instead of a bit for
   each origin.
 * Payloads are kept until their dot is stable and the application knows: a member that is evicted cannot repeat them.
+  Old ones move to pages (`tcb_dynamic_backlog`); a member that lacks some fetches them (`membership/dot_repair.py`).
+* A topic is a label on a message: all topics share one order and one counter.
 * A phantom says how many dots its origin had made, and phantoms older than the last one used are dropped.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, ClassVar
+from itertools import chain, groupby
+from operator import attrgetter
+from typing import TYPE_CHECKING, ClassVar, TypeVar
 
-from causalcast.model import Delivered, Message, ProtocolViolationError, RawDot, Stable, Tag
-from causalcast.protocols.membership.dot_records import LEAVING
+from causalcast.model import Delivered, Message, ProtocolViolationError, RawDot, Stable, Subscribed, Tag
+from causalcast.protocols.membership.dot_records import LEAVING, MEMBER
+from causalcast.protocols.ordering.tcb_dynamic_backlog import DOT_WEIGHT
 from causalcast.protocols.ordering.tcb_dynamic_base import DottedOrdering
 from causalcast.protocols.ordering.tcb_dynamic_messages import (
     DotNode,
@@ -37,6 +42,7 @@ from causalcast.protocols.ordering.tcb_dynamic_messages import (
     is_process_name,
 )
 from causalcast.protocols.ordering.tcb_graph import DELIVERED, RECEIVED, STABLE
+from causalcast.protocols.topics import check_topic
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -45,6 +51,8 @@ if TYPE_CHECKING:
     from causalcast.protocols.dissemination import Direct
     from causalcast.protocols.membership.dots import DotMembership
     from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
+
+M = TypeVar("M", bound="WireMessage")
 
 
 class DynamicTCB(DottedOrdering):
@@ -62,6 +70,7 @@ class DynamicTCB(DottedOrdering):
     def __init__(self, port: Port, membership: DotMembership, dissemination: Direct) -> None:
         super().__init__(port, membership)
         self._dissemination = dissemination
+        self._catching_up = False
         membership.ordering = self
 
     # ------------------------------------------------------------------ the application's side
@@ -69,21 +78,33 @@ class DynamicTCB(DottedOrdering):
     def start(self) -> None:
         """Nothing to do: a joiner begins with what is transferred to it."""
 
-    def broadcast(self, payload: bytes) -> Tag:
-        """Tag `payload` from what the application has taken, and send it; raises `NotAMemberError`."""
-        self._membership.check_member()
-        me = self._me
+    def broadcast(self, payload: bytes, topic: str = "") -> Tag:
+        """Tag `payload` from what the application has taken, and send it; raises `NotAMemberError`, `TopicError`."""
+        membership = self._membership
+        if membership.state != MEMBER:
+            membership.check_member()
+        if topic:
+            check_topic(topic)
+        me, vectors, backlog = self._me, self._vectors, self.backlog
         counter = self.taken[me] + 1
         context, seen = self._contexts.speak(me, counter)
-        message = DottedMessage(me, counter, context, payload, seen)
-        # Where it follows only the last one, nothing was taken since.
-        last = self.graph.nodes.get(context[0]) if context == ((me, counter - 1),) else None
-        node = self._add_own(message, me, last)
-        vectors = self._vectors
-        tag = Tag(me, counter, context if seen is None else seen, vectors.lanes.head(node.past), vectors.view)
-        node.tagged(message, tag)
+        message = DottedMessage(me, counter, context, payload, seen, topic)
+        node = self._add_own(message, me)
+        view = vectors.view
+        counts = tuple(self.taken.values())[: len(view.names)]
+        node.tag = tag = Tag(me, counter, context if seen is None else seen, counts, view)
+        if seen is None and not topic:
+            node.kept = payload
         self._send(message)
+        backlog.room -= DOT_WEIGHT + len(payload)
+        if backlog.room <= 0:
+            self._mark()
         return tag
+
+    def subscribe(self, topic: str) -> None:
+        """Every member gets every topic, so the subscription is complete at once. Raises `TopicError`."""
+        check_topic(topic)
+        self._membership.port.announce(Subscribed(topic))
 
     def emit(self, dot: Callable[[int, tuple[RawDot, ...]], Dotted]) -> DotNode:
         """Make a dot of another kind, deliver and take it here, and send it; `dot` is given counter and context."""
@@ -97,19 +118,16 @@ class DynamicTCB(DottedOrdering):
         self._membership.taken(message)
         return node
 
-    def _add_own(self, message: Dotted, column: str, last: DotNode | None = None) -> DotNode:
-        """`last`: of the same column, if nothing was taken since."""
+    def _add_own(self, message: Dotted, column: str) -> DotNode:
         counter = message.counter
         vectors = self._vectors
         if counter >= vectors.lanes.limit:
             vectors.widen(self.graph.nodes.values())
         self.taken[column] = self.delivered[column] = counter
-        self._idle.spoke()
-        if last is None:
-            past = vectors.lanes.pack(self.taken.values())
-        else:
-            past = last.past + vectors.lanes.units[vectors.view.columns[column]]
-        node = DotNode(column, counter, DELIVERED, 0, self._deliveries, past, kept=message)
+        if self._idle.news:
+            self._idle.spoke()
+        past = vectors.lanes.pack(self.taken.values())
+        node = DotNode(column, counter, DELIVERED, 0, self._deliveries, past, None, message)
         self.graph.nodes[column, counter] = node
         self._deliveries += 1
         return node
@@ -121,11 +139,15 @@ class DynamicTCB(DottedOrdering):
 
     def take(self, event: Event) -> None:
         """The application receives `event`: the context moves now, or the stable dot leaves the graph."""
-        membership = self._membership
+        membership, backlog = self._membership, self.backlog
         # `isinstance` is quick to say that something is of a class of events, and slow to say that it is not.
         if type(event) is Stable:
             tag = event.tag
-            del self.graph.nodes[tag.origin, tag.counter]
+            dot = tag.origin, tag.counter
+            del self.graph.nodes[dot]
+            if backlog.pages and dot == backlog.last_told:
+                backlog.last_told = None
+                self.release()
         elif isinstance(event, Delivered):
             if membership.state == LEAVING:
                 return
@@ -138,6 +160,9 @@ class DynamicTCB(DottedOrdering):
                 self._idle.took()
             if self._hidden:
                 self._take_hidden()
+            backlog.room -= DOT_WEIGHT + len(event.message.payload)
+            if backlog.room <= 0:
+                self._mark()
         else:
             return
         if not membership.is_calm:
@@ -189,16 +214,90 @@ class DynamicTCB(DottedOrdering):
 
     def receive(self, message: BroadcastMessage) -> None:
         """A dot or phantom of another member arrived from it."""
-        if self.follow(message.origin, iter((message,))) is not None:
+        if type(message) is not DottedMessage or not self._deliver_at_once(message):
             self._receive(message)
 
     def follow(self, sender: ProcessId, messages: Iterator[WireMessage]) -> WireMessage | None:
         """As `receive`, of messages of `sender`; returns the first that is anything else, and leaves what is behind."""
-        while (message := self._follow(sender, messages)) is not None:
-            if not isinstance(message, DottedMessage) or message.origin != sender:
-                return message
-            self._receive(message)
-        return None
+        return self._run(sender, messages, self._receive)
+
+    def catch_up(self, supplier: ProcessId, dots: Iterable[Dotted]) -> None:
+        """Take `dots`, which `supplier` has sent in causal order. Raises `ProtocolViolationError`.
+
+        From a supplier that is no member here, only dots count that their origins could have sent themselves.
+        """
+        membership = self._membership
+
+        def accept(dot: Dotted) -> None:
+            # An origin that is unknown after all that precedes its dot was forgotten while this was on its way.
+            if dot.origin in membership.others and (membership.accepts(supplier) or membership.accepts(dot.origin)):
+                self.accept(dot)
+
+        # Nothing is decided half way: an eviction of the supplier must not miss the rest.
+        self._catching_up = True
+        try:
+            for origin, run in groupby(dots, attrgetter("origin")):
+                while (dot := self._run(origin, run, accept)) is not None:
+                    accept(dot)
+                    if membership.is_out:
+                        return
+        finally:
+            self._catching_up = False
+
+    def _run(self, origin: ProcessId, messages: Iterator[M], otherwise: Callable[[DottedMessage], None]) -> M | None:
+        """Deliver messages of `origin` by the quickest way that fits each; returns the first that is anything else."""
+        message = next(messages, None)
+        while type(message) is DottedMessage and message.origin == origin:
+            if not self._deliver_at_once(message):
+                otherwise(message)
+            message = next(messages, None)
+            if type(message) is DottedMessage and message.context == self._last.get(origin):
+                message = self._follow(origin, chain((message,), messages))
+        return message
+
+    def _deliver_at_once(self, message: DottedMessage) -> bool:
+        """Deliver a message whose causes are all here and that nothing waits for; returns whether it is one."""
+        membership, vectors, delivered, nodes = self._membership, self._vectors, self.delivered, self.graph.nodes
+        origin, counter, context = message.origin, message.counter, message.context
+        dot, lanes, heard = (origin, counter), vectors.lanes, vectors.heard.get(origin)
+        if (
+            heard is None
+            or delivered[origin] != counter - 1
+            or counter >= lanes.limit
+            or dot in nodes
+            or message.seen is not None
+            or not (membership.is_calm or (membership.state == MEMBER and origin not in membership.evictions.open))
+        ):
+            return False
+        view, all_have = vectors.view, vectors.all_have
+        assert all_have is not None
+        slot = view.columns[origin]
+        past = heard + lanes.units[slot]
+        if context == self._last.get(origin):
+            risen = all_have.rise(slot, past, slot, counter)
+        else:
+            for column, count in context:
+                if not 0 < count <= delivered.get(column, 0) or (column == origin and count != counter - 1):
+                    return False
+            if len(context) > 1 and len(dict(context)) != len(context):
+                return False
+            past = self._past(past, context)
+            risen = all_have.put(slot, past)
+        self._meter.count += len(context)
+        payload, topic = message.payload, message.topic
+        tag = Tag(origin, counter, context, lanes.head(past), view)
+        nodes[dot] = DotNode(origin, counter, DELIVERED, 0, self._deliveries, past, tag, message if topic else payload)
+        self._deliveries += 1
+        self._last[origin] = (dot,)
+        delivered[origin] = counter
+        vectors.heard[origin] = past
+        membership.news.deliver(Message(payload, tag, topic))
+        if risen:
+            self._report(vectors.settle(delivered))
+        phantoms = self.phantoms
+        if not membership.is_calm or (phantoms.waiting and phantoms.awaited.get(origin, lanes.limit) <= counter):
+            self.settle()
+        return True
 
     def _receive(self, message: BroadcastMessage) -> None:
         if self._membership.keeps(message) or not self._membership.accepts(message.origin):
@@ -211,7 +310,7 @@ class DynamicTCB(DottedOrdering):
             self.accept(message)  # type: ignore[arg-type] # the host has looked for its type
         self.settle()
 
-    def _follow(self, sender: ProcessId, messages: Iterator[WireMessage]) -> WireMessage | None:
+    def _follow(self, sender: ProcessId, messages: Iterator[M]) -> M | None:
         """As in `tcb`: deliver messages of `sender` while each follows only the previous one.
 
         Returns the first that does not, which is left as it is, and those behind it with it.
@@ -235,7 +334,10 @@ class DynamicTCB(DottedOrdering):
         assert all_have is not None
         # Up to there stability may have waited for this member; beyond, it waits for another one as well.
         beside = all_have.beside(slot, slot)
-        awaited = self.phantoms.awaited.get(origin, limit)
+        if self.backlog.pages and counter < beside and counter < vectors.least_of_others(origin):
+            # These become stable as they come, which may release pages.
+            return next(messages, None)
+        awaited = self.phantoms.awaited.get(origin, limit) if self.phantoms.waiting else limit
         first = counter
         try:
             for message in messages:
@@ -252,15 +354,16 @@ class DynamicTCB(DottedOrdering):
                 dot, risen = (origin, number), past + unit
                 tag = Tag(origin, number, before, (*left, number, *right), view)
                 index = self._deliveries + counter - first
-                node = DotNode(origin, number, DELIVERED, 0, index, risen, tag, message.payload)
+                payload, topic = message.payload, message.topic
+                node = DotNode(origin, number, DELIVERED, 0, index, risen, tag, message if topic else payload)
                 if nodes.setdefault(dot, node) is not node:
                     return message
                 counter, past, before = number, risen, (dot,)
-                deliver(Message(message.payload, tag))
+                deliver(Message(payload, tag, topic))
                 if counter <= beside and all_have.rise(slot, past, slot, counter):
                     vectors.one_more_stable(slot)
                     node.stage = STABLE
-                    news.stable(tag)
+                    news.stable(tag, topic)
                 if awaited <= counter:
                     # Nothing is taken by it, so that phantoms are all that it may let happen.
                     break
@@ -334,13 +437,9 @@ class DynamicTCB(DottedOrdering):
             if node.counter >= self._vectors.lanes.limit:
                 self._vectors.widen(self.graph.nodes.values())
             own = (column, node.counter)
-            # In a burst a message adds itself, and nothing else, to what its origin was heard to have.
-            alone = isinstance(message, DottedMessage) and message.context == self._last.get(column)
-            if alone:
-                node.past = self._vectors.one_more(column)
-            else:
-                befores = self.graph.of(message.context)
-                node.past = self._vectors.past(message.origin, (*message.context, own), befores)
+            vectors = self._vectors
+            itself = node.counter * vectors.lanes.units[vectors.view.columns[column]]
+            node.past = self._past(vectors.lanes.join(vectors.heard[message.origin], (itself,)), message.context)
             node.stage = DELIVERED
             node.index = self._deliveries
             self._deliveries += 1
@@ -356,9 +455,6 @@ class DynamicTCB(DottedOrdering):
                 self._pass_on(message, node)
             else:
                 self._hidden.append(node)
-            if alone:
-                self._report(self._vectors.hear_one_more(own, node.past))
-                continue
             self._hear(message.origin, node.past)
             if not isinstance(message, DottedMessage):
                 self._membership.delivered(message, node)
@@ -374,19 +470,22 @@ class DynamicTCB(DottedOrdering):
         node.tagged(message, tag)
         if message.seen is not None:
             self._apart[node.column, node.counter] = message.context
-        self._membership.news.deliver(Message(message.payload, tag))
+        self._membership.news.deliver(Message(message.payload, tag, message.topic))
 
     def _hear(self, member: ProcessId, past: int) -> None:
-        self._report(self._vectors.hear(member, past, self.delivered))
+        if stable := self._vectors.hear(member, past, self.delivered):
+            self._report(stable)
 
     def settle(self) -> None:
         """Do what has become possible; called when all that a step brought has been dealt with."""
-        if self._membership.is_out:
+        if self._catching_up or self._membership.is_out:
             return
         if self.phantoms.waiting:
             for origin, context in self.phantoms.due(self.delivered, self._vectors.heard):
                 self._meter.count += len(context)
-                self._hear(origin, self._vectors.past(origin, context, self.graph.of(context)))
+                self._hear(origin, self._past(self._vectors.heard[origin], context))
         if self._hidden:
             self._take_hidden()
         self._membership.advance()
+        if not self._membership.is_out:
+            self._membership.repair.watch()

@@ -5,12 +5,15 @@ Source: document 004, algorithms 12 and 13, chapter 6. What it does with message
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from heapq import merge
+from typing import TYPE_CHECKING, Final
 
+from causalcast.model import Message
 from causalcast.model.view import View
 from causalcast.protocols.membership.dot_snapshot import membership_state, restore_membership
 from causalcast.protocols.ordering.base import Ordering
 from causalcast.protocols.ordering.meter import Meter
+from causalcast.protocols.ordering.tcb_dynamic_backlog import Backlog, Contents, is_within
 from causalcast.protocols.ordering.tcb_dynamic_contexts import Contexts
 from causalcast.protocols.ordering.tcb_dynamic_graph import DotGraph, index_of
 from causalcast.protocols.ordering.tcb_dynamic_messages import (
@@ -35,15 +38,19 @@ from causalcast.protocols.ordering.tcb_dynamic_snapshot import (
     vectors_state,
 )
 from causalcast.protocols.ordering.tcb_dynamic_vectors import Vectors
-from causalcast.protocols.ordering.tcb_graph import DELIVERED, STABLE
+from causalcast.protocols.ordering.tcb_graph import DELIVERED, RECEIVED, SLOT, STABLE
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Iterable, Iterator, Mapping
 
     from causalcast.model import ProcessId, RawDot, Tag
     from causalcast.protocols.membership.dots import DotMembership
     from causalcast.protocols.ordering.tcb_dynamic_messages import TransferredEviction, TransferredMember
+    from causalcast.protocols.ordering.tcb_dynamic_vectors import Span
     from causalcast.protocols.port import BroadcastMessage, Port
+
+RESTORED: Final = -(2**62)
+"""Added to the index of a node that returns from a page: it precedes every node that stayed in memory."""
 
 
 class DottedOrdering(Ordering):
@@ -69,6 +76,7 @@ class DottedOrdering(Ordering):
         self._idle = self.phantoms.idle
         # The middleware's side.
         self.graph = DotGraph()
+        self.backlog = Backlog()
         self.delivered = dict(self.taken)
         self._last: dict[ProcessId, tuple[RawDot]] = {}
         """By other member, the context of what follows only its last message, if that was delivered since the start."""
@@ -83,16 +91,143 @@ class DottedOrdering(Ordering):
     def _tag(self, message: DottedMessage, past: int) -> Tag:
         return tag_of(message, self._vectors.messages(past), self._vectors.view)
 
-    def _report(self, stable: Iterable[RawDot]) -> None:
+    def _past(self, past: int, context: Iterable[RawDot]) -> int:
+        """The join of `past`, which a member was heard to have, and the pasts of the delivered dots of `context`."""
+        vectors, nodes = self._vectors, self.graph.nodes
+        pasts = []
+        for dot in context:
+            node = nodes.get(dot)
+            if node is not None:
+                pasts.append(node.past)
+            elif self.backlog.pages and vectors.count(past, dot[0]) < dot[1]:
+                pasts.append(vectors.packed(self.backlog.past(dot)))
+        self._meter.count += vectors.lanes.words * len(pasts)
+        return vectors.lanes.join(past, pasts)
+
+    def _report(self, stable: Iterable[Span]) -> None:
         """These dots are stable now; all that precedes them is stable already or among them."""
+        if self.backlog.pages:
+            self._membership.votes.count_again()
+            self.release()
+            return
+        nodes: list[DotNode] = []
+        for column, after, last in stable:
+            if last != after + 1:
+                nodes += self.graph.between(column, after, last)
+            elif node := self.graph.nodes.get((column, last)):
+                nodes.append(node)
+        self._tell(nodes)
+
+    def _tell(self, nodes: list[DotNode]) -> None:
         tell = self._membership.news.stable
-        for node in sorted(self.graph.of(stable), key=index_of):
+        if len(nodes) > 1:
+            nodes.sort(key=index_of)
+        for node in nodes:
             node.stage = STABLE
             tag = node.tag
             if tag is not None:
-                tell(tag)
-            elif node.taken:
+                tell(tag, "" if type(node.kept) is bytes else node.topic)
+                continue
+            self._membership.votes.count_again()
+            if node.taken:
                 self._leave_graph(node)
+
+    # ------------------------------------------------------------------ the backlog
+
+    def _mark(self) -> None:
+        """Mark what is taken, and move the oldest unstable messages to pages if there are too many."""
+        membership, backlog, vectors = self._membership, self.backlog, self._vectors
+        if membership.first_rules:
+            return
+        # Two pages out for each one in, so that the backlog ends under any load.
+        self._release_page()
+        self._release_page()
+        stable = vectors.by_column()
+        absence = bool(membership.repair.parked) or membership.repair.is_fetching
+        for mark in backlog.mark(self.taken, stable, absence=absence):
+            start = backlog.pages[-1].mark if backlog.pages else stable
+            spans = (self.graph.between(column, start.get(column, 0), mark.get(column, 0)) for column in stable)
+            nodes = sorted([node for span in spans for node in span if node.stage == DELIVERED], key=index_of)
+            dots = [message for node in nodes if (message := node.message)]
+            pasts = [vectors.lanes.unpack(node.past) for node in nodes]
+            backlog.append(mark, Contents(vectors.view.column_names, dots, pasts))
+            for dot in dots:
+                # The membership's own dots are few, and it looks them up: they stay in the graph as well.
+                if type(dot) is DottedMessage:
+                    del self.graph.nodes[dot.origin, dot.counter]
+
+    def release(self) -> None:
+        """Tell the application of the next stable page, once it has taken the events of the last one.
+
+        While there are pages, no node in memory is reported stable: its causes come first.
+        """
+        while self.backlog.last_told is None and self._release_page():
+            pass
+
+    def _release_page(self) -> bool:
+        backlog = self.backlog
+        if not backlog.pages or not self._membership.speaks:
+            return False
+        page, stable = backlog.pages[0], self._vectors.by_column()
+        if not is_within(page.mark, stable):
+            return False
+        unseen = {column: backlog.unseen.get(column, 0) for column in stable}
+        nodes = [] if is_within(page.mark, unseen) else self._restore_page(backlog.read(page), unseen)
+        backlog.drop_oldest()
+        self._tell(nodes)
+        if not backlog.pages:
+            backlog.last_told = None
+            rest = self.graph.nodes.values()
+            self._tell([node for node in rest if node.stage == DELIVERED and node.counter <= stable[node.column]])
+        elif nodes:
+            backlog.last_told = nodes[-1].column, nodes[-1].counter
+        return True
+
+    def _restore_page(self, contents: Contents, unseen: Mapping[str, int]) -> list[DotNode]:
+        """Put the messages of a page back into the graph. Nobody was forgotten since, so today's view fits them."""
+        view, pack, graph = self._vectors.view, self._vectors.lanes.pack, self.graph.nodes
+        pasts, members = contents.pasts, len(view)
+        if contents.columns != view.column_names:
+            named = (dict(zip(contents.columns, past, strict=True)) for past in pasts)
+            pasts = [tuple([past.get(column, 0) for column in view.columns]) for past in named]
+        nodes = []
+        for index, (dot, past) in enumerate(zip(contents.dots, pasts, strict=True), RESTORED + self._deliveries):
+            if type(dot) is DottedMessage and dot.counter > unseen[dot.origin]:
+                tag = tag_of(dot, past[:members], view)
+                node = DotNode(dot.origin, dot.counter, DELIVERED, 0, index, pack(past), tag, dot)
+                graph[dot.origin, dot.counter] = node
+                nodes.append(node)
+        self._deliveries += len(pasts)
+        return nodes
+
+    def _beyond(self, have: Mapping[str, int], last: Mapping[str, int]) -> Iterator[Dotted]:
+        """The dots above `have`, in causal order: all in pages, and those in memory up to `last`."""
+        yield from self.backlog.beyond(have)
+        paged = self.backlog.pages[-1].mark if self.backlog.pages else {}
+        spans = [self.graph.between(column, max(have[column], paged.get(column, 0)), last[column]) for column in last]
+        yield from filter(None, (node.message for node in merge(*spans, key=index_of)))
+
+    def lacked_by(self, name: ProcessId, delivered: Mapping[str, int]) -> Iterator[Dotted]:
+        """The dots here that the member `name`, which has so much `delivered`, lacks; in causal order."""
+        membership, vectors = self._membership, self._vectors
+        heard = vectors.by_column(vectors.heard[name])
+        have = {column: max(count, delivered.get(column, 0)) for column, count in heard.items()}
+        # Everybody has all of a member that is being forgotten, and may not name it any more.
+        for member in (name, *(each for each in membership.gone if membership.others[each].forgetting)):
+            have.update((column, self.delivered[column]) for column in columns_of(member))
+        if not membership.leaving:
+            return self._beyond(have, self.delivered)
+        # A leaver takes no part in evictions, so it must not spread what its leave does not follow.
+        leave = self.graph.nodes.get((self._mine[1], self.taken[self._mine[1]]))
+        return iter(()) if leave is None else self._beyond(have, vectors.by_column(leave.past))
+
+    def own_messages(self, after: int = 0) -> Iterator[Message]:
+        """This process's messages with counters above `after` that are not stable, in order."""
+        me = self._me
+        have = {**self.delivered, me: max(after, self.taken[me] - self.unstable)}
+        for dot in self._beyond(have, self.delivered):
+            assert isinstance(dot, DottedMessage)
+            yield Message(dot.payload, self._tag(dot, self._past(0, [(me, dot.counter)])), dot.topic)
 
     # ------------------------------------------------------------------ what the membership asks and decides
 
@@ -141,15 +276,28 @@ class DottedOrdering(Ordering):
         """Whether `dot`, which is delivered here, is in `past`; what is of a forgotten member is in all."""
         return dot[0] not in self.delivered or self._vectors.count(past, dot[0]) >= dot[1]
 
-    def own_since(self, name: ProcessId) -> tuple[Dotted, ...]:
+    def own_since(self, name: ProcessId) -> Iterator[Dotted]:
         """This process's dots that `name` was not heard to have, in order."""
-        past = self._vectors.heard.get(name, 0)
-        known = {column: self._vectors.count(past, column) for column in self._mine}
-        return tuple(
-            node.message
-            for node in self.graph.in_order()
-            if node.message is not None and node.column in known and node.counter > known[node.column]
+        heard = self._vectors.by_column(self._vectors.heard.get(name))
+        return self._beyond({**self.delivered, **{column: heard[column] for column in self._mine}}, self.delivered)
+
+    def gaps(self) -> set[str]:
+        """The columns in which something here waits for a dot, and whose next dot has not come."""
+        nodes, delivered = self.graph.nodes, self.delivered
+        named = [dot for phantom in self.phantoms.waiting.values() for dot in phantom.context]
+        if self.graph.pending:
+            named += [dot for dot, node in nodes.items() if node.stage == SLOT]
+        missing = {column for column, counter in named if delivered.get(column, 0) < counter}
+        following = self.graph.of((column, delivered.get(column, 0) + 1) for column in missing)
+        return missing - {node.column for node in following if node.stage == RECEIVED}
+
+    def unstable_changes(self) -> list[Dotted]:
+        """The delivered dots of the membership that are not stable."""
+        view, stable = self._vectors.view, self._vectors.by_column()
+        spans = (
+            self.graph.between(each, stable[each], self.delivered[each]) for each in view.column_names[len(view) :]
         )
+        return [message for span in spans for node in span if (message := node.message)]
 
     def follows_last(self, node: DotNode) -> bool:
         """Whether `node` follows this process's latest dot that is no message."""
@@ -172,8 +320,9 @@ class DottedOrdering(Ordering):
         evictions: tuple[TransferredEviction, ...],
         carried: tuple[RawDot, ...],
         state: bytes | None,
+        copied: int,
     ) -> Transfer:
-        """What a joiner takes over, the application's `state` with it; this process is level."""
+        """What a joiner that has the pages up to `copied` takes over, with `state`; this process is level."""
         vectors = self._vectors
         return Transfer(
             join=(join.column, join.counter),
@@ -191,6 +340,8 @@ class DottedOrdering(Ordering):
             state=state,
             epochs=(vectors.view.epoch, self._membership.stable_epoch, self._membership.epoch),
             born=vectors.view.born,
+            backlog=self.backlog.transfer(copied),
+            final_counts=tuple(self._membership.evictions.final_counts.items()),
         )
 
     def heard(self, name: ProcessId) -> tuple[int, ...]:
@@ -217,19 +368,23 @@ class DottedOrdering(Ordering):
             message, column = each.message, column_of(each.message)
             past = lanes.pack(each.counts)
             node = DotNode(column, message.counter, STABLE if each.stable else DELIVERED, 0, index, past)
+            if each.stable:
+                node.index += RESTORED
             node.kept = message
             if isinstance(message, DottedMessage) and has_state:
                 tag = self._tag(message, past)
                 node.tagged(message, tag)
                 self.graph.enter(node)
                 if each.stable:
-                    self._membership.news.stable(tag)
+                    self._membership.news.stable(tag, message.topic)
             elif not each.stable:
                 # An application that took over no state has nothing of this message that could become stable.
                 node.taken = True
                 self.graph.enter(node)
         self._deliveries = len(state.nodes)
         self.phantoms.install(state)
+        if not has_state:
+            self.backlog.unseen = dict(self.taken)
 
     # ------------------------------------------------------------------ recovery
 
@@ -248,6 +403,7 @@ class DottedOrdering(Ordering):
                 vectors_state(self._vectors, nodes),
                 nodes_state(nodes, self._vectors.lanes),
                 membership_state(self._membership),
+                self.backlog.snapshot(),
             )
         )
 
@@ -263,10 +419,15 @@ class DottedOrdering(Ordering):
         self._apart = {
             (node.column, node.counter): node.kept.context
             for node in self.graph.nodes.values()
-            if isinstance(node.kept, DottedMessage) and node.tag is not None and node.counter > self.taken[node.column]
+            if isinstance(node.kept, DottedMessage)
+            and node.kept.seen is not None
+            and node.tag is not None
+            and node.counter > self.taken[node.column]
         }
         restore_membership(self._membership, state.membership)
         self.phantoms.restore(state.phantoms, len(self._vectors.view))
+        if state.backlog is not None:
+            self.backlog.restore(state.backlog)
 
     # ------------------------------------------------------------------ what the host and the laboratory ask
 
@@ -283,6 +444,7 @@ class DottedOrdering(Ordering):
         """See `Process.tables`."""
         return {
             "graph": len(self.graph.nodes),
+            "pages": len(self.backlog.pages),
             "untaken dots": len(self._hidden),
             "phantoms": len(self.phantoms.waiting),
         }

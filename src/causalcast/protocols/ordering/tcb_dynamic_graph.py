@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import repeat
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
@@ -15,7 +16,7 @@ from causalcast.protocols.ordering.tcb_dynamic_messages import (
 from causalcast.protocols.ordering.tcb_graph import DELIVERED, RECEIVED, SLOT, STABLE
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Iterable, Iterator
 
     from causalcast.model import ProcessId, RawDot
     from causalcast.protocols.ordering.lanes import Lanes
@@ -88,6 +89,10 @@ class DotGraph:
         """The nodes of those of `dots` that are here."""
         return list(filter(None, map(self.nodes.get, dots)))
 
+    def between(self, column: str, after: int, last: int) -> Iterator[DotNode]:
+        """The nodes that are here of the dots of `column` above `after`, up to `last`."""
+        return filter(None, map(self.nodes.get, zip(repeat(column), range(after + 1, last + 1))))
+
     def in_order(self) -> list[DotNode]:
         """All nodes, in order of delivery."""
         return sorted(self.nodes.values(), key=index_of)
@@ -110,11 +115,9 @@ class DotGraph:
 
     def held(self, names: Collection[ProcessId], without: Collection[RawDot]) -> tuple[Dotted, ...]:
         """All that has come of `names` and is here, apart from some dots."""
-        return tuple(
-            node.message
-            for dot, node in sorted(self.nodes.items())
-            if node.message is not None and dot not in without and member_of(node.column) in names
-        )
+        columns = {column for name in names for column in columns_of(name)}
+        dots = sorted(dot for dot in self.nodes if dot[0] in columns and dot not in without)
+        return tuple(filter(None, (self.nodes[dot].message for dot in dots)))
 
     def hopeless(self, names: Collection[ProcessId]) -> list[DotNode]:
         """What waits, through others or not, for dots of `names` that have not come, and the places of these."""

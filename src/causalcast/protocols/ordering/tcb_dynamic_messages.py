@@ -22,6 +22,8 @@ class DottedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
     payload: bytes
     seen: tuple[RawDot, ...] | None = None
     """The immediate predecessors among messages; `None`: those of the context."""
+    topic: str = ""
+    """A label: all topics share one order."""
 
 
 class JoinDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=151):
@@ -104,6 +106,68 @@ class Carried(WireMessage, frozen=True, array_like=True, gc=False, tag=159):
 class Refusal(WireMessage, frozen=True, array_like=True, gc=False, tag=160):
     """The receiver's request to join is not granted."""
 
+    reason: str = ""
+
+
+class Lacking(WireMessage, frozen=True, array_like=True, gc=False, tag=162):
+    """The sender asks for the dots beyond those it has delivered."""
+
+    delivered: tuple[RawDot, ...]
+
+
+class Supply(WireMessage, frozen=True, array_like=True, gc=False, tag=163):
+    """The answer to `Lacking`: the next dots, of any origin, in causal order."""
+
+    dots: tuple[Dotted, ...]
+    more: bool
+    parked: bool
+    """Whether the sender still sends the receiver no broadcasts."""
+
+
+class Parked(WireMessage, frozen=True, array_like=True, gc=False, tag=164):
+    """The sender has stopped sending broadcasts to the receiver, which must ask for them."""
+
+
+class Vote(WireMessage, frozen=True, array_like=True, gc=False, tag=165):
+    """The members that the sender wants evicted; it replaces its votes of lower number."""
+
+    number: int
+    against: tuple[str, ...]
+
+
+class Pages(WireMessage, frozen=True, array_like=True, gc=False, tag=166):
+    """To a joiner, before its `Transfer`: pages of the contact's backlog, by number."""
+
+    pages: dict[int, bytes]
+
+
+class PagesStored(WireMessage, frozen=True, array_like=True, gc=False, tag=167):
+    """The joiner has the pages up to `number`."""
+
+    number: int
+
+
+class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """What stays in memory of a page of the backlog."""
+
+    number: int
+    mark: dict[str, int]
+    """By column, the last dot in this page or before it."""
+    size: int
+
+
+class BacklogState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A `Backlog`, in a snapshot or a `Transfer`."""
+
+    room: int
+    marks: tuple[dict[str, int], ...]
+    pages: tuple[Page, ...]
+    made: int
+    stored: dict[int, bytes]
+    """The pages that the reader does not have otherwise."""
+    last_told: RawDot | None
+    unseen: dict[str, int]
+
 
 class TransferredNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A delivered dot that is not stable everywhere, or whose stability the application was not told of."""
@@ -161,6 +225,9 @@ class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
     epochs: tuple[int, int, int] = (0, 0, 0)
     """Of the latest forgettings that have taken effect, are stable, and are delivered."""
     born: dict[str, int] = msgspec.field(default_factory=dict)
+    backlog: BacklogState | None = None
+    final_counts: tuple[RawDot, ...] = ()
+    """See `Evictions.final_counts`."""
 
 
 class DotNode(msgspec.Struct, eq=False, gc=False):
@@ -195,10 +262,16 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
         assert self.tag is not None
         return DottedMessage(self.column, self.counter, self.tag.context, kept)
 
+    @property
+    def topic(self) -> str:
+        """The topic of a message."""
+        kept = self.kept
+        return kept.topic if type(kept) is DottedMessage else ""
+
     def tagged(self, message: DottedMessage, tag: Tag) -> None:
         """It is delivered, and its tag is made."""
         self.tag = tag
-        self.kept = message.payload if message.seen is None else message
+        self.kept = message.payload if message.seen is None and not message.topic else message
 
 
 def column_of(message: Dotted) -> str:

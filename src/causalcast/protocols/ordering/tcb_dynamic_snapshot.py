@@ -14,6 +14,7 @@ from causalcast.model.view import View
 from causalcast.protocols.membership.dot_snapshot import MembershipState
 from causalcast.protocols.ordering.lanes import Lanes
 from causalcast.protocols.ordering.tcb_dynamic_messages import (
+    BacklogState,
     DotNode,
     DottedMessage,
     EvictDot,
@@ -91,6 +92,7 @@ class DynamicState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     vectors: VectorsState
     nodes: list[DotNodeState]
     membership: MembershipState
+    backlog: BacklogState | None = None
 
 
 def vectors_state(vectors: Vectors, nodes: Iterable[DotNode]) -> VectorsState:

@@ -6,18 +6,21 @@ all vectors get another shape, which costs one pass over them.
 
 from __future__ import annotations
 
-from itertools import repeat
-from typing import TYPE_CHECKING
+from sys import byteorder
+from typing import TYPE_CHECKING, TypeAlias
 
 from causalcast.protocols.ordering.lanes import Lanes, Minima
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-    from causalcast.model import ProcessId, RawDot
+    from causalcast.model import ProcessId
     from causalcast.model.view import View
     from causalcast.protocols.ordering.meter import Meter
     from causalcast.protocols.ordering.tcb_dynamic_messages import DotNode
+
+Span: TypeAlias = tuple[str, int, int]
+"""The dots of a column above one count, up to another."""
 
 
 class Vectors:
@@ -42,6 +45,14 @@ class Vectors:
     def stable(self, counts: tuple[int, ...]) -> None:
         self._stable = self.lanes.pack(counts)
 
+    def by_column(self, past: int | None = None) -> dict[str, int]:
+        """The counts of a vector; by default, of what all have."""
+        return dict(zip(self.view.columns, self.lanes.unpack(self._stable if past is None else past), strict=True))
+
+    def packed(self, counts: Mapping[str, int]) -> int:
+        """The vector of counts by column; those not given are 0."""
+        return self.lanes.pack([counts.get(column, 0) for column in self.view.columns])
+
     def one_more_stable(self, slot: int) -> None:
         """What all have has grown by one in the column `slot`."""
         self._stable += self.lanes.units[slot]
@@ -56,35 +67,12 @@ class Vectors:
         lanes = self.lanes
         return past >> lanes.shifts[self.view.columns[column]] & lanes.mask
 
-    def past(self, origin: ProcessId, dots: Iterable[RawDot], nodes: Iterable[DotNode]) -> int:
-        """The join of what `origin` was heard to have, of `dots`, and of the pasts of `nodes`."""
-        lanes = self.lanes
-        counts = list(lanes.unpack(self.heard[origin]))
-        columns = self.view.columns
-        for column, counter in dots:
-            slot = columns[column]
-            counts[slot] = max(counts[slot], counter)
-        pasts = [node.past for node in nodes]
-        self._meter.count += lanes.words * len(pasts)
-        return lanes.join(lanes.pack(counts), pasts)
+    def least_of_others(self, origin: ProcessId) -> int:
+        """How many messages of `origin` all the other counted members were heard to have."""
+        counts = (self.count(past, origin) for name, past in self.heard.items() if name != origin)
+        return min(counts, default=self.lanes.limit)
 
-    def one_more(self, origin: ProcessId) -> int:
-        """As `past`, of a message that follows the one before of `origin` and nothing else."""
-        self._meter.count += 1
-        return self.heard[origin] + self.lanes.units[self.view.slots[origin]]
-
-    def hear_one_more(self, dot: RawDot, past: int) -> Iterable[RawDot]:
-        """As `hear`, of a `past` that `one_more` gave for `dot`."""
-        origin, counter = dot
-        slot = self.view.slots[origin]
-        self.heard[origin] = past
-        assert self.all_have is not None
-        if not self.all_have.rise(slot, past, slot, counter):
-            return ()
-        self.one_more_stable(slot)
-        return (dot,)
-
-    def hear(self, member: ProcessId, past: int, delivered: Mapping[str, int]) -> list[RawDot]:
+    def hear(self, member: ProcessId, past: int, delivered: Mapping[str, int]) -> list[Span]:
         """`member` has all of `past`; returns what is stable now and was not before."""
         if member in self.heard:
             self.heard[member] = past
@@ -95,20 +83,19 @@ class Vectors:
             return []
         return self.settle(delivered)
 
-    def settle(self, delivered: Mapping[str, int]) -> list[RawDot]:
+    def settle(self, delivered: Mapping[str, int]) -> list[Span]:
         """What is stable now and was not before."""
-        columns, lanes = self.view.columns, self.lanes
-        before = lanes.unpack(self._stable)
-        if self.all_have is None:
-            self._stable = lanes.pack(delivered[column] for column in columns)
-        else:
-            self._stable = self.all_have.lowest
-        now = lanes.unpack(self._stable)
-        self._meter.count += len(before)
-        risen: list[RawDot] = []
-        for column, old, new in zip(columns, before, now, strict=True):
-            if old < new:
-                risen.extend(zip(repeat(column), range(old + 1, new + 1)))
+        lanes, before = self.lanes, self._stable
+        now = self._stable = self.packed(delivered) if self.all_have is None else self.all_have.lowest
+        self._meter.count += lanes.size
+        width, mask, names = lanes.width, lanes.mask, self.view.column_names
+        risen = []
+        changed = before ^ now
+        while changed:
+            lane = (changed.bit_length() - 1) // width
+            shift = lane * width
+            changed &= (1 << shift) - 1
+            risen.append((names[lane if byteorder == "little" else ~lane], before >> shift & mask, now >> shift & mask))
         return risen
 
     def recount(self) -> None:
