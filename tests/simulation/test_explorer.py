@@ -429,7 +429,7 @@ def test_a_case_whose_timers_come_again_for_ever_ends_where_they_are_limited() -
     assert explore(case, limit=3_000).limited
     ends: list[tuple[Step, ...]] = []
     outcome = explore(replace(case, timers=1), on_end=ends.append)
-    assert outcome.exhausted
+    assert (outcome.limited, outcome.found, outcome.one_draw) == (False, None, True)
     fired = [Counter(step for step in steps if isinstance(step, Fire)) for steps in ends]
     assert {count for each in fired for count in each.values()} == {1}
     assert {step.timer for each in fired for step in each} == {"hyparview.round", "flood.age"}

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from causalcast.cli.errors import CommandError
 from causalcast.cli.spacetime import draw
+from causalcast.model.properties import NAMED, is_further, property_named
 from causalcast.protocols import PROPERTIES
 
 if TYPE_CHECKING:
@@ -24,12 +25,14 @@ def properties_of(text: str, *, tables: bool = False) -> frozenset[str] | None:
 
     P7 is among those that can be checked only with `tables`: where the stack's processes say what they hold.
     """
-    choices = tuple(PROPERTIES)
+    choices = (*PROPERTIES, *NAMED, "module:function")
     checked = frozenset(word for word in text.replace(" ", "").split(",") if word) or None
     for word in sorted(checked or ()):
         if word == "P7" and not tables:
             raise CommandError("'P7' cannot be checked here: processes of the stack say nothing of their tables", 2)
-        if word not in choices:
+        if is_further(word):
+            property_named(word)
+        elif word not in choices:
             raise CommandError(f"{word!r} cannot be checked here; choose from {', '.join(choices)}", 2)
     return checked
 

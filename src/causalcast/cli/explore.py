@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -9,8 +10,9 @@ import msgspec
 import typer
 
 from causalcast.cli.breach import properties_of, save_schedule, show_schedule
-from causalcast.cli.console import stderr_console, stdout_console
+from causalcast.cli.console import stdout_console
 from causalcast.cli.errors import CommandError
+from causalcast.cli.progress import showing
 from causalcast.protocols import DEFAULT_STACK, stack
 
 if TYPE_CHECKING:
@@ -22,14 +24,14 @@ if TYPE_CHECKING:
 
 EXIT_VIOLATED: Final = 1
 DEFAULT_LIMIT: Final = 2_000_000
-FAULTS: Final = ("reorder", "duplicate", "crash", "restart", "break", "suspect")
+FAULTS: Final = ("reorder", "duplicate", "crash", "lossy-crash", "restart", "break", "suspect")
 
 
 class ExploreReport(msgspec.Struct, frozen=True):
     """What `--json` prints."""
 
     verdict: str
-    """`violated`, `pass`, or `not exhausted`: nothing found in the part of the case that the limit allowed."""
+    """`violated`, `pass`, `not exhausted` (nothing found within the limit), or `restricted to one draw`."""
     stack: str
     nodes: int
     broadcasts: int
@@ -53,7 +55,9 @@ class ExploreReport(msgspec.Struct, frozen=True):
 
 def explore(  # noqa: PLR0913 - one parameter per option
     *,
-    stack_name: Annotated[str, typer.Option("--stack", help="One of `causalcast stacks`.")] = DEFAULT_STACK,
+    stack_name: Annotated[
+        str, typer.Option("--stack", help="One of `causalcast stacks`, or your own: module:NAME.")
+    ] = DEFAULT_STACK,
     nodes: Annotated[int, typer.Option(min=1, max=8, help="How many processes.")] = 3,
     broadcasts: Annotated[int, typer.Option(min=0, help="How many messages, of all processes together, in turn.")] = 2,
     anyone: Annotated[bool, typer.Option("--anyone", help="Share the broadcasts out in every way instead.")] = False,
@@ -62,7 +66,7 @@ def explore(  # noqa: PLR0913 - one parameter per option
         typer.Option(
             metavar="FAULT,...",
             help="`reorder` links, `duplicate[:N]` messages, `crash[:N]` or `restart[:N]` processes, `break[:N]` "
-            "session links, `suspect[:N]` processes.",
+            "session links, `suspect[:N]` processes; `lossy-crash[:N]` also loses what a process had in flight.",
         ),
     ] = "",
     script: Annotated[
@@ -89,6 +93,7 @@ def explore(  # noqa: PLR0913 - one parameter per option
         typer.Option(min=0, metavar="N", help="Let each timer of a process come due at most N times: an end for all."),
     ] = None,
     limit: Annotated[int, typer.Option(min=1, help="Give up after so many states, and say so.")] = DEFAULT_LIMIT,
+    seed: Annotated[int, typer.Option(help="For random draws that cannot be enumerated, such as real numbers.")] = 0,
     save: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the schedule of a violation there.")] = None,
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
 ) -> None:
@@ -105,6 +110,8 @@ def explore(  # noqa: PLR0913 - one parameter per option
     - `causalcast explore --stack unordered --properties P3 --save build/p3.schedule`
     """
     case = _case(stack_name, nodes, broadcasts, anyone, _faults(faults), script, properties, prompt, timers)
+    # A schedule must name the stack so that a replay finds it.
+    case = replace(case, stack=replace(case.stack, name=stack_name), seed=seed)
     outcome = _search(case, limit)
     schedule = _smallest(case, outcome)
     if save is not None and schedule is not None:
@@ -150,7 +157,8 @@ def _case(  # noqa: PLR0913, PLR0917 - what the options say, in their order
         anyone=anyone,
         fifo="reorder" not in faults,
         duplicates=faults.get("duplicate", 0),
-        crashes=min(faults.get("crash", 0), nodes),
+        crashes=min(faults.get("crash", 0) + faults.get("lossy-crash", 0), nodes),
+        lossy_crashes="lossy-crash" in faults,
         restarts=faults.get("restart", 0),
         breaks=faults.get("break", 0),
         suspicions=faults.get("suspect", 0),
@@ -196,10 +204,10 @@ def _faults(text: str) -> dict[str, int]:
 def _search(case: Case, limit: int) -> Outcome:
     from causalcast.simulation.explorer import explore as run  # noqa: PLC0415 - the other commands do without it
 
-    with stderr_console().status("Exploring") as status:
+    with showing("Exploring") as tell:
 
         def show(outcome: Outcome) -> None:
-            status.update(f"Exploring: {outcome.states:,} states, schedules of up to {outcome.depth} steps")
+            tell(f"{outcome.states:,} states, schedules of up to {outcome.depth} steps")
 
         return run(case, limit=limit, progress=show)
 
@@ -211,7 +219,7 @@ def _smallest(case: Case, outcome: Outcome) -> Schedule | None:
     if outcome.found is None:
         return None
     violation, steps = outcome.found
-    found = Schedule(case.stack.name, case.members, steps, violation.property, str(violation), case.joiners)
+    found = Schedule(case.stack.name, case.members, steps, violation.property, str(violation), case.joiners, case.seed)
     return shrink(found, violation.property, stack=case.stack, sizes=case.sizes)
 
 
@@ -223,7 +231,7 @@ def _faults_of(case: Case) -> dict[str, int]:
     counts = {
         "reorder": int(not case.fifo),
         "duplicate": _total(case.duplicates),
-        "crash": _total(case.crashes),
+        "lossy-crash" if case.lossy_crashes else "crash": _total(case.crashes),
         "restart": _total(case.restarts),
         "break": _total(case.breaks),
         "suspect": _total(case.suspicions),
@@ -236,7 +244,7 @@ def _report(case: Case, outcome: Outcome, schedule: Schedule | None) -> ExploreR
 
     violation = outcome.found.violation if outcome.found is not None else None
     return ExploreReport(
-        verdict="violated" if violation is not None else "pass" if outcome.exhausted else "not exhausted",
+        verdict=_verdict(outcome),
         stack=case.stack.name,
         nodes=len(case.names),
         broadcasts=_total(case.broadcasts),
@@ -255,6 +263,12 @@ def _report(case: Case, outcome: Outcome, schedule: Schedule | None) -> ExploreR
         detail=violation.detail if violation is not None else None,
         schedule=schedule.dump() if schedule is not None else None,
     )
+
+
+def _verdict(outcome: Outcome) -> str:
+    if outcome.found is not None:
+        return "violated"
+    return "not exhausted" if outcome.limited else "restricted to one draw" if outcome.one_draw else "pass"
 
 
 def _script_text(case: Case) -> str:
@@ -284,6 +298,8 @@ def _show(console: Console, case: Case, outcome: Outcome, schedule: Schedule | N
         rows.insert(-3, ("restricted", f"applications take {case.prompt.value} events at once"))
     if case.timers is not None:
         rows.insert(-3, ("restricted", f"each timer of a process comes due at most {case.timers} times"))
+    if outcome.one_draw:
+        rows.insert(-3, ("restricted", f"to one draw, of seed {case.seed}, where outcomes cannot be enumerated"))
     for label, value in rows:
         console.print(f"{label:<11} {value}", markup=False, highlight=False, soft_wrap=True)
 
@@ -295,6 +311,8 @@ def _show(console: Console, case: Case, outcome: Outcome, schedule: Schedule | N
             "\nEvery schedule of this case keeps what was checked."
             if outcome.exhausted
             else f"\nNot exhausted: nothing was violated within {outcome.states:,} states; --limit raises the bound."
+            if outcome.limited
+            else "\nNothing was violated, but the search was restricted to one draw; --seed tries another."
         )
         return
     show_schedule(console, schedule, case.stack, case.checked, case.sizes)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from causalcast.cli.console import stdout_console
@@ -18,13 +19,14 @@ EXIT_VIOLATED: Final = 1
 EXIT_UNUSABLE: Final = 2
 
 
-def replay_file(path: Path, sink: JsonLinesWriter | None) -> int:
+def replay_file(path: Path, sink: JsonLinesWriter | None, stack_name: str | None = None) -> int:
     """Replay the schedule in `path`, show it, and write its trace to `sink`; returns the exit status."""
-    from causalcast.simulation.properties import ERROR, own_tables  # noqa: PLC0415 - only a replay needs them
+    from causalcast.simulation.properties import ERROR, SAFETY, own_tables  # noqa: PLC0415 - only a replay needs them
     from causalcast.simulation.schedule import replay, step_text  # noqa: PLC0415
     from causalcast.simulation.world import ImpossibleStepError, tells_its_tables  # noqa: PLC0415
 
     schedule = _load(path)
+    schedule = replace(schedule, stack=stack_name or schedule.stack)
     try:
         played = replay(schedule)
     except ImpossibleStepError as error:
@@ -44,14 +46,16 @@ def replay_file(path: Path, sink: JsonLinesWriter | None) -> int:
 
     say(f"{schedule.stack}, {len(schedule.members) + len(schedule.joiners)} processes, {len(schedule.steps)} steps")
     for number, step in enumerate(schedule.steps, 1):
-        say(f"{number:>4}  {step_text(step)}")
+        say(f"{number:>4}  {step_text(step)}" + ("  (skipped: not possible now)" * (number in played.skipped)))
     say()
     say(draw(played, first, console))
     say()
     for violation in found:
-        say(f"{violation}" + ("" if violation.property in checked - {schedule.breaks} else " (not promised)"))
+        say(f"{violation}" + ("" if violation.property in stack.promises | {ERROR} else " (not promised)"))
     if not found:
         say(f"Nothing of {' '.join(sorted(checked))} is broken.")
+        if checked - SAFETY and not played.world.quiescent:
+            say(f"The run is not at rest, so {' '.join(sorted(checked - SAFETY))} could still be broken later.")
     if schedule.breaks and first is not None and first.property != schedule.breaks:
         say(f"The schedule says that it breaks {schedule.breaks}; it does not.")
     return EXIT_VIOLATED if found else 0

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
     from causalcast.protocols import Stack
-    from causalcast.simulation.local import Told
+    from causalcast.simulation.cells import Told
 
 STEPS: Final = (
     "broadcast [TOPIC], join CONTACT, leave, crash, suspect PEER, trust PEER, subscribe [TOPIC], unsubscribe [TOPIC]"

@@ -5,12 +5,15 @@ from __future__ import annotations
 from typing import Final
 
 from causalcast.model import UnknownStackError
+from causalcast.model.loading import LoadError, load
+from causalcast.model.properties import further
 from causalcast.protocols.dissemination import Direct
 from causalcast.protocols.dynamic_stacks import DYNAMIC_STACKS
 from causalcast.protocols.hypercube_stacks import HYPERCUBE_STACKS, REPAIRED_STACKS
 from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering import CBCAST, TCB, Unordered
 from causalcast.protocols.overlay_stacks import OVERLAY_STACKS
+from causalcast.protocols.parameters import configured, split
 from causalcast.protocols.stack import Stack
 from causalcast.protocols.topics import topical
 from causalcast.protocols.twin_stacks import TWIN_STACKS
@@ -83,9 +86,30 @@ _STACKS: Final = (
 STACKS: Final[dict[str, Stack]] = {stack.name: stack for stack in _STACKS}
 
 
-def stack(name: str) -> Stack:
-    """The stack called `name`; raises `UnknownStackError`, which names those there are."""
+def stack(name: str | Stack, **parameters: object) -> Stack:
+    """The stack called `name`: one of the registry, or your own as `module:NAME`, `file.py:NAME` or the object.
+
+    `parameters` go to the layers that take them as keyword-only arguments; they may also follow the name, as in
+    `gossip:STACK(fanout=3)`. Raises `UnknownStackError`, which names those there are, or `LoadError`.
+    """
+    if isinstance(name, Stack):
+        found = name
+    else:
+        name, written = split(name)
+        parameters = written | parameters
+        if name not in STACKS and ":" not in name:
+            raise UnknownStackError(name, tuple(STACKS))
+        found = STACKS.get(name) or _own(name)
+    return configured(found, parameters) if parameters else found
+
+
+def _own(reference: str) -> Stack:
+    found = load(reference)
+    if not isinstance(found, Stack):
+        raise LoadError(f"{reference} is a {type(found).__name__}; name a causalcast.protocols.Stack")
     try:
-        return STACKS[name]
-    except KeyError:
-        raise UnknownStackError(name, tuple(STACKS)) from None
+        found.decoder()
+    except (TypeError, NameError) as error:
+        raise LoadError(f"the wire types of {reference} cannot be decoded; each needs its own tag: {error}") from None
+    further(found.promises)
+    return found

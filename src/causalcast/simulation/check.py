@@ -33,7 +33,7 @@ CHECK_LIMIT: Final = 2_000
 SHRINK_EFFORT: Final = 100_000
 """The most steps taken, in all attempts together, to make a schedule small."""
 
-_DIFFERENT: Final = "the run went otherwise when repeated step by step: the stack draws lots or reads the clock"
+_DIFFERENT: Final = "the run went otherwise when repeated step by step: the stack reads the clock"
 
 
 class UncheckableError(CausalcastError):
@@ -89,14 +89,16 @@ def check(
         failure = error
     joiners = {step.process for step in steps if isinstance(step, Join)}
     members = tuple(name for name in simulator.roster if name not in joiners)
-    played = _repeat(Replay(stack, members, tuple(sorted(joiners))), steps)
+    played = _repeat(Replay(stack, members, tuple(sorted(joiners)), seed=simulator.seed), steps)
     if failure is not None and all(each.property != ERROR for each in played.violations):
         raise failure
     if failure is None and sum(entry.tag is not None for _, entry in played.entries) != _entries(simulator):
         raise UncheckableError(_DIFFERENT)
     asked = (stack.promises if properties is None else frozenset(properties)) - {"P7"} | {ERROR}
     checked = asked if played.world.quiescent else asked & SAFETY
-    violation = next(iter(played.judge(checked)), None)
+    violation = next(iter(played.judge(asked)), None)
+    if violation is not None:
+        checked |= {violation.property}
     if violation is None:
         return Verdict(simulator, checked, asked - checked, None, None)
     return Verdict(simulator, checked, asked - checked, violation, _small(played.world, steps, violation.property))

@@ -69,6 +69,12 @@ class DisturbedHost(SimulatedHost):
         self._waiting.clear()
         self.queue.clear()
 
+    def drop_waiting(self, sender: ProcessId) -> int:
+        """Lose the copies from `sender` that wait for the end of a pause; returns how many."""
+        before = self._waiting
+        self._waiting = [due for due in before if not (isinstance(due[1], Copy) and due[1].sender == sender)]
+        return len(before) - len(self._waiting)
+
     def go_down(self) -> None:
         """Crash, to recover: all is forgotten but what is written down, and the untaken events that go with it."""
         self._snapshot = self.process.snapshot()
@@ -257,6 +263,8 @@ class Disturbances:
         self._held: dict[tuple[ProcessId, ProcessId], list[Copy]] = {}
         self._awaited: dict[tuple[ProcessId, ProcessId], deque[int]] = {}
         """Of FIFO links, the numbers of copies that have not come through, in order."""
+        self._reaches: dict[ProcessId, tuple[ProcessId, ...]] = {}
+        """Of processes that crashed in the middle of a broadcast, the receivers that still get their copies."""
         self._early: dict[int, Copy] = {}
         """Copies that wait for one before them on their FIFO link."""
 
@@ -274,7 +282,7 @@ class Disturbances:
         for fault in self._faults:
             match fault:
                 case Crash(process, at_ns, None):
-                    self._at(at_ns, self._crash, process)
+                    self._at(at_ns, self._crash, fault)
                 case Crash(process, at_ns, int(after_ns)):
                     self._at(at_ns, self._go_down, process)
                     self._at(at_ns + after_ns, self._recover, process)
@@ -341,7 +349,9 @@ class Disturbances:
             self._simulator.queue.push(time_ns, self._arrive, copy)
 
     def _arrive(self, copy: Copy, _: None) -> None:
-        if self._blocks and self._stops(copy.sender, copy.receiver):
+        if copy.sender in self._reaches and copy.receiver not in self._reaches[copy.sender]:
+            self._lose(copy)
+        elif self._blocks and self._stops(copy.sender, copy.receiver):
             self._hold(copy)
         elif self._simulator.network.fifo:
             self._arrive_in_order(copy)
@@ -399,11 +409,18 @@ class Disturbances:
             for copy in copies:
                 self._simulator.queue.push(self._simulator.links.again(*link), self._arrive, copy)
 
-    def _crash(self, name: ProcessId, _: None) -> None:
+    def _crash(self, crash: Crash, _: None) -> None:
+        name = crash.process
         host = self._hosts[name]
         if host.absent:
             return
         host.crash()
+        if crash.reaches is not None:
+            self._reaches[name] = crash.reaches
+            for other in self._hosts.values():
+                if not other.absent and other.name not in crash.reaches:
+                    self._simulator.counters.lost += other.drop_waiting(name)
+                    self._journal.write(world.Lose(name, other.name))
         self._simulator.log(host, "crash")
         self._end(name)
         for link in [link for link in self._held if link[0] == name]:

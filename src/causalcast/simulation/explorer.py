@@ -18,6 +18,9 @@ One thing is shared all the same. Who is entitled to a message depends on whethe
 before the broadcast. Where members or subscriptions can change, the application's taking of such news and a broadcast
 do not commute, and are taken for dependent.
 
+**Draws.** Each outcome of a discrete random draw is a step of its own (see `draws`). What cannot be enumerated comes
+from the seed, and the outcome of the search then says `one_draw` and not `exhausted`.
+
 **Reduction.** In each state only the steps of some processes S are followed, if the processes outside of S, left to
 themselves, can never send S anything that would enable a step there, nor take a step that does not commute with what S
 can do now. Where links keep order, a message behind another one enables nothing. Those
@@ -43,9 +46,11 @@ from itertools import combinations, pairwise, product
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from causalcast.model import Roster
-from causalcast.simulation.local import Allotment, ClockReadError, Mail, Member, Move, Post, Promptness, Told
+from causalcast.model.properties import History, breaches, further
+from causalcast.simulation.cells import Allotment, Mail, Move, Post, Told
+from causalcast.simulation.local import ClockReadError, Member, Promptness
 from causalcast.simulation.properties import ERROR, End, Violation, judge_end
-from causalcast.simulation.steps import Closed, Duplicate, Join, Receive, Step, Suspect
+from causalcast.simulation.steps import Closed, Draw, Duplicate, Join, Lose, Receive, Step
 from causalcast.simulation.truth import Truth
 
 if TYPE_CHECKING:
@@ -109,6 +114,12 @@ class Case:
     """What to check; what the stack promises if `None`."""
     sizes: TableSizes | None = None
     """For P7."""
+    lossy_crashes: bool = False
+    """Whether what a crashed process had in flight may be lost, for each receiver from any message on: a crash in the
+    middle of a broadcast. On session links that is always so.
+    """
+    seed: int = 0
+    """For the draws that cannot be enumerated; see `Outcome.one_draw`."""
 
     @property
     def checked(self) -> frozenset[str]:
@@ -179,6 +190,10 @@ class Outcome:
     limited: bool = False
     seconds: float = 0.0
     found: Found | None = None
+    one_draw: bool = False
+    """Whether only the seed's outcome of some draw was followed, so that the search is not exhaustive: a real number,
+    a draw in `start`, or one beyond `draws.MOST_OUTCOMES` combinations in one step.
+    """
 
 
 def _property(violation: Violation) -> str:
@@ -227,6 +242,8 @@ def explore(
     except _LimitError:
         outcome.exhausted = False
         outcome.limited = True
+    outcome.one_draw = any(member.seeded for member in search.members)
+    outcome.exhausted &= not outcome.one_draw
     outcome.runs = sum(member.runs for member in search.members)
     outcome.seconds = time.perf_counter() - started
     return outcome
@@ -264,6 +281,8 @@ class _Search:
         roster = Roster(case.names)
         founders = Roster(case.members)
         self.mail = Mail()
+        self.further = further(case.checked - {ERROR})
+        lossy_crashes = case.lossy_crashes and not case.stack.session_links
         self.members = [
             Member(
                 case.stack,
@@ -276,6 +295,9 @@ class _Search:
                 merge=merge,
                 clocked=clocked,
                 sizes=case.sizes,
+                lossy_crashes=lossy_crashes,
+                logged=bool(self.further),
+                seed=case.seed,
             )
             for name in roster.names
         ]
@@ -292,7 +314,8 @@ class _Search:
         self.judged: dict[tuple[int, int, int, int], tuple[int, tuple[Violation, ...]]] = {}
         self.silent: dict[tuple[int, ...], bool] = {}
         self.opened: dict[frozenset[tuple[int, int]], int] = {}
-        self.keeps_order = case.fifo and not case.stack.session_links
+        self.keeps_order = case.fifo and not case.stack.session_links and not lossy_crashes
+        self.histories: dict[object, tuple[Violation, ...]] = {}
         self.trail: list[tuple[array[int], array[int]]] = []
 
     # ------------------------------------------------------------------ the walk
@@ -344,6 +367,8 @@ class _Search:
                     if move.entries or move.failure is not None:
                         truth, found = self._judge(slot, state[slot], place, state[-1])
                         target[-1] = truth
+                        if self.further:
+                            found += self._judge_further(target, finished=False)
                         if found:
                             raise _ViolatedError(Found(found[0], self._schedule(index, (slot, place))))
                     key = tuple(target)
@@ -466,11 +491,24 @@ class _Search:
                 self.truths.append(truth)
         return truth_number, tuple(violation for violation in found if violation.property in self.checked)
 
+    def _judge_further(self, state: Sequence[int], *, finished: bool) -> tuple[Violation, ...]:
+        """The violations of properties beside P1 to P8."""
+        states = {each.name: each.states[each.state_of(cell)] for each, cell in zip(self.members, state, strict=False)}
+        logs = {name: at.log for name, at in states.items()}
+        crashed = frozenset(name for name, at in states.items() if at.crashed)
+        key = (*logs.values(), crashed, finished)
+        if key not in self.histories:
+            found = breaches(self.further, History(logs, crashed, finished))
+            self.histories[key] = tuple(Violation(*breach) for breach in found)
+        return self.histories[key]
+
     def _judge_end(self, state: Composite, index: int) -> None:
         """Raise if the case must not end like this."""
         states = (member.states[member.state_of(cell)] for member, cell in zip(self.members, state, strict=False))
         ends = [End(end.account, end.crashed, end.rest) for end in states]
         found = [each for each in judge_end(self.truths[state[-1]], ends) if each.property in self.checked]
+        if self.further:
+            found += self._judge_further(state, finished=True)
         if found:
             raise _ViolatedError(Found(min(found, key=_property), self._schedule(index)))
 
@@ -503,11 +541,15 @@ class _Search:
                     self._arrive(messages, step.place)
                 else:
                     messages.append(move.input.message)
-            elif move.input.message >= 0 and isinstance(step, Suspect):
-                links[slots[step.peer], slot].remove(move.input.message)
+            elif isinstance(step, Lose):
+                links[slots[step.sender], slot].clear()
+            if move.input.draws:
+                steps.append(Draw(self.members[slot].name, move.input.draws))
             steps.append(step)
             for receiver, sender, message in move.posts:
-                links[sender, receiver].append(message)
+                # On durable links the mark of a crash is the explorer's own: a world has none.
+                if self.case.stack.session_links or not isinstance(self.mail.messages[message], Closed):
+                    links[sender, receiver].append(message)
             state = tuple(self._after(state, slot, move))
         return tuple(steps)
 

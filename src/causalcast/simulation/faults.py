@@ -49,6 +49,13 @@ class Crash(_Fault, frozen=True, tag="crash"):
     at_ns: int
     recover_after_ns: int | None = None
     """When it returns with what it had persisted; `None`: never."""
+    reaches: tuple[str, ...] | None = None
+    """A crash in the middle of a broadcast: what is in flight arrives only at these processes. `None`: at all."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.reaches is not None and self.recover_after_ns is not None:
+            raise InvalidModelError(f"{self.process!r} recovers and sends again what was lost: leave out `reaches`")
 
 
 class Pause(_Fault, frozen=True, tag="pause"):
@@ -219,8 +226,10 @@ def check_faults(faults: Iterable[Fault], members: Roster, roster: Roster) -> No
     joins: set[ProcessId] = set()
     for fault in faults:
         match fault:
-            case Crash(process=name) | Pause(process=name) | Leave(process=name):
-                names: tuple[str, ...] = (name,)
+            case Crash(process=name, reaches=reaches):
+                names: tuple[str, ...] = (name, *(reaches or ()))
+            case Pause(process=name) | Leave(process=name):
+                names = (name,)
             case Join(process=name, contact=contact):
                 names = (name,) if contact is None else (name, contact)
                 if name in members or name in joins:

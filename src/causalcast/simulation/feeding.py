@@ -13,7 +13,6 @@ process that is gone, crashed or retired, leaves a `Closed` that stays: it is me
 
 from __future__ import annotations
 
-import random
 from collections import deque
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
@@ -31,6 +30,7 @@ from causalcast.model import (
     TopicError,
     Unsubscribed,
 )
+from causalcast.simulation.draws import Choices, Draws
 from causalcast.simulation.steps import (
     Break,
     Broadcast,
@@ -82,7 +82,8 @@ class WorldPort:
         self.timers: dict[Timer, None] = {}
         self.steps = 0
         self.clock_was_read = False
-        self.drawn: random.Random | None = None
+        self._choices: Choices | None = None
+        self.drawn: Draws | None = None
         """The source of randomness, once the process has asked for it."""
         self.connected: dict[ProcessId, None] = {}
         """To whom this process keeps a session link."""
@@ -98,7 +99,8 @@ class WorldPort:
     @property
     def random(self) -> Random:
         if self.drawn is None:
-            self.drawn = random.Random(f"{self._seed}/{self.name}")
+            self.drawn = Draws(f"{self._seed}/{self.name}")
+            self.drawn.choices_made = self._choices
         return self.drawn
 
     def now_ns(self) -> int:
@@ -143,6 +145,12 @@ class WorldPort:
         self.timers.pop(timer, None)
 
     # the world's side
+
+    def choose(self, choices: Choices | None) -> None:
+        """Let `choices` decide the discrete draws of the next step."""
+        self._choices = choices
+        if self.drawn is not None:
+            self.drawn.choices_made = choices
 
     @property
     def links(self) -> tuple[object, object] | None:
@@ -214,6 +222,7 @@ def feed(
     """
     port.steps += 1
     fed = _feed(stack, members, process, port, step, item)
+    port.choose(None)
     if port.retired and not port.gone:
         port.go(graceful=True)
     return fed

@@ -16,14 +16,15 @@ from __future__ import annotations
 import io
 import pickle
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
-
-import msgspec
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.model import Roster, Stable, UnsupportedByStackError
 from causalcast.protocols import Stack, WireMessage
-from causalcast.simulation.feeding import Fed, InEpoch, InFlight, RefusedError, WorldPort, arrivals, feed
-from causalcast.simulation.properties import Account, Violation, grown, left_over
+from causalcast.simulation.cells import Allotment, Cell, Edge, Input, Mail, Move, Post, State
+from causalcast.simulation.draws import Choices, Draws
+from causalcast.simulation.feeding import Fed, InFlight, RefusedError, WorldPort, arrivals, feed
+from causalcast.simulation.properties import Account, grown, left_over, rows
 from causalcast.simulation.steps import (
     ApplicationStep,
     Break,
@@ -33,7 +34,7 @@ from causalcast.simulation.steps import (
     Duplicate,
     Fire,
     Join,
-    LogEntry,
+    Lose,
     Receive,
     Restart,
     Step,
@@ -45,70 +46,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from causalcast.model import ProcessId
+    from causalcast.model.properties import Entry
     from causalcast.protocols import Process
-    from causalcast.protocols.port import Timer
     from causalcast.simulation.properties import TableSizes
-
-Post: TypeAlias = tuple[int, int, int]
-"""Receiver's slot, sender's slot, number of the message."""
-
-_ENCODER: Final = msgspec.msgpack.Encoder()
-
-
-class Mail:
-    """What is in flight in a case, numbered: equal bytes, equal number."""
-
-    def __init__(self) -> None:
-        self.messages: list[InFlight] = []
-        self._numbers: dict[object, int] = {}
-
-    def number(self, item: InFlight) -> int:
-        key = _in_bytes(item)
-        known = self._numbers.get(key)
-        if known is None:
-            known = self._numbers[key] = len(self.messages)
-            self.messages.append(item)
-        return known
-
-
-def _in_bytes(item: InFlight) -> object:
-    if isinstance(item, Closed):
-        return item
-    if isinstance(item, InEpoch):
-        return item.epoch, type(item.message), _ENCODER.encode(item.message)
-    return type(item), _ENCODER.encode(item)
-
-
-Told: TypeAlias = ApplicationStep | Crash
-"""What a script tells a process to do."""
-
-
-class Allotment(NamedTuple):
-    """What one process may do of what the whole case has a fixed number of."""
-
-    broadcasts: int = 0
-    duplicates: int = 0
-    """How often its incoming links repeat a message."""
-    crashes: int = 0
-    restarts: int = 0
-    breaks: int = 0
-    """How many of the session links that it keeps break."""
-    suspicions: int = 0
-    """How often it suspects somebody."""
-    script: tuple[Told, ...] = ()
-    """What it is told to do, in this order, at any time."""
-    timers: int | None = None
-    """How often each of its timers comes due, at most."""
-    fired: tuple[Timer, ...] = ()
-    """What has come due so far, in a fixed order; counted only where that is limited."""
-
-    def after(self, timer: Timer) -> Allotment | None:
-        """What is left once `timer` has come due; `None` if it does not any more."""
-        if self.timers is None:
-            return self
-        if self.fired.count(timer) >= self.timers:
-            return None
-        return self._replace(fired=tuple(sorted((*self.fired, timer), key=repr)))
 
 
 class Promptness(Enum):
@@ -119,63 +59,10 @@ class Promptness(Enum):
     ALL = "all"
 
 
-class Input(NamedTuple):
-    """A step of one process, with the number of the message it receives."""
-
-    step: Step
-    message: int = -1
-
-
-class State(NamedTuple):
-    """A state of one process: how to reach it, and what is known of it."""
-
-    parent: int
-    input: Input | None
-    broadcasts: int
-    absent: bool
-    """Whether it has not joined yet."""
-    crashed: bool
-    retired: bool
-    connected: tuple[ProcessId, ...]
-    """To whom it keeps session links."""
-    inputs: tuple[Input, ...]
-    """Own steps that can be taken here; receptions depend on the inbox."""
-    prompt: bool
-    """Whether there is an event that the application takes before anything else happens here."""
-    account: Account
-    rest: tuple[Violation, ...]
-    """P7 and P8, should this be the end."""
-
-
-class Move(NamedTuple):
-    """A step from one cell to the next."""
-
-    input: Input
-    cell: int
-    posts: tuple[Post, ...]
-    entries: tuple[LogEntry, ...]
-    before: int
-    """State before."""
-    failure: str | None = None
-
-
-class _Cell(NamedTuple):
-    state: int
-    inbox: tuple[tuple[int, ...], ...]
-    """By sender's slot: numbers of messages in flight, in the order in which the link takes them."""
-    left: Allotment
-
-
-class _Edge(NamedTuple):
-    state: int
-    posts: tuple[Post, ...]
-    entries: tuple[LogEntry, ...]
-    failure: str | None
-
-
 _BY_NAME: Final[dict[type, Callable[[Any], tuple[Callable[[str], str], tuple[str]]]]] = {
     WorldPort: lambda port: (str, (port.name,)),
     Roster: lambda roster: (str, (" ".join((roster.topic, *roster.names)),)),
+    Draws: lambda _: (str, ("random",)),
     Stack: lambda stack: (str, (stack.name,)),
     type(WireMessage): lambda kind: (str, (kind.__qualname__,)),
 }
@@ -202,11 +89,19 @@ class Member:
         merge: bool = True,
         clocked: bool = False,
         sizes: TableSizes | None = None,
+        lossy_crashes: bool = False,
+        logged: bool = False,
+        seed: int = 0,
     ) -> None:
+        self.seeded = False
+        """Whether some draw was taken from the seed instead of being followed to every outcome."""
+        self._lossy_crashes = lossy_crashes
+        self._logged = logged
+        self._seed = seed
         self.name = name
         self.slot = roster.slot(name)
         self.states: list[State] = []
-        self.cells: list[_Cell] = []
+        self.cells: list[Cell] = []
         self.runs = 0
         """How often a step of the protocol was run to find out what it does."""
         self._stack = stack
@@ -222,9 +117,9 @@ class Member:
         self._session_links = stack.session_links
         self._out: list[Post] = []
         self._states: dict[object, int] = {}
-        self._edges: dict[tuple[int, type, Input], _Edge | None] = {}
+        self._edges: dict[tuple[int, type, Input], list[Edge]] = {}
         """With the type of the step: as tuples, steps of different types can be equal."""
-        self._cells: dict[_Cell, int] = {}
+        self._cells: dict[Cell, int] = {}
         self._moves: dict[int, tuple[Move, ...]] = {}
         self._posted: dict[tuple[int, int, int], int] = {}
 
@@ -236,8 +131,8 @@ class Member:
         process, port = self._fresh()
         posts = tuple(self._out)
         account = Account(self.name) if self._founder else Account.absent(self.name)
-        state = self._state(-1, None, process, port, account, 0)
-        return self._cell(_Cell(state, ((),) * len(self._roster), allotment)), posts
+        state = self._state(-1, None, process, port, account, 0, ())
+        return self._cell(Cell(state, ((),) * len(self._roster), allotment)), posts
 
     def post(self, cell: int, sender: int, message: int) -> int:
         """The cell once a message of `sender` is in flight towards it."""
@@ -269,8 +164,7 @@ class Member:
             inputs += [(Input(step), cell.inbox, left) for step, left in self._asked(state, cell.left)]
             if not state.absent:
                 inputs += self._arriving(cell, state)
-        found = (self._move(cell, *each) for each in inputs)
-        moves = [move for move in found if move is not None]
+        moves = [move for each in inputs for move in self._take(cell, *each)]
         if not state.prompt and not state.absent:
             moves += self._faults(cell)
         return moves
@@ -301,7 +195,7 @@ class Member:
     def _payload(self, state: State) -> bytes:
         return f"{self.name}/{state.broadcasts + 1}".encode()
 
-    def _arriving(self, cell: _Cell, state: State) -> list[tuple[Input, tuple[tuple[int, ...], ...], Allotment]]:
+    def _arriving(self, cell: Cell, state: State) -> list[tuple[Input, tuple[tuple[int, ...], ...], Allotment]]:
         names = self._roster.names
         inputs = []
         for sender, messages in enumerate(cell.inbox):
@@ -311,7 +205,9 @@ class Member:
                 items = [self._mail.messages[number] for number in messages]
                 places: Sequence[int] = arrivals(items, names[sender] in state.connected)
             else:
-                places = (0,) if self._fifo else _distinct(messages)
+                places = _distinct(messages) if self._stack.suspects else self._payloads(messages)
+                if self._fifo or sender == self.slot:
+                    places = places[:1]
             for place in places:
                 inbox = self._after_arrival(cell.inbox, sender, place)
                 step: Step = Receive(names[sender], self.name, place)
@@ -319,6 +215,10 @@ class Member:
                     step = Suspect(self.name, names[sender])
                 inputs.append((Input(step, messages[place]), inbox, cell.left))
         return inputs
+
+    def _payloads(self, messages: Sequence[int]) -> list[int]:
+        """The first place of each message, without the mark that its sender has crashed."""
+        return [place for place in _distinct(messages) if not isinstance(self._mail.messages[messages[place]], Closed)]
 
     def _after_arrival(
         self, inbox: tuple[tuple[int, ...], ...], sender: int, place: int
@@ -331,48 +231,56 @@ class Member:
             rest = messages[:place] + messages[place + 1 :]
         return (*inbox[:sender], rest, *inbox[sender + 1 :])
 
-    def _move(self, cell: _Cell, each: Input, inbox: tuple[tuple[int, ...], ...], left: Allotment) -> Move | None:
+    def _take(self, cell: Cell, each: Input, inbox: tuple[tuple[int, ...], ...], left: Allotment) -> Iterator[Move]:
         # A message in another place of the inbox is the same input.
         step = each.step._replace(place=0) if isinstance(each.step, Receive) else each.step
-        edge = self._edge(cell.state, Input(step, each.message))
-        if edge is None:
-            return None
-        if self.states[edge.state].retired:
-            inbox, left = ((),) * len(self._roster), Allotment()
-        target = self._cell(_Cell(edge.state, inbox, left))
-        return Move(each, target, edge.posts, edge.entries, cell.state, edge.failure)
+        for edge in self._outcomes(cell.state, Input(step, each.message)):
+            if self.states[edge.state].retired:
+                target = self._cell(Cell(edge.state, ((),) * len(self._roster), Allotment()))
+            else:
+                target = self._cell(Cell(edge.state, inbox, left))
+            drawn = each._replace(draws=edge.draws) if edge.draws else each
+            yield Move(drawn, target, edge.posts, edge.entries, cell.state, edge.failure)
 
-    def _faults(self, cell: _Cell) -> list[Move]:
-        moves = []
+    def _losses(self, cell: Cell) -> Iterator[Move]:
+        """For each crashed sender, the loss of all that is left of it in the inbox."""
+        for sender, messages in enumerate(cell.inbox):
+            mark = tuple(number for number in messages if isinstance(self._mail.messages[number], Closed))
+            if mark and mark != messages:
+                target = self._cell(cell._replace(inbox=(*cell.inbox[:sender], mark, *cell.inbox[sender + 1 :])))
+                yield Move(Input(Lose(self._roster.names[sender], self.name)), target, (), (), cell.state)
+
+    def _faults(self, cell: Cell) -> list[Move]:
+        moves = list(self._losses(cell)) if self._lossy_crashes else []
         if cell.left.duplicates and not self._session_links:
             left = cell.left._replace(duplicates=cell.left.duplicates - 1)
             for sender, messages in enumerate(cell.inbox):
-                for place in _distinct(messages):
+                for place in self._payloads(messages) if sender != self.slot else ():
                     inbox = self._with(cell.inbox, sender, messages[place])
                     step = Duplicate(self._roster.names[sender], self.name, place)
-                    target = self._cell(_Cell(cell.state, inbox, left))
+                    target = self._cell(Cell(cell.state, inbox, left))
                     moves.append(Move(Input(step, messages[place]), target, (), (), cell.state))
         if cell.left.crashes or isinstance(next(iter(cell.left.script), None), Crash):
             state = self._crashed(cell.state)
-            target = self._cell(_Cell(state, ((),) * len(self._roster), Allotment()))
+            target = self._cell(Cell(state, ((),) * len(self._roster), Allotment()))
             moves.append(Move(Input(Crash(self.name)), target, self._last_words(), (), cell.state))
         return moves
 
     def _last_words(self) -> tuple[Post, ...]:
         """The end of its links, or what tells a failure detector: behind all that it sent."""
-        if not self._session_links and not self._stack.suspects:
+        if not (self._session_links or self._stack.suspects or self._lossy_crashes):
             return ()
         number = self._mail.number(Closed(0, graceful=False, last=True))
         return tuple((slot, self.slot, number) for slot in range(len(self._roster)) if slot != self.slot)
 
     def _with(self, inbox: tuple[tuple[int, ...], ...], sender: int, message: int) -> tuple[tuple[int, ...], ...]:
         messages = (*inbox[sender], message)
-        if not self._fifo:
+        if not self._fifo and sender != self.slot:
             # Where any may come first their order says nothing: one cell for all orders.
             messages = tuple(sorted(messages))
         return (*inbox[:sender], messages, *inbox[sender + 1 :])
 
-    def _cell(self, cell: _Cell) -> int:
+    def _cell(self, cell: Cell) -> int:
         known = self._cells.get(cell)
         if known is None:
             known = self._cells[cell] = len(self.cells)
@@ -397,7 +305,7 @@ class Member:
 
     def _fresh(self) -> tuple[Process, WorldPort]:
         peers = self._roster.others(self.name) if self._session_links else None
-        port = WorldPort(self.name, 0, self._carry, peers)
+        port = WorldPort(self.name, self._seed, self._carry, peers)
         process = self._stack.process(port, self._started_with)
         if self._founder:
             process.start()
@@ -408,18 +316,30 @@ class Member:
         slots = self._roster.slots
         self._out.extend((slots[destination], self.slot, number) for destination in destinations)
 
-    def _edge(self, state: int, each: Input) -> _Edge | None:
+    def _outcomes(self, state: int, each: Input) -> list[Edge]:
+        """An edge for each combination of draws that has a different effect."""
         key = (state, type(each.step), each)
         if key not in self._edges:
-            self._edges[key] = self._run(state, each)
+            edges: dict[object, Edge] = {}
+            given: tuple[int, ...] | None = ()
+            while given is not None:
+                choices = Choices(given, branching=True)
+                edge = self._run(state, each, choices)
+                if edge is not None:
+                    edges.setdefault((edge.state, *sorted(edge.posts, key=itemgetter(0)), edge.failure), edge)
+                given = choices.following()
+            self._edges[key] = list(edges.values())
         return self._edges[key]
 
-    def _run(self, number: int, each: Input) -> _Edge | None:
+    def _run(self, number: int, each: Input, choices: Choices) -> Edge | None:
         """What the input does; `None` if the process refuses what its application asks."""
         self.runs += 1
         process, port = self._fresh()
         for earlier in self.history(number):
+            if earlier.draws:
+                port.choose(Choices(earlier.draws))
             process = self._feed(process, port, earlier).process
+        port.choose(choices)
         self._out.clear()
         before = self.states[number]
         try:
@@ -434,25 +354,36 @@ class Member:
             if isinstance(error, UnsupportedByStackError) and isinstance(each.step, ApplicationStep | Restart):
                 raise
             # Whatever a protocol raises between correct processes is a finding, and must not end the search.
-            return _Edge(self._crashed(number), (), (), f"{type(error).__name__}: {error}")
+            return Edge(self._crashed(number), (), (), f"{type(error).__name__}: {error}", tuple(choices.made))
         posts = tuple(self._out)
         account = before.account
         for entry in fed.entries:
             account = account.after(entry)
         broadcasts = before.broadcasts + isinstance(each.step, Broadcast)
-        return _Edge(self._state(number, each, fed.process, port, account, broadcasts), posts, fed.entries, None)
+        each = each._replace(draws=tuple(choices.made))
+        log = before.log + rows(fed.entries) if self._logged else ()
+        state = self._state(number, each, fed.process, port, account, broadcasts, log)
+        return Edge(state, posts, fed.entries, None, each.draws)
 
     def _feed(self, process: Process, port: WorldPort, each: Input) -> Fed:
         item = self._mail.messages[each.message] if each.message >= 0 else None
         return feed(self._stack, self._started_with, process, port, each.step, item)
 
     def _state(
-        self, parent: int, each: Input | None, process: Process, port: WorldPort, account: Account, broadcasts: int
+        self,
+        parent: int,
+        each: Input | None,
+        process: Process,
+        port: WorldPort,
+        account: Account,
+        broadcasts: int,
+        log: tuple[Entry, ...],
     ) -> int:
+        self.seeded |= port.drawn is not None and port.drawn.seeded
         digest = self._digest(process, port) if self._merge else None
         absent = not self._founder and not port.steps
         key = (
-            (digest, account.key, broadcasts, absent)
+            (digest, account.key, broadcasts, absent, log)
             if digest is not None
             else (parent, each and type(each.step), each)
         )
@@ -484,13 +415,14 @@ class Member:
                     prompt,
                     account,
                     tuple(rest),
+                    log,
                 )
             )
         return known
 
     def _crashed(self, number: int) -> int:
         before = self.states[number]
-        key = ("crashed", before.account.key, before.broadcasts) if self._merge else ("crashed", number)
+        key = ("crashed", before.account.key, before.broadcasts, before.log) if self._merge else ("crashed", number)
         known = self._states.get(key)
         if known is None:
             known = self._states[key] = len(self.states)
@@ -498,7 +430,7 @@ class Member:
         return known
 
     def _digest(self, process: Process, port: WorldPort) -> bytes | None:
-        drawn = port.drawn.getstate() if port.drawn is not None else None
+        drawn = port.drawn.getstate() if port.drawn is not None and port.drawn.seeded else None
         clock = port.steps if self._clocked else None
         out = io.BytesIO()
         pickler = pickle.Pickler(out, protocol=5)
@@ -510,7 +442,7 @@ class Member:
         return out.getvalue()
 
 
-def _own(cell: _Cell, state: State) -> Iterator[tuple[Input, tuple[tuple[int, ...], ...], Allotment]]:
+def _own(cell: Cell, state: State) -> Iterator[tuple[Input, tuple[tuple[int, ...], ...], Allotment]]:
     for each in state.inputs:
         left = cell.left.after(each.step.timer) if isinstance(each.step, Fire) else cell.left
         if left is not None:

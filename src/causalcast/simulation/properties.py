@@ -13,6 +13,9 @@ not even what was under way: nobody can wait for messages of which no one has to
 once anybody's application knows, and is not entitled to what was broadcast by somebody who knew. Members from the start
 are entitled from the start.
 
+A broadcast counts as its sender's delivery, unless the sender delivers its own messages as well, as under total order.
+Then it must deliver all of them, once each and in causal order. The audit has the same rule.
+
 Where somebody was put out, the messages of the evicted are owed if a survivor delivered them, and P6 is asked of the
 survivors as after a leave.
 """
@@ -23,6 +26,7 @@ from itertools import permutations
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from causalcast.model import IncomparableTagsError, NotAMemberError
+from causalcast.model.properties import Entry, History, breaches, further
 from causalcast.simulation.steps import topic_of
 from causalcast.simulation.truth import GROUP, Truth
 
@@ -79,7 +83,7 @@ _NOWHERE: Final = Standing()
 class Account:
     """What the application of one process has seen, without the order in which it did."""
 
-    __slots__ = ("delivered", "evicted", "name", "stable", "standing", "tags")
+    __slots__ = ("delivered", "echoed", "evicted", "name", "stable", "standing", "tags")
 
     def __init__(
         self,
@@ -89,7 +93,10 @@ class Account:
         tags: Mapping[tuple[MessageId, object, object], Tag] | None = None,
         standing: Mapping[str, Standing] = _MEMBER,
         evicted: frozenset[ProcessId] = frozenset(),
+        echoed: frozenset[MessageId] = frozenset(),
     ) -> None:
+        self.echoed = echoed
+        """Its own messages that were delivered to it."""
         self.name = name
         self.delivered = delivered
         """Own broadcasts included."""
@@ -112,9 +119,14 @@ class Account:
             return self._after_news(entry)
         message = entry.message
         tags = {**self.tags, (message, tag.context, tag.counts): tag}
+        delivered, stable, echoed = self.delivered, self.stable, self.echoed
         if entry.kind == "stable":
-            return Account(self.name, self.delivered, self.stable | {message}, tags, self.standing, self.evicted)
-        return Account(self.name, self.delivered | {message}, self.stable, tags, self.standing, self.evicted)
+            stable |= {message}
+        else:
+            delivered |= {message}
+            if entry.kind == "deliver" and message.origin == self.name:
+                echoed |= {message}
+        return Account(self.name, delivered, stable, tags, self.standing, self.evicted, echoed)
 
     def _after_news(self, entry: LogEntry) -> Account:
         standing, evicted = self.standing, self.evicted
@@ -133,7 +145,7 @@ class Account:
                 evicted |= {entry.peer}
         if now is not None:
             standing = {**standing, entry.topic: now}
-        return Account(self.name, self.delivered, self.stable, self.tags, standing, evicted)
+        return Account(self.name, self.delivered, self.stable, self.tags, standing, evicted, self.echoed)
 
     def times(self, topic: str) -> int:
         """For which time it is a member (and subscribed to `topic`) now; 0 if it is not."""
@@ -161,9 +173,14 @@ class Account:
     @property
     def key(self) -> object:
         """Equal for accounts that no entry will ever tell apart."""
-        if self.standing is _MEMBER:
-            return self.delivered, self.stable, frozenset(self.tags), self.evicted
-        return self.delivered, self.stable, frozenset(self.tags), self.evicted, frozenset(self.standing.items())
+        standing = None if self.standing is _MEMBER else frozenset(self.standing.items())
+        return self.delivered, self.stable, frozenset(self.tags), self.evicted, self.echoed, standing
+
+    def _handed_over(self, *, explicit: bool) -> frozenset[MessageId]:
+        """The messages that count as delivered; `explicit`: it delivers its own."""
+        if not explicit:
+            return self.delivered
+        return self.echoed.union(dot for dot in self.delivered if dot.origin != self.name)
 
     def judge(self, entry: LogEntry, truth: Truth, *, tags: bool = True) -> list[Violation]:
         """What `entry`, the next thing seen, breaks of P1, P3, P5 and, with `tags`, P4.
@@ -184,13 +201,15 @@ class Account:
     def _delivery(self, entry: LogEntry, sent: Sent | None, truth: Truth) -> list[Violation]:
         name, dot = self.name, entry.message
         found = []
-        if dot in self.delivered:
+        echo = entry.kind == "deliver" and dot.origin == name
+        delivered = self._handed_over(explicit=echo or (entry.kind == "deliver" and bool(self.echoed)))
+        if dot in delivered:
             found.append(Violation("P1", name, f"{dot} twice", dot))
-        elif sent is not None and not self.entitled(sent):
+        elif echo or (sent is not None and not self.entitled(sent)):
             # Nobody had to wait for it; but delivered after all, it has to come before its effects.
             found.extend(
                 Violation("P3", name, f"{seen} before its cause {dot}", seen, dot)
-                for seen in sorted(self.delivered)
+                for seen in sorted(delivered)
                 if seen in truth.sent and dot in truth.sent[seen].past
             )
         if sent is None or sent.payload != entry.payload:
@@ -198,7 +217,7 @@ class Account:
         past = sent.past if sent is not None else frozenset()
         found.extend(
             Violation("P3", name, f"{dot} before its cause {cause}", dot, cause)
-            for cause in self._due(past - self.delivered, truth)
+            for cause in self._due(past - delivered, truth)
         )
         found.extend(
             Violation("P5", name, f"{dot} concurrent with {stable}, which is stable", dot, stable)
@@ -235,7 +254,8 @@ class Account:
         """What this process has not seen of what is `due`, when nothing is left to do: P2 and, with `stability`, P6."""
         name = self.name
         entitled = self._due((dot for dot in due if dot in truth.sent), truth)
-        found = [Violation("P2", name, f"{dot} never delivered", dot) for dot in entitled if dot not in self.delivered]
+        delivered = self._handed_over(explicit=bool(self.echoed))
+        found = [Violation("P2", name, f"{dot} never delivered", dot) for dot in entitled if dot not in delivered]
         if stability:
             found.extend(
                 Violation("P6", name, f"{dot} never stable", dot) for dot in entitled if dot not in self.stable
@@ -411,9 +431,23 @@ class Judge:
         return judge_end(self.truth, ends)
 
 
+def rows(entries: Iterable[LogEntry]) -> tuple[Entry, ...]:
+    """A log as properties beside P1 to P8 see it."""
+    return tuple(Entry(e.kind, e.tag.origin, e.tag.counter, e.topic) for e in entries if e.tag is not None)
+
+
+def judge_further(world: World, properties: Collection[str]) -> list[Violation]:
+    """The violations of those `properties` that are not P1 to P8, in a world as it stands."""
+    checks = further(frozenset(properties) - {ERROR})
+    if not checks:
+        return []
+    history = History({name: rows(log) for name, log in world.logs.items()}, frozenset(world.crashed), world.quiescent)
+    return [Violation(*breach) for breach in breaches(checks, history)]
+
+
 def judge_world(world: World, properties: Collection[str], sizes: TableSizes | None = None) -> list[Violation]:
     """What a world breaks as it stands; what must happen at last is judged if nothing is left to do."""
     judge = Judge(world)
     judge.look()
-    found = [*judge.violations, *(judge.at_rest(sizes) if world.quiescent else ())]
+    found = [*judge.violations, *(judge.at_rest(sizes) if world.quiescent else ()), *judge_further(world, properties)]
     return [violation for violation in found if violation.property in properties]

@@ -23,6 +23,8 @@ break a property. Then one step a line, in the order in which they are taken:
 | `fire PROCESS TIMER` | a timer comes due |
 | `duplicate SENDER RECEIVER [PLACE]` | the link repeats a message in flight, behind all that are in flight |
 | `crash PROCESS` | it stops for ever |
+| `lose SENDER RECEIVER` | what the crashed sender still has in flight on that link is lost |
+| `draw PROCESS OUTCOME...` | the outcomes of the discrete random draws in its next step; others come from `seed` |
 | `restart PROCESS` | it crashes, and is at once made again from what it had written down |
 | `break PROCESS PEER` | the session link that it keeps to the other breaks, and it notices |
 | `join PROCESS CONTACT` | one of the `joiners` starts, and asks to be let in |
@@ -44,17 +46,20 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, quote_from_bytes, unquote, unquote_to_bytes
 
 from causalcast.model import CausalcastError, InvalidNameError, ProcessId, Roster
+from causalcast.model.properties import is_further
 from causalcast.protocols import PROPERTIES
 from causalcast.protocols import stack as stack_named
-from causalcast.simulation.properties import ERROR, SAFETY, Judge, Violation
+from causalcast.simulation.properties import ERROR, SAFETY, Judge, Violation, judge_further
 from causalcast.simulation.steps import (
     Break,
     Broadcast,
     Crash,
+    Draw,
     Duplicate,
     Fire,
     Join,
     Leave,
+    Lose,
     Receive,
     Restart,
     Step,
@@ -64,11 +69,12 @@ from causalcast.simulation.steps import (
     Trust,
     Unsubscribe,
     actor,
+    parties,
 )
 from causalcast.simulation.world import ImpossibleStepError, World
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
+    from collections.abc import Callable, Collection, Iterator, Sequence
 
     from causalcast.protocols import Stack
     from causalcast.simulation.properties import TableSizes
@@ -76,6 +82,9 @@ if TYPE_CHECKING:
     from causalcast.simulation.truth import Truth
 
 FORMAT: Final = "causalcast schedule 1"
+
+SETTLE_LIMIT: Final = 10_000
+"""The most steps taken to bring a world to rest."""
 
 _READABLE: Final = "/:;,.!?+-_~@$&'()*="
 """What stands for itself in a payload, besides letters and digits."""
@@ -88,6 +97,7 @@ _WORDS: Final[dict[type, str]] = {
     Receive: "receive",
     Duplicate: "duplicate",
     Take: "take",
+    Lose: "lose",
     Crash: "crash",
     Restart: "restart",
     Leave: "leave",
@@ -117,6 +127,8 @@ class Schedule:
     """A line for the reader."""
     joiners: tuple[ProcessId, ...] = ()
     """Who is absent until its join."""
+    seed: int = 0
+    """Of the random draws that no step decides."""
 
     def dump(self) -> str:
         """The text of the file."""
@@ -125,6 +137,8 @@ class Schedule:
         lines += [f"stack {self.stack}", f"members {' '.join(self.members)}"]
         if self.joiners:
             lines.append(f"joiners {' '.join(self.joiners)}")
+        if self.seed:
+            lines.append(f"seed {self.seed}")
         if self.breaks is not None:
             lines.append(f"breaks {self.breaks}")
         lines.extend(map(step_text, self.steps))
@@ -140,6 +154,8 @@ def step_text(step: Step) -> str:
             return f"broadcast {process} {quote_from_bytes(payload, _READABLE)}".rstrip()
         case Receive(sender, receiver, place) | Duplicate(sender, receiver, place):
             return f"{_WORDS[type(step)]} {sender} {receiver}" + (f" {place}" if place else "")
+        case Draw(process, outcomes):
+            return " ".join(("draw", process, *map(str, outcomes)))
         case Fire(process, timer):
             return f"fire {process} {_timer_text(timer)}"
         case Subscribe(process, topic) | Unsubscribe(process, topic):
@@ -171,7 +187,7 @@ def load(text: str) -> Schedule:
         if not word:
             continue
         try:
-            if word in {"stack", "members", "joiners", "breaks"}:
+            if word in {"stack", "members", "joiners", "breaks", "seed"}:
                 if steps or word in head:
                     raise ValueError(f"{word!r} comes once, before the steps")
                 head[word] = rest.strip()
@@ -179,6 +195,10 @@ def load(text: str) -> Schedule:
                 steps.append(_step(word, rest.split()))
         except ValueError as error:
             raise ScheduleError(f"line {number}: {error}") from None
+    return _schedule(head, steps, notes)
+
+
+def _schedule(head: dict[str, str], steps: list[Step], notes: list[str]) -> Schedule:
     for word in ("stack", "members"):
         if not head.get(word):
             raise ScheduleError(f"there is no line that says {word!r}")
@@ -189,9 +209,12 @@ def load(text: str) -> Schedule:
     except InvalidNameError as error:
         raise ScheduleError(str(error)) from None
     breaks = head.get("breaks")
-    if breaks is not None and breaks not in {*PROPERTIES, ERROR}:
+    if breaks is not None and breaks not in {*PROPERTIES, ERROR} and not is_further(breaks):
         raise ScheduleError(f"{breaks!r} is no property")
-    return Schedule(head["stack"], members, tuple(steps), breaks, "\n".join(notes), joiners)
+    seed = head.get("seed", "0")
+    if not seed.removeprefix("-").isdecimal():
+        raise ScheduleError(f"the seed {seed!r} is no whole number")
+    return Schedule(head["stack"], members, tuple(steps), breaks, "\n".join(notes), joiners, int(seed))
 
 
 def _step(word: str, words: list[str]) -> Step:
@@ -206,11 +229,13 @@ def _step(word: str, words: list[str]) -> Step:
             return Receive(sender, receiver, _place(*place))
         case "duplicate", [sender, receiver, *place] if len(place) < 2:
             return Duplicate(sender, receiver, _place(*place))
+        case "draw", [process, *outcomes] if all(map(str.isdecimal, outcomes)):
+            return Draw(process, tuple(map(int, outcomes)))
         case "fire", [process, timer]:
             return Fire(process, unquote(timer))
         case (("take" | "crash" | "restart" | "leave"), [process]):
             return _ALONE[word](process)
-        case (("join" | "suspect" | "trust" | "break"), [process, other]):
+        case (("join" | "suspect" | "trust" | "break" | "lose"), [process, other]):
             return _WITH_ANOTHER[word](process, other)
         case "subscribe", [process, topic]:
             return Subscribe(process, "" if topic == _EMPTY else unquote(topic))
@@ -230,6 +255,7 @@ _WITH_ANOTHER: Final[dict[str, Callable[[ProcessId, ProcessId], Step]]] = {
     "suspect": Suspect,
     "trust": Trust,
     "break": Break,
+    "lose": Lose,
 }
 
 
@@ -243,7 +269,25 @@ def record(world: World, *, breaks: str | None = None, note: str = "") -> Schedu
     """All steps that `world` has taken so far."""
     members = world.members.names
     joiners = tuple(name for name in world.roster if name not in world.members)
-    return Schedule(world.stack.name, members, tuple(world.schedule), breaks, note, joiners)
+    seed = world.seed if any(port.drawn is not None for port in world.ports.values()) else 0
+    return Schedule(world.stack.name, members, tuple(world.schedule), breaks, note, joiners, seed)
+
+
+def remaining(world: World) -> Iterator[Step]:
+    """The steps that bring `world` to rest, at most `SETTLE_LIMIT`. The caller takes each before asking for more."""
+    if world.stack.suspects:
+        # A process that is never told of a crash waits for ever, and would break liveness by that alone.
+        told = {step for step in world.schedule if isinstance(step, Suspect)}
+        for peer in sorted(world.crashed):
+            for name in world.roster.others(peer):
+                if Suspect(name, peer) not in told and world.possible(Suspect(name, peer)) is None:
+                    yield Suspect(name, peer)
+    for turn in range(SETTLE_LIMIT):
+        left = world.enabled(fifo=True)
+        if not left:
+            return
+        # Timers come last and take turns, so that a periodic one starves nothing.
+        yield next((step for step in left if not isinstance(step, Fire)), left[turn % len(left)])
 
 
 class Replay:
@@ -257,6 +301,8 @@ class Replay:
     ) -> None:
         self.world = World(stack, members, joiners, seed=seed)
         self._judge = Judge(self.world)
+        self.skipped: list[int] = []
+        """The numbers, from 1, of the steps of a counter-example that `replay` could not take."""
 
     @property
     def entries(self) -> Sequence[tuple[ProcessId, LogEntry]]:
@@ -303,7 +349,7 @@ class Replay:
 
     def judge(self, properties: Collection[str], sizes: TableSizes | None = None) -> list[Violation]:
         """What is broken of `properties`; what must happen at last only if nothing is left to do."""
-        found = [*self.violations]
+        found = [*self.violations, *judge_further(self.world, properties)]
         if frozenset(properties) - SAFETY and self.world.quiescent:
             found += self._judge.at_rest(sizes)
         return [violation for violation in found if violation.property in properties]
@@ -312,12 +358,22 @@ class Replay:
 def replay(schedule: Schedule, stack: Stack | None = None) -> Replay:
     """Take every step of `schedule`, with `stack` instead of the one it names if given.
 
-    Raises `ImpossibleStepError`, which says which step cannot be taken and why.
+    A counter-example, which is a schedule that says what it `breaks`, is also a regression test. A mended protocol
+    sends, delivers and waits differently, so steps that it does not offer are skipped, and unless the property is
+    broken again the run is brought to rest. In any other schedule such a step raises `ImpossibleStepError`, which
+    says which one it is and why.
     """
-    played = Replay(stack or stack_named(schedule.stack), schedule.members, schedule.joiners)
+    played = Replay(stack or stack_named(schedule.stack), schedule.members, schedule.joiners, seed=schedule.seed)
+    world = played.world
     for number, step in enumerate(schedule.steps, 1):
         try:
             played.do(step)
         except ImpossibleStepError as error:
-            raise ImpossibleStepError(f"step {number}, {step_text(step)!r}, is not possible: {error}") from None
+            if schedule.breaks is None or world.unsupported(step) or not set(parties(step)) <= set(world.roster):
+                raise ImpossibleStepError(f"step {number}, {step_text(step)!r}, is not possible: {error}") from None
+            world.ports[actor(step)].choose(None)
+            played.skipped.append(number)
+    if schedule.breaks is not None and not played.judge({schedule.breaks}):
+        for step in remaining(world):
+            played.do(step)
     return played

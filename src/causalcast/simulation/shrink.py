@@ -15,12 +15,13 @@ from __future__ import annotations
 
 import math
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
+from causalcast.model.properties import is_further
 from causalcast.protocols import stack as stack_named
 from causalcast.simulation.properties import SAFETY, Violation
-from causalcast.simulation.schedule import Replay, Schedule
-from causalcast.simulation.steps import Closed, Duplicate, Receive, Step, Suspect, parties
+from causalcast.simulation.schedule import SETTLE_LIMIT, Replay, Schedule, remaining
+from causalcast.simulation.steps import Closed, Duplicate, Receive, Step, parties
 from causalcast.simulation.world import ImpossibleStepError
 
 if TYPE_CHECKING:
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
     from causalcast.protocols import Stack
     from causalcast.simulation.properties import TableSizes
 
-SETTLE_LIMIT: Final = 10_000
+__all__ = ["SETTLE_LIMIT", "Label", "NotBrokenError", "shrink"]
 
 Label: TypeAlias = tuple[int, int]
 """A message: the number of the step that sent it, and which of those it sent over that link."""
@@ -47,9 +48,11 @@ class _Named(NamedTuple):
 class _Processes(NamedTuple):
     members: tuple[ProcessId, ...]
     joiners: tuple[ProcessId, ...]
+    seed: int
 
     def without(self, name: ProcessId) -> _Processes:
-        return _Processes(*(tuple(other for other in names if other != name) for names in self))
+        members, joiners = (tuple(other for other in names if other != name) for names in self[:2])
+        return _Processes(members, joiners, self.seed)
 
 
 class NotBrokenError(ValueError):
@@ -60,14 +63,16 @@ class _Attempt:
     """One run of some of the steps; `broken` is the violation, `steps` what was really done up to it."""
 
     def __init__(self, stack: Stack, processes: _Processes, prop: str, sizes: TableSizes | None, fifo: bool) -> None:
-        self.replay = Replay(stack, processes.members, processes.joiners)
+        self.replay = Replay(stack, processes.members, processes.joiners, seed=processes.seed)
         self.steps: list[_Named] = []
         self.broken: Violation | None = None
         self._property = prop
         self._sizes = sizes
         self._fifo = fifo
         links = self.replay.world.in_flight
-        self._labels: dict[tuple[ProcessId, ProcessId], list[Label]] = {link: [] for link in links}
+        self._labels: dict[tuple[ProcessId, ProcessId], list[Label]] = {
+            link: [(0, place) for place in range(len(messages))] for link, messages in links.items()
+        }
 
     def run(self, steps: Iterable[_Named]) -> _Attempt:
         """Take those of `steps` that are possible, until the property is broken."""
@@ -81,20 +86,8 @@ class _Attempt:
         return self
 
     def _settle(self, number: int) -> None:
-        world = self.replay.world
-        if world.stack.suspects:
-            # Who is never told of a crash waits for ever, and breaks what must happen at last by that alone.
-            told = {step for step in world.schedule if isinstance(step, Suspect)}
-            for peer in sorted(world.crashed):
-                for name in world.roster.others(peer):
-                    if name not in world.crashed and Suspect(name, peer) not in told:
-                        self._take(_Named(number, Suspect(name, peer), None))
-                        number += 1
-        for number_now in range(number, number + SETTLE_LIMIT):
-            left = self.replay.world.enabled(fifo=True)
-            if not left:
-                return
-            self._take(_Named(number_now, left[0], None))
+        for number_now, step in enumerate(remaining(self.replay.world), number):
+            self._take(_Named(number_now, step, None))
 
     def _take(self, named: _Named) -> None:
         step, message = named.step, named.message
@@ -125,6 +118,8 @@ class _Attempt:
         self.steps.append(_Named(named.number, step, message))
         if self._property in SAFETY:
             self.broken = next((each for each in self.replay.violations if each.property == self._property), None)
+        elif is_further(self._property):
+            self.broken = next(iter(self.replay.judge({self._property})), None)
 
     def _taken_from_link(self, step: Step) -> tuple[int, bool]:
         """Where a reception begins to take from its link, and whether what arrives stays there: see `World`."""
@@ -151,7 +146,7 @@ def shrink(
     Raises `NotBrokenError` if `schedule` does not break it.
     """
     stack = stack or stack_named(schedule.stack)
-    processes = _Processes(schedule.members, schedule.joiners)
+    processes = _Processes(schedule.members, schedule.joiners, schedule.seed)
     named: Sequence[_Named] = [_Named(number, step, None) for number, step in enumerate(schedule.steps, 1)]
     # What overtakes on a session link does so by right.
     ordered = not any(isinstance(step, Receive) and step.place for step in schedule.steps)

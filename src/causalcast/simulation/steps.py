@@ -146,6 +146,20 @@ class Crash(NamedTuple):
     process: ProcessId
 
 
+class Lose(NamedTuple):
+    """Fault: all that is still in flight from `sender`, which has crashed, to `receiver` is lost. Durable links."""
+
+    sender: ProcessId
+    receiver: ProcessId
+
+
+class Draw(NamedTuple):
+    """Step: the discrete random draws in the next step of `process` have these outcomes, each counted from 0."""
+
+    process: ProcessId
+    outcomes: tuple[int, ...]
+
+
 class Restart(NamedTuple):
     """Fault: `process` crashes and is at once made again from its snapshot. Its timers are forgotten, the events that
     its application has not taken are not. Durable links only.
@@ -167,7 +181,7 @@ class Break(NamedTuple):
 ApplicationStep = Broadcast | Join | Leave | Suspect | Trust | Subscribe | Unsubscribe
 """What a process is told to do from outside of the group."""
 
-Step = ApplicationStep | Receive | Take | Fire | Duplicate | Crash | Restart | Break
+Step = ApplicationStep | Receive | Take | Fire | Duplicate | Crash | Restart | Break | Lose | Draw
 
 
 class Closed(NamedTuple):
@@ -185,7 +199,7 @@ class Closed(NamedTuple):
 def parties(step: Step) -> tuple[ProcessId, ...]:
     """Every process that the step names."""
     match step:
-        case Receive(sender, receiver) | Duplicate(sender, receiver):
+        case Receive(sender, receiver) | Duplicate(sender, receiver) | Lose(sender, receiver):
             return sender, receiver
         case Join(process, other) | Suspect(process, other) | Trust(process, other) | Break(process, other):
             return process, other
@@ -194,4 +208,4 @@ def parties(step: Step) -> tuple[ProcessId, ...]:
 
 def actor(step: Step) -> ProcessId:
     """The process that takes the step."""
-    return step.receiver if isinstance(step, Receive | Duplicate) else step.process
+    return step.receiver if isinstance(step, Receive | Duplicate | Lose) else step.process

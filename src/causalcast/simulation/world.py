@@ -21,6 +21,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, cast
 
 from causalcast.model import CausalcastError, Event, ProcessId, Roster, Tag, UnsupportedByStackError
+from causalcast.simulation.draws import Choices
 from causalcast.simulation.feeding import InEpoch, InFlight, RefusedError, WorldPort, arrivals, feed
 from causalcast.simulation.steps import (
     ApplicationStep,
@@ -28,11 +29,13 @@ from causalcast.simulation.steps import (
     Broadcast,
     Closed,
     Crash,
+    Draw,
     Duplicate,
     Fire,
     Join,
     Leave,
     LogEntry,
+    Lose,
     Receive,
     Restart,
     Step,
@@ -54,12 +57,14 @@ __all__ = [
     "Break",
     "Broadcast",
     "Crash",
+    "Draw",
     "Duplicate",
     "Fire",
     "ImpossibleStepError",
     "Join",
     "Leave",
     "LogEntry",
+    "Lose",
     "Receive",
     "Restart",
     "Step",
@@ -95,7 +100,7 @@ class World:
         """All processes."""
         self.seed = seed
         self.in_flight: dict[tuple[ProcessId, ProcessId], list[Any]] = {
-            (sender, receiver): [] for sender in self.roster for receiver in self.roster if sender != receiver
+            (sender, receiver): [] for sender in self.roster for receiver in self.roster
         }
         """`WireMessage`s; on session links also the ends of links, and messages with the epoch they were sent in."""
         self.logs: dict[ProcessId, list[LogEntry]] = {name: [] for name in self.roster}
@@ -150,7 +155,7 @@ class World:
         items = self.in_flight[sender, receiver]
         if self.stack.session_links:
             return arrivals(items, sender in self.ports[receiver].connected)
-        return range(min(len(items), window))
+        return range(min(len(items), 1 if sender == receiver else window))
 
     def possible(self, step: Step) -> str | None:
         """Why `step` cannot be taken now; `None` if it can.
@@ -164,19 +169,21 @@ class World:
         name = actor(step)
         if name in self.crashed:
             return f"{name!r} has crashed"
-        if (name in self.absent) != isinstance(step, Join):
+        if (name in self.absent) != isinstance(step, Join) and not isinstance(step, Draw):
             return f"{name!r} has not joined yet" if name in self.absent else f"{name!r} is there already"
-        if self.ports[name].gone and not isinstance(step, Take):
+        if self.ports[name].gone and not isinstance(step, Take | Draw):
             return f"{name!r} has left"
-        if len(named) == 2 and named[0] == named[1]:
+        if len(named) == 2 and named[0] == named[1] and not (isinstance(step, Receive) and self.in_flight[name, name]):
             return f"there is no link from {name!r} to itself"
-        return self._lacks(step) or self._unsupported(step)
+        return self._lacks(step) or self.unsupported(step)
 
     def _lacks(self, step: Step) -> str | None:
         port = self.ports[actor(step)]
         match step:
             case Receive(sender, receiver, place) | Duplicate(sender, receiver, place):
                 return self._cannot_arrive(sender, receiver, place)
+            case Lose(sender) if sender not in self.crashed:
+                return f"{sender!r} has not crashed, so what it sent arrives"
             case Take(name) if not port.queue:
                 return f"no event is queued at {name!r}"
             case Fire(name, timer) if timer not in port.timers:
@@ -185,7 +192,8 @@ class World:
                 return f"{name!r} keeps no session link to {peer!r}"
         return None
 
-    def _unsupported(self, step: Step) -> str | None:
+    def unsupported(self, step: Step) -> str | None:
+        """Why no process of this stack can ever take `step`; `None` if one can."""
         stack = self.stack
         match step:
             case Join() | Leave() if not stack.dynamic:
@@ -198,6 +206,8 @@ class World:
                 return f"the stack {stack.name!r} has no topics"
             case Restart() if not stack.recovers or stack.session_links:
                 return f"processes of {stack.name!r} cannot recover"
+            case Lose() if stack.session_links:
+                return "session links lose what their end overtakes"
             case Duplicate() if stack.session_links:
                 return "session links repeat nothing"
         return None
@@ -227,8 +237,17 @@ class World:
             case Crash(name):
                 self.crash(name)
                 return None
+            case Lose(sender, receiver):
+                self.in_flight[sender, receiver].clear()
+                return None
+            case Draw(name, outcomes):
+                self.ports[name].choose(Choices(outcomes))
+                return None
             case Join(name):
                 self.absent.remove(name)
+        return self._feed(step, item)
+
+    def _feed(self, step: Step, item: InFlight | None) -> Event | WireMessage | None:
         name = actor(step)
         port = self.ports[name]
         try:

@@ -1,0 +1,62 @@
+"""Parameters of a stack: the keyword-only arguments of its layers, written `flood(active=6)`."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.model.loading import LoadError
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from causalcast.protocols.stack import Stack
+
+LAYERS: Final = ("membership", "dissemination", "ordering")
+
+
+def split(text: str) -> tuple[str, dict[str, Any]]:
+    """The name and the parameters in `NAME(key=value, ...)`. Nothing is evaluated. Raises `LoadError`."""
+    if not text.endswith(")"):
+        return text, {}
+    name, _, rest = text.rpartition("(")
+    try:
+        call = ast.parse(f"stack({rest}", mode="eval").body
+        if not isinstance(call, ast.Call) or call.args:
+            raise ValueError
+        return name, {str(keyword.arg): _value(keyword.value) for keyword in call.keywords}
+    except (SyntaxError, ValueError, TypeError):
+        raise LoadError(f"{text!r} does not have the form NAME(key=value, ...), with numbers or words") from None
+
+
+def _value(node: ast.expr) -> object:
+    if isinstance(node, ast.Name):
+        return {"true": True, "false": False}.get(node.id, node.id)
+    return ast.literal_eval(node)
+
+
+def configured(stack: Stack, values: Mapping[str, Any]) -> Stack:
+    """`stack` with each value given to the layers that take it. Raises `LoadError` for one that none takes."""
+    taken = {layer: _defaults(getattr(stack, layer)) for layer in LAYERS}
+    defaults = {name: default for each in taken.values() for name, default in each.items()}
+    for name, value in values.items():
+        if name not in defaults:
+            advice = f"it has {', '.join(defaults)}" if defaults else "make it a keyword-only argument of a layer"
+            raise LoadError(f"the stack {stack.name!r} has no parameter {name!r}; {advice}")
+        kind = type(defaults[name])
+        if kind in {bool, int, float, str} and type(value) not in {kind, int if kind is float else kind}:
+            raise LoadError(f"the parameter {name} of {stack.name!r} is of type {kind.__name__}, and {value!r} is not")
+    layers: dict[str, Any] = {
+        layer: partial(getattr(stack, layer), **given)
+        for layer in LAYERS
+        if (given := {name: value for name, value in values.items() if name in taken[layer]})
+    }
+    return replace(stack, **layers)
+
+
+def _defaults(layer: Any) -> dict[str, object]:
+    parameters = inspect.signature(layer.func if isinstance(layer, partial) else layer).parameters
+    return {name: each.default for name, each in parameters.items() if each.kind is each.KEYWORD_ONLY}
