@@ -113,7 +113,7 @@ def test_a_folder_that_is_not_there_is_named(kind: type[JsonLinesWriter | Parque
         (b'{"process":"p","seq":2', "truncated"),
         (b"\xff\xfe", "invalid"),
         (b"[1]", "Expected `object`, got `array`"),
-        (b'{"process":"p","seq":"2","event":"join"}', r"Expected `int`, got `str` - at `\$.seq`"),
+        (b'{"process":"p","seq":"two","event":"join"}', r"Expected `int`, got `str` - at `\$.seq`"),
         (b'{"process":"p","seq":2,"event":"joyn"}', "'joyn' is no event"),
         (b'{"process":"p","seq":0,"event":"join"}', "seq is 0"),
         (b'{"process":"p","seq":2,"event":"deliver"}', "needs origin and counter"),
@@ -153,7 +153,7 @@ def test_files_say_their_schema_version(tmp_path: Path) -> None:
     assert pq.read_metadata(tmp_path / "a.parquet").metadata[b"causalcast.schema"] == b"1"
 
 
-@pytest.mark.parametrize("said", ["2", '"2"', "1.0", "true", '{"a": 1}', '""'])
+@pytest.mark.parametrize("said", ["2", '"2"', "1.1", "true", '{"a": 1}', '""'])
 def test_a_line_of_another_schema_version_is_refused(said: str, tmp_path: Path) -> None:
     file = tmp_path / "a.jsonl"
     file.write_text('{"process":"p","seq":1,"event":"join","schema":1}\n{"seq":[],"s\\u0063hema":' + said + "}\n")

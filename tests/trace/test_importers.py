@@ -60,13 +60,13 @@ def test_every_event_of_a_public_log_is_imported(name: str) -> None:
 
 
 def test_a_log_in_another_form_is_not_imported_in_part_as_if_it_were_whole(tmp_path: Path) -> None:
-    log = write(tmp_path / "a.log", 'starting\na {"a":1}  \nstored\na {"a":2}\nread\n\nmore of it\nand more\n')
+    log = write(tmp_path / "a.log", 'starting\na {"a":1}  \nstored\na {"a":2}\nread\n\nmore of it\na {"a":3\ntorn\n')
 
     found = list(shiviz(log))
 
-    assert [event.clock for event in clocked(found)] == [{"a": 2}]
+    assert [event.clock for event in clocked(found)] == [{"a": 1}, {"a": 2}]
     reason = "no event as GoVector writes them; give the log's own expression by --regex"
-    assert rejections(found) == [(1, reason), (7, reason)]
+    assert rejections(found) == [(1, reason), (8, reason)]
     assert rejections(shiviz(log, patterns=ShivizPatterns(r"(?<host>\w+) (?<clock>{.*})(?<event>.*)"))) == []
 
 
@@ -121,7 +121,7 @@ def test_what_cannot_be_used_is_named_with_its_line(tmp_path: Path) -> None:
     log = write(
         tmp_path / "log",
         b'a {"a":1}\nok\na {"a":-1}\nnegative\na {"a":1.5}\nfraction\na {a}\nno json\n'
-        b'a {"a":99999999999999999999}\nhuge\na {"a":2}\n\xff\n' + b"a {" + b"[" * 5000 + b"}\ndeep\n",
+        b'a {"a":99999999999999999999}\nhuge\n\xff {"a":2}\nhost\n' + b"a {" + b"[" * 5000 + b"}\ndeep\n",
     )
 
     found = list(shiviz(log))
@@ -171,7 +171,9 @@ def test_fields_of_tla_traces_can_be_named(tmp_path: Path) -> None:
 
     found = clocked(tla(log, fields=TlaFields(process="who", clock="t")))
 
-    assert [(event.process, event.clock, event.receives, event.exact) for event in found] == [("a", {"a": 1}, (), True)]
+    assert [(event.process, event.clock, event.receives, event.exact) for event in found] == [
+        ("a", {"a": 1}, None, False)
+    ]
 
 
 def test_bad_lines_of_tla_traces_are_named_and_the_rest_is_kept(tmp_path: Path) -> None:
@@ -240,7 +242,7 @@ def test_spans_become_sends_and_receptions_whatever_the_clocks_say(text: str, tm
 
 def test_a_pretty_document_is_read_and_bad_spans_are_named(tmp_path: Path) -> None:
     bad = span("web", "04", 1, startTimeUnixNano="soon")
-    nameless = span("web", "", 1)
+    nameless = span("web", "", 1, spanId=5)
     text = json.dumps(json.loads(document(PARENT, bad, nameless)), indent=2)
 
     found = list(opentelemetry(write(tmp_path / "spans.json", text)))

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
+import msgspec
 import typer
 
 from causalcast.cli.console import stderr_console, stdout_console
@@ -52,6 +54,9 @@ def import_(  # noqa: PLR0913, PLR0917 - one argument an option
         list[str] | None,
         typer.Option(metavar="NAME=PLACE", help="tla: where a line has its clock, as clock=pkt.vc. Repeatable."),
     ] = None,
+    gaps: Annotated[
+        bool, typer.Option("--gaps", help="The logs hold only some events: the order of those is to be judged.")
+    ] = False,
 ) -> None:
     """Turn logs of other systems into a folder that `causalcast audit` judges.
 
@@ -69,14 +74,22 @@ def import_(  # noqa: PLR0913, PLR0917 - one argument an option
     given = {"regex": regex, "delimiter": delimiter, "broadcast": broadcast, "deliver": deliver, "crash": crash}
     _refuse_foreign(source, Format.shiviz, [name for name, value in given.items() if value is not None])
     _refuse_foreign(source, Format.tla, ["field"] if field else [])
-    read = _importer(source, given, field or [])
-    from causalcast.trace.importers import write_import  # noqa: PLC0415 - quick start of the other commands
+    if gaps and source is Format.schema1:
+        raise CommandError("--gaps: only for logs with clocks or spans, not for schema1", EXIT_UNUSABLE)
+    from causalcast.trace.importers import ClockedEvent, write_import  # noqa: PLC0415 - for a quick start
 
-    imported = write_import(read(*files), out)
-    _print(imported, out)
+    skipped = Counter[str]()
+    items = _importer(source, given, field or [], skipped)(*dict.fromkeys(files))
+    if gaps:
+        items = (msgspec.structs.replace(item, gaps=True) if isinstance(item, ClockedEvent) else item for item in items)
+    _print(write_import(items, out), out)
+    for what, number in skipped.items():
+        stdout_console().print(f"Skipped {what}: {number}", markup=False, highlight=False)
 
 
-def _importer(source: Format, given: dict[str, str | None], field: list[str]) -> Callable[..., Iterator[Item]]:
+def _importer(
+    source: Format, given: dict[str, str | None], field: list[str], skipped: Counter[str]
+) -> Callable[..., Iterator[Item]]:
     from causalcast.trace import importers  # noqa: PLC0415
 
     if source is Format.shiviz:
@@ -86,7 +99,7 @@ def _importer(source: Format, given: dict[str, str | None], field: list[str]) ->
     if source is Format.tla:
         fields = importers.TlaFields(**dict(_place(text) for text in field))
         return partial(importers.tla, fields=fields)
-    return importers.opentelemetry if source is Format.opentelemetry else importers.schema1
+    return partial(importers.opentelemetry, skipped=skipped) if source is Format.opentelemetry else importers.schema1
 
 
 def _place(text: str) -> tuple[str, str]:

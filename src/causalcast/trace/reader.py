@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from causalcast.extras import require
 from causalcast.model import CausalcastError
 from causalcast.trace.schema import EVENTS, MESSAGE_EVENTS, SCHEMA_FIELD, SCHEMA_KEY, TraceEvent, other_schema
 
@@ -39,7 +40,7 @@ def read_jsonl(path: str | os.PathLike[str]) -> Iterator[TraceEvent]:
         OSError: the file cannot be read.
     """
     source = Path(path)
-    decode = msgspec.json.Decoder(TraceEvent).decode
+    decode = msgspec.json.Decoder(TraceEvent, strict=False).decode
     with source.open("rb") as lines:
         for number, line in enumerate(lines, start=1):
             if not line.strip():
@@ -61,6 +62,7 @@ def read_parquet(path: str | os.PathLike[str]) -> Iterator[TraceEvent]:
         OtherSchemaError: the file, or a row of it, says another schema version.
         OSError: the file cannot be read.
     """
+    require("reading Parquet", "audit", "pyarrow")
     import pyarrow as pa  # noqa: PLC0415 - an optional dependency
     import pyarrow.parquet as pq  # noqa: PLC0415
 
@@ -75,7 +77,7 @@ def read_parquet(path: str | os.PathLike[str]) -> Iterator[TraceEvent]:
         names = (*TraceEvent.__struct_fields__, SCHEMA_FIELD)
         present = [name for name in names if name in file.schema_arrow.names]
         number = 0
-        for batch in file.iter_batches(columns=present):
+        for batch in file.iter_batches(columns=present) if file.num_row_groups else ():
             for row in batch.to_pylist():
                 number += 1
                 if reason := other_schema(row.pop(SCHEMA_FIELD, None)):
@@ -107,7 +109,7 @@ def _from_row(row: dict[str, Any], source: Path, number: int) -> TraceEvent:
     if context is not None:
         given["context"] = [tuple(dot.values()) if isinstance(dot, dict) else dot for dot in context]
     try:
-        return msgspec.convert(given, TraceEvent)
+        return msgspec.convert(given, TraceEvent, strict=False)
     except msgspec.ValidationError as error:
         raise TraceReadError(source, number, str(error)) from error
 

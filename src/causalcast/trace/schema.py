@@ -57,6 +57,6 @@ class TraceEvent(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 def other_schema(version: object) -> str | None:
     """Return why a trace that says `version` is not read; `None` for version 1 and for one that says nothing."""
     text = version.decode("utf-8", "replace") if isinstance(version, bytes) else str(version)
-    if version is None or text == str(SCHEMA_VERSION):
+    if version is None or text in (f"{SCHEMA_VERSION}", f"{SCHEMA_VERSION}.0"):
         return None
     return f"{OTHER_SCHEMA}{text[:MAX_VERSION]}{WHAT_IS_READ}"

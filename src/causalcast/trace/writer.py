@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import errno
+import io
+import os
 from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
 
+from causalcast.extras import require
 from causalcast.model import CausalcastError
 from causalcast.trace.schema import SCHEMA_FIELD, SCHEMA_KEY, SCHEMA_VERSION
 
 if TYPE_CHECKING:
-    import os
     from types import TracebackType
     from typing import Self
 
@@ -43,6 +45,11 @@ class TraceWriteError(CausalcastError, OSError):
 def saying_version(line: bytes) -> bytes:
     """Return the JSON of an event with the schema version as its last field."""
     return line[:-1] + _SAYING_VERSION
+
+
+def _appending(path: str, flags: int) -> int:
+    """Open a file so that writing goes on at its start after a rotation has truncated it."""
+    return os.open(path, flags | os.O_APPEND, 0o666)
 
 
 class TraceSink(Protocol):
@@ -91,7 +98,7 @@ class JsonLinesWriter(_FileWriter):
         self._buffer = bytearray()
         self._said_version = False
         try:
-            self._file = self.path.open("ab" if append else "wb", buffering=0)
+            self._file = io.FileIO(self.path, "ab" if append else "wb", opener=_appending)
         except OSError as error:
             raise TraceWriteError(self.path, error) from error
 
@@ -126,6 +133,7 @@ class ParquetWriter(_FileWriter):
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         super().__init__(path)
+        require("writing Parquet", "audit", "pyarrow")
         import pyarrow as pa  # noqa: PLC0415 - an optional dependency
         import pyarrow.parquet as pq  # noqa: PLC0415
 

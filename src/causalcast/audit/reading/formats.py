@@ -16,9 +16,9 @@ from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, find_header, is_event
 from causalcast.audit.reading.json_rows import is_document, parsed
 from causalcast.audit.reading.storage import Look, named_errors, open_file
-from causalcast.audit.reading.text import as_utf8, blocks, compression_of
+from causalcast.audit.reading.text import as_utf8, blocks
 from causalcast.audit.reading.values import FIELDS, REQUIRED, Refused, Unfit
-from causalcast.trace.encoding import UTF8, encoding_of
+from causalcast.trace.encoding import UTF8, compression_of, encoding_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import IO, TYPE_CHECKING, Final, TypeAlias
+import reprlib
+from typing import IO, TYPE_CHECKING, Annotated, Final, TypeAlias
 
 import msgspec
 
@@ -23,6 +24,7 @@ MAX_LOG_BYTES: Final = 1 << 30
 MAX_TEXT: Final = 200
 """Characters of an event's own text that are kept to show it."""
 MAX_COUNT: Final = 2**63 - 1
+_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=MAX_COUNT)]
 
 
 def unfinished(path: Path) -> Path:
@@ -58,6 +60,8 @@ class ClockedEvent(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     execution: str | None = None
     """Logs of several executions in one file are judged apart."""
     text: str | None = None
+    gaps: bool = False
+    """Whether the log is known to hold only some of the events."""
 
 
 class Rejected(msgspec.Struct, frozen=True, gc=False):
@@ -95,17 +99,30 @@ def rejected(path: Path, line: int, reason: str, text: bytes | str) -> Rejected:
 def whole_clock(value: object) -> dict[str, int]:
     """Return a vector clock read from JSON without its zero entries, which say nothing (ShiViz drops them too).
 
+    It may be an object or a list of pairs, as TLA+ writes a function whose domain is not text.
+
     Raises:
-        ValueError: it is no object of names and whole numbers from 0 to 2^63 - 1.
+        ValueError: it is not processes, each once, with whole numbers from 0 to 2^63 - 1.
     """
-    if not isinstance(value, dict) or not value:
-        raise ValueError("the clock is not an object of processes and numbers")
+    pairs = list(value.items()) if isinstance(value, dict) else value
+    if not isinstance(pairs, list) or not pairs or not all(isinstance(p, list | tuple) and len(p) == 2 for p in pairs):
+        raise ValueError(f"""the clock is {reprlib.repr(value)}, expected one like {{"a": 1}} or [["a", 1]]""")
     clock: dict[str, int] = {}
-    for name, count in value.items():
-        if not isinstance(name, str) or not name:
-            raise ValueError("the clock has an entry without a name")
-        if not isinstance(count, int) or isinstance(count, bool) or not 0 <= count <= MAX_COUNT:
-            raise ValueError(f"the clock's entry of {name[:MAX_TEXT]!r} is not a whole number from 0 to 2^63 - 1")
-        if count:
-            clock[name] = count
-    return clock
+    for key, given in pairs:
+        name = process_name(key)
+        if name is None or name in clock:
+            raise ValueError(f"the clock has {f'two entries of {name!r}' if name else 'an entry without a name'}")
+        try:
+            plain = type(given) is int and 0 <= given <= MAX_COUNT
+            clock[name] = given if plain else msgspec.convert(given, _Count, strict=False)
+        except msgspec.ValidationError:
+            entry = f"the clock's entry of {name[:MAX_TEXT]!r} is {reprlib.repr(given)}"
+            raise ValueError(f"{entry}, expected a whole number from 0 to 2^63 - 1") from None
+    return {name: count for name, count in clock.items() if count}
+
+
+def process_name(value: object) -> str | None:
+    """Return the process that text or a whole number names, `None` for any other value."""
+    if isinstance(value, float) and value.is_integer():
+        value = int(value)
+    return str(value) or None if type(value) in (str, int) else None

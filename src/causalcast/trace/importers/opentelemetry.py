@@ -1,12 +1,15 @@
 """OpenTelemetry spans as OTLP JSON: one document, or an object a line as the collector's file exporter writes.
 
-A process is a service instance: the resource's `service.name`, and `service.instance.id` after a slash where it is
-given. The only order between processes is what the spans say of each other: a parent began before its child began,
+A process is a service instance: those of `service.namespace`, `service.name` and `service.instance.id` that are given,
+joined by slashes. The only order between processes is what the spans say: a parent began before its child began,
 and a linked span began before the one with the link ended. Time stamps of different processes are never compared.
 """
 
 from __future__ import annotations
 
+import itertools
+import re
+from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -23,6 +26,7 @@ from causalcast.trace.importers.items import (
     lines_of,
     rejected,
 )
+from causalcast.trace.importers.text import open_log
 from causalcast.trace.schema import TraceEvent
 
 if TYPE_CHECKING:
@@ -33,47 +37,64 @@ MAX_DOCUMENT_BYTES: Final = 1 << 28
 """A larger document, or line of a file of documents, is refused."""
 UNKNOWN_SERVICE: Final = "unknown_service"
 """OpenTelemetry's own name for a resource that has none."""
+_NO_ID: Final = re.compile(r"0*|A+=+")
+"""Empty or all zeros, in hexadecimal or Base64."""
 
 
+# In the JSON of Protocol Buffers every field may be absent or null, which both mean its default.
 class _Value(msgspec.Struct, rename="camel"):
     string_value: str | None = None
+    int_value: str | int | None = None
 
 
 class _Attribute(msgspec.Struct):
-    key: str
-    value: _Value = msgspec.field(default_factory=_Value)
+    key: str | None = None
+    value: _Value | None = None
 
 
 class _Resource(msgspec.Struct):
-    attributes: list[_Attribute] = []
+    attributes: list[_Attribute] | None = None
 
 
 class _ScopeSpans(msgspec.Struct):
-    spans: list[msgspec.Raw] = []
+    spans: list[msgspec.Raw] | None = None
 
 
 class _ResourceSpans(msgspec.Struct, rename="camel"):
-    resource: _Resource = msgspec.field(default_factory=_Resource)
-    scope_spans: list[_ScopeSpans] = []
+    resource: _Resource | None = None
+    scope_spans: list[_ScopeSpans] | None = None
+    instrumentation_library_spans: list[_ScopeSpans] | None = None
+    """The name of `scope_spans` in early versions of the protocol."""
 
 
 class _Document(msgspec.Struct, rename="camel"):
-    resource_spans: list[_ResourceSpans]
+    resource_spans: list[_ResourceSpans] | msgspec.UnsetType | None = msgspec.UNSET
+    resource_metrics: msgspec.Raw = msgspec.Raw()
+    resource_logs: msgspec.Raw = msgspec.Raw()
+    resource_profiles: msgspec.Raw = msgspec.Raw()
+
+    @property
+    def other_signal(self) -> str | None:
+        return next((name for name in ("metrics", "logs", "profiles") if getattr(self, f"resource_{name}")), None)
+
+    def __post_init__(self) -> None:
+        if self.resource_spans is msgspec.UNSET and self.other_signal is None:
+            raise ValueError("the object has no such field")
 
 
-class _Link(msgspec.Struct, rename="camel"):
-    trace_id: str
-    span_id: str
+class _Link(msgspec.Struct, rename="camel", frozen=True):
+    trace_id: str | None = None
+    span_id: str | None = None
 
 
-class _Span(msgspec.Struct, rename="camel"):
-    trace_id: str
-    span_id: str
-    start_time_unix_nano: str | int
-    end_time_unix_nano: str | int
-    parent_span_id: str = ""
-    name: str = ""
-    links: list[_Link] = []
+class _Span(msgspec.Struct, rename="camel", frozen=True):
+    trace_id: str | None
+    span_id: str | None
+    start_time_unix_nano: str | int | float | None = None
+    end_time_unix_nano: str | int | float | None = None
+    parent_span_id: str | None = None
+    name: str | None = None
+    links: tuple[_Link, ...] | None = None
 
 
 _Moment: TypeAlias = tuple[int, int, int]
@@ -89,7 +110,7 @@ class _Known:
     links: tuple[str, ...]
 
 
-def opentelemetry(*paths: str | os.PathLike[str]) -> Iterator[Item]:
+def opentelemetry(*paths: str | os.PathLike[str], skipped: Counter[str] | None = None) -> Iterator[Item]:
     """Yield the spans of OTLP JSON files.
 
     Each span is a `ClockedEvent` without a clock: it sends its own context, and receives its parent's and its links'.
@@ -97,88 +118,108 @@ def opentelemetry(*paths: str | os.PathLike[str]) -> Iterator[Item]:
     linked) span, numbered per process by its begin; a child receives it at its begin, a link at the end of the span
     that has it. Rows of one process are numbered by that process's own clock. All spans are held in memory.
 
+    Spans that an exporter sent again, and lines of metrics and logs, are left out and counted in `skipped`.
+
     Raises:
         ImportUnusable: no OTLP JSON, or larger than `MAX_DOCUMENT_BYTES`.
         OSError: the file cannot be read.
     """
-    known: dict[str, _Known] = {}
+    spans = _Spans(Counter() if skipped is None else skipped)
     for source in map(Path, paths):
         for line, document in _documents(source):
             if isinstance(document, Rejected):
                 yield document
                 continue
-            for part in document.resource_spans:
-                yield from _spans(part, known, source, line)
-    yield from _messages(known)
+            if not document.resource_spans and document.other_signal:
+                spans.skipped[f"lines of {document.other_signal}"] += 1
+            for part in document.resource_spans or ():
+                yield from spans.items(part, source, line)
+    yield from _messages(spans.known)
 
 
-def _spans(part: _ResourceSpans, known: dict[str, _Known], path: Path, line: int) -> Iterator[Item]:
-    process = _process(part.resource)
-    for number, raw in enumerate((raw for scope in part.scope_spans for raw in scope.spans), start=1):
-        try:
-            yield _add(msgspec.json.decode(raw, type=_Span), process, known, path, line)
-        except (ValueError, RecursionError) as error:
-            yield rejected(path, line, f"span {number} of {process}: {error}", bytes(raw))
+class _Spans:
+    """The spans of all files so far."""
+
+    def __init__(self, skipped: Counter[str]) -> None:
+        self.skipped = skipped
+        self.known: dict[str, _Known] = {}
+        self._seen: set[tuple[object, ...]] = set()
+
+    def items(self, part: _ResourceSpans, path: Path, line: int) -> Iterator[Item]:
+        process = _process(part.resource or _Resource())
+        scopes = part.scope_spans or part.instrumentation_library_spans or ()
+        for number, raw in enumerate((raw for scope in scopes for raw in scope.spans or ()), start=1):
+            try:
+                yield from self._add(msgspec.json.decode(raw, type=_Span), process, path, line)
+            except (ValueError, RecursionError) as error:
+                yield rejected(path, line, f"span {number} of {process}: {error}", bytes(raw))
+
+    def _add(self, span: _Span, process: str, path: Path, line: int) -> Iterator[ClockedEvent]:
+        identity, parent = _identity(span.trace_id, span.span_id), _identity(span.trace_id, span.parent_span_id)
+        links = tuple(filter(None, (_identity(link.trace_id, link.span_id) for link in span.links or ())))
+        began = _time("startTimeUnixNano", span.start_time_unix_nano)
+        ended = max(began, _time("endTimeUnixNano", span.end_time_unix_nano))
+        content = (identity, process, parent, links, began, ended, span.name or "")
+        if content in self._seen:
+            self.skipped["spans that were sent again"] += 1
+            return
+        self._seen.add(content)
+        if identity is not None:
+            order = len(self.known)
+            self.known.setdefault(identity, _Known(process, (began, 0, order), (ended, 1, order), parent, links))
+        receives = (() if parent is None else (parent,)) + links
+        yield ClockedEvent(
+            process, str(path), line, None, identity, receives, text=(span.name or "")[:MAX_TEXT] or None
+        )
 
 
 def _documents(path: Path) -> Iterator[tuple[int, _Document | Rejected]]:
-    decode = msgspec.json.Decoder(_Document).decode
-    with path.open("rb") as file:
-        first = file.readline(MAX_DOCUMENT_BYTES + 1)
-        try:
-            decode(first)
-            by_line = True
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            by_line = False
+    with open_log(path) as file:
+        # The first line may be torn, by a rotation for example.
+        first = itertools.islice(lines_of(path, file, MAX_DOCUMENT_BYTES), 2)
+        by_line = any(isinstance(line, tuple) and not isinstance(_decoded(line[1]), str) for line in first)
         file.seek(0)
         if not by_line:
             text = file.read(MAX_DOCUMENT_BYTES + 1)
             if len(text) > MAX_DOCUMENT_BYTES:
                 raise ImportUnusable(path, f"a document of more than {MAX_DOCUMENT_BYTES:,} bytes; export by line")
-            try:
-                yield 1, decode(text)
-            except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-                raise ImportUnusable(path, f"no OTLP JSON with resourceSpans: {error}") from error
+            if isinstance(found := _decoded(text), str):
+                raise ImportUnusable(path, found)
+            yield from ((1, document) for document in found)
             return
         for line in lines_of(path, file, MAX_DOCUMENT_BYTES):
             if isinstance(line, Rejected):
                 yield line.line, line
-                continue
-            number, text = line
-            try:
-                yield number, decode(text)
-            except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-                yield number, rejected(path, number, f"no OTLP JSON with resourceSpans: {error}", text)
+            elif not isinstance(found := _decoded(line[1]), str):
+                yield from ((line[0], document) for document in found)
+            elif line[1].strip() != b"{}":  # an export of nothing
+                yield line[0], rejected(path, line[0], found, line[1])
+
+
+def _decoded(text: bytes) -> list[_Document] | str:
+    """Return the documents in a text, or why it has none."""
+    try:
+        found = msgspec.json.decode(text, type=_Document | list[_Document])
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        return f"no OTLP JSON with resourceSpans: {error}"
+    return found if isinstance(found, list) else [found]
 
 
 def _process(resource: _Resource) -> str:
-    given = {attribute.key: attribute.value.string_value for attribute in resource.attributes}
+    given = {a.key: a.value.string_value or a.value.int_value for a in resource.attributes or () if a.value is not None}
     name = given.get("service.name") or UNKNOWN_SERVICE
-    instance = given.get("service.instance.id")
-    return f"{name}/{instance}" if instance else name
+    parts = (given.get("service.namespace"), name, given.get("service.instance.id"))
+    return "/".join(str(part) for part in parts if part is not None)
 
 
-def _add(span: _Span, process: str, known: dict[str, _Known], path: Path, line: int) -> ClockedEvent:
-    trace, identity = span.trace_id.lower(), _identity(span.trace_id, span.span_id)
-    parent = _identity(trace, span.parent_span_id) if span.parent_span_id else None
-    links = tuple(_identity(link.trace_id, link.span_id) for link in span.links)
-    began, ended = _time(span.start_time_unix_nano), _time(span.end_time_unix_nano)
-    order = len(known)
-    known.setdefault(identity, _Known(process, (began, 0, order), (max(began, ended), 1, order), parent, links))
-    receives = (() if parent is None else (parent,)) + links
-    return ClockedEvent(process, str(path), line, None, identity, receives, text=span.name[:MAX_TEXT] or None)
+def _identity(trace: str | None, span: str | None) -> str | None:
+    return None if _NO_ID.fullmatch(trace or "") or _NO_ID.fullmatch(span or "") else f"{trace}/{span}".lower()
 
 
-def _identity(trace: str, span: str) -> str:
-    if not trace or not span:
-        raise ValueError("a span or link without traceId and spanId")
-    return f"{trace.lower()}/{span.lower()}"
-
-
-def _time(value: str | int) -> int:
-    time = int(value)
+def _time(field: str, value: str | float | None) -> int:
+    time = -1 if isinstance(value, str) and not value.strip().isdecimal() else int(value or 0)
     if not 0 <= time <= MAX_COUNT:
-        raise ValueError(f"the time {value} is not in nanoseconds from 1970 to 2262")
+        raise ValueError(f"{field} is {str(value)[:MAX_TEXT]!r}, expected nanoseconds from 1970 to 2262")
     return time
 
 

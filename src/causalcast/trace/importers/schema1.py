@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast.trace.importers.items import ImportUnusable, Item, Rejected, lines_of, rejected
+from causalcast.trace.importers.text import open_log
 from causalcast.trace.reader import TraceReadError, read_parquet, refusal_of
 from causalcast.trace.schema import EVENTS, MESSAGE_EVENTS, TraceEvent
 
@@ -28,7 +29,7 @@ def schema1(*paths: str | os.PathLike[str]) -> Iterator[Item]:
         OSError: a file cannot be read.
     """
     for source in map(Path, paths):
-        if not source.name.endswith(PARQUET_SUFFIXES):
+        if not source.name.lower().endswith(PARQUET_SUFFIXES):
             yield from _lines(source)
             continue
         try:
@@ -38,8 +39,8 @@ def schema1(*paths: str | os.PathLike[str]) -> Iterator[Item]:
 
 
 def _lines(path: Path) -> Iterator[Item]:
-    decode = msgspec.json.Decoder(TraceEvent).decode
-    with path.open("rb") as file:
+    decode = msgspec.json.Decoder(TraceEvent, strict=False).decode
+    with open_log(path) as file:
         for line in lines_of(path, file):
             if isinstance(line, Rejected):
                 yield line

@@ -2,14 +2,16 @@
 
 The format is ShiViz's own: an expression that is matched over and over through the whole text, in JavaScript's
 syntax, with `^` and `$` at line ends; its match may span lines. What it does not match is no event. A second
-expression may split the text into executions. Clocks are JSON objects; their zero entries are dropped.
+expression may split the text into executions. A log may carry both in its first two lines. Clocks are JSON objects;
+their zero entries are dropped.
 """
 
 from __future__ import annotations
 
 import mmap
 import re
-from dataclasses import dataclass
+from collections import Counter
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -26,6 +28,7 @@ from causalcast.trace.importers.items import (
     rejected,
     whole_clock,
 )
+from causalcast.trace.importers.text import open_log
 from causalcast.trace.schema import TraceEvent
 
 if TYPE_CHECKING:
@@ -34,6 +37,24 @@ if TYPE_CHECKING:
 
 GOVECTOR: Final = r"(?<host>\S*) (?<clock>{.*})\n(?<event>.*)"
 """What GoVector writes, and ShiViz's own default."""
+_TIMED: Final = rf"(?<timestamp>\d+) {GOVECTOR}"
+_GOVECTOR_EVENT: Final = re.compile(
+    rb"""
+    ^[ \t]*+ (?:\d++[ ])? (?P<host>\S++) [ ] (?P<clock>\{.*\}) [ \t]*$
+    (?:\n (?!(?:\d++[ ])? (?P<next>\S++) [ ]\{.*"(?P=next)\\?":)      # its text, unless the next event follows at once
+        (?P<event>.*
+            (?:\n                                                    # more lines of it, but none that
+                (?!(?:\d++[ ])? \S++[ ]\{ (?:.*\}[ \t]*$ | \\?"))    # begins an event, even a torn one,
+                (?!.*[ ]\{\\?"[^"\n]++":\d++[,}])                    # or has a clock behind other output
+            .*)*
+        )
+    )?
+    """,
+    re.MULTILINE | re.VERBOSE,
+)
+"""GoVector's events as it really writes them: with or without a timestamp, and with text of any number of lines."""
+_APPENDED: Final = re.compile(rb"^(?:\d* +\n)?(?:[A-Z]+ )?=== Execution #.*  ===$", re.MULTILINE)
+"""The line with which GoVector begins each run in a log that it appends to."""
 _GROUP: Final = re.compile(r"\(\?<(?=[A-Za-z_$])")
 _ANYTHING: Final = re.compile(rb"\S[^\r\n]*")
 _BACK_REFERENCE: Final = re.compile(r"\\k<(\w+)>")
@@ -93,49 +114,72 @@ def shiviz(*paths: str | os.PathLike[str], patterns: ShivizPatterns | None = Non
         OSError: the file cannot be read.
     """
     told: _Meanings = {}
+    runs = Counter[str]()
+    given = patterns or ShivizPatterns()
     for source in map(Path, paths):
-        compiled = _compile(source, patterns or ShivizPatterns())
-        with source.open("rb") as file:
-            size = file.seek(0, 2)
-            if size > MAX_LOG_BYTES:
-                raise ImportUnusable(source, f"{size:,} bytes; a log of more than {MAX_LOG_BYTES:,} has to be split")
-            if size == 0:
+        with open_log(source, MAX_LOG_BYTES, keep_returns=r"\r" in given.event) as file:
+            if file.seek(0, 2) == 0:
                 raise ImportUnusable(source, "the file is empty")
             with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
-                yield from _Log(source, text, compiled, told).items()
+                yield from _Log(source, text, given, told, runs).items()
+    if len(set(runs.values())) > 1:
+        (most, many), *_, (least, few) = runs.most_common()
+        unlike = f"{most} has {many} appended runs and {least} has {few}, so it is unknown which belong together"
+        raise ImportUnusable(Path(paths[0]), f"{unlike}; cut the logs to the same runs")
     for execution, events in told.items():
-        yield from _schema_rows(events, f"{execution}/" if len(told) > 1 else "")
+        yield from _schema_rows(events, f"{execution or 1}/" if len(told) > 1 else "")
 
 
 class _Log:
     """One log while it is read; line numbers are counted on from match to match."""
 
-    def __init__(self, path: Path, text: mmap.mmap, patterns: _Compiled, told: _Meanings) -> None:
+    def __init__(self, path: Path, text: mmap.mmap, given: ShivizPatterns, told: _Meanings, runs: Counter[str]) -> None:
         self.told = told
+        self.runs = runs
+        """How many runs each host has appended so far, in all files."""
         self.path = path
         self.text = text
-        self.patterns = patterns
         self._at = 0
         self._line = 1
+        self._refuse_long_lines()
+        self._start, given = self._header(given)
+        self.patterns = _compile(path, given)
+        self._begun: set[str] | None = None
+        """The hosts with an event since a line began an appended run; `None` before such a line."""
 
     def items(self) -> Iterator[Item]:
-        self._refuse_long_lines()
         matched = False
         for name, start, end in self._executions():
-            told = self.told.setdefault(name, {})
             done = start
             for match in self.patterns.event.finditer(self.text, start, end):
                 if match.end() == match.start():
                     continue
                 matched = True
                 yield from self._between(done, match.start())
-                yield from self._event(match, name, told)
+                yield from self._event(match, name)
                 done = match.end()
             yield from self._between(done, end)
         if not matched:
             raise ImportUnusable(
                 self.path, f"no event matches '{self.patterns.given}'; give the log's own expression by --regex"
             )
+
+    def _header(self, given: ShivizPatterns) -> tuple[int, ShivizPatterns]:
+        """Return where events begin, and the patterns with those of the log's first two lines unless others were given.
+
+        ShiViz anchors both expressions of a header at the ends of a line.
+        """
+        first, second = self.text.readline(), self.text.readline()
+        if not all(re.search(rb"\(\?P?<%s>" % group, first) for group in (b"host", b"clock")):
+            return 0, given
+        event, delimiter = (line.decode(errors="replace").strip() for line in (first, second))
+        if given.event == GOVECTOR and event not in (GOVECTOR, _TIMED):
+            given = replace(given, event=rf"^{event}[ \t]*$")
+        if delimiter and _compile(self.path, given).event.match(self.text, len(first)):
+            return len(first), given  # the line for the delimiter was left out
+        if delimiter and given.delimiter is None:
+            given = replace(given, delimiter=f"^{delimiter}$")
+        return len(first) + len(second), given
 
     def _between(self, start: int, end: int) -> Iterator[Rejected]:
         """Yield what stands between events, where nobody said by an expression that it is none."""
@@ -154,32 +198,45 @@ class _Log:
 
     def _executions(self) -> Iterator[tuple[str | None, int, int]]:
         """Yield name, begin and end of each execution; what stands before the first delimiter is one if it matches."""
-        delimiter = self.patterns.delimiter
-        if delimiter is None:
-            yield None, 0, len(self.text)
-            return
-        start, name = 0, None
-        for number, match in enumerate(delimiter.finditer(self.text), start=1):
-            if number > 1 or self.patterns.event.search(self.text, start, match.start()):
-                yield name or "0", start, match.start()
-            given = match.groupdict().get("trace")
-            name = given.decode("utf-8", "replace")[:MAX_TEXT] if given else str(number)
+        delimiter, start, name = self.patterns.delimiter, self._start, None
+        names: set[str] = set()
+        for number, match in enumerate((delimiter or _APPENDED).finditer(self.text, start), start=1):
+            if delimiter is None:
+                yield None, start, match.start()
+                self._begun = set()
+            else:
+                if number > 1 or self.patterns.event.search(self.text, start, match.start()):
+                    names.add(name or "0")
+                    yield name or "0", start, match.start()
+                given = match.groupdict().get("trace")
+                name = given.decode("utf-8", "replace")[:MAX_TEXT] if given else str(number)
+                while name in names:
+                    name = f"{name} ({number})"
             start = match.end()
         yield name, start, len(self.text)
 
-    def _event(self, match: re.Match[bytes], execution: str | None, told: dict[str, list[_Told]]) -> Iterator[Item]:
+    def _run_of(self, host: str) -> str | None:
+        """Return the appended run of a host's event. Hosts date their runs themselves, so only the count tells."""
+        if self._begun is not None and host not in self._begun:
+            self._begun.add(host)
+            self.runs[host] += 1
+        return str(self.runs[host]) if self.runs.setdefault(host, 1) > 1 else None
+
+    def _event(self, match: re.Match[bytes], execution: str | None) -> Iterator[Item]:
         line = self._line_of(match.start("clock"))
         groups = match.groupdict()
         try:
             host = (groups["host"] or b"").decode()
             if not host:
                 raise ValueError("the group host is empty")
-            clock = whole_clock(msgspec.json.decode(groups["clock"] or b""))
-            words = (groups.get("event") or b"").decode()
+            clock = _clock(groups["clock"] or b"")
         except (ValueError, RecursionError) as error:
             reason = "the clock is nested" if isinstance(error, RecursionError) else _told(error)
             yield rejected(self.path, line, reason, match[0])
             return
+        words = (groups.get("event") or b"").decode(errors="backslashreplace").rstrip("\n")
+        execution = execution or self._run_of(host)
+        told = self.told.setdefault(execution, {})
         sends: str | None = None
         receives: tuple[str, ...] | None = None
         for kind, pattern in self.patterns.kinds:
@@ -203,6 +260,14 @@ class _Log:
         self._line += self.text[self._at : at].count(b"\n")
         self._at = at
         return self._line
+
+
+def _clock(text: bytes) -> dict[str, int]:
+    """Return a clock; TLC prints one inside a string, with its quotes escaped."""
+    if re.match(rb'[\s{\[]*\\"', text):
+        text = b'"' + text.strip() + b'"'
+    value = msgspec.json.decode(text)
+    return whole_clock(msgspec.json.decode(value) if isinstance(value, str) else value)
 
 
 def _schema_rows(told: dict[str, list[_Told]], prefix: str) -> Iterator[TraceEvent | Rejected]:
@@ -234,7 +299,7 @@ def _schema_rows(told: dict[str, list[_Told]], prefix: str) -> Iterator[TraceEve
 
 
 def _compile(path: Path, patterns: ShivizPatterns) -> _Compiled:
-    event = _expression(path, patterns.event, ("host", "clock"))
+    event = _GOVECTOR_EVENT if patterns.event == GOVECTOR else _expression(path, patterns.event, ("host", "clock"))
     kinds = []
     for kind, text, needed in (
         ("broadcast", patterns.broadcast, ("message",)),
@@ -242,7 +307,7 @@ def _compile(path: Path, patterns: ShivizPatterns) -> _Compiled:
         ("crash", patterns.crash, ()),
     ):
         if text is not None:
-            kinds.append((kind, re.compile(_expression(path, text, needed).pattern.decode())))
+            kinds.append((kind, re.compile(_expression(path, text, needed).pattern.decode(), re.MULTILINE)))
     delimiter = None if patterns.delimiter is None else _expression(path, patterns.delimiter, ())
     return _Compiled(patterns.event, event, delimiter, tuple(kinds))
 

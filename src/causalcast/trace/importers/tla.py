@@ -3,29 +3,37 @@
 Each line is an object with the process, its vector clock and what happened: `>` a send, `<` a reception, anything
 else an event of the process alone. Lines stand in any order. A line without a clock sets parameters (`{"N": 5}`)
 and is no event. This is the form of EWD998ChanTrace in tlaplus/Examples; `TlaFields` names other fields.
+Where it cannot be told which events are receptions, any event may be one.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import contextlib
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from causalcast.trace.importers.items import (
     MAX_TEXT,
     ClockedEvent,
+    ImportUnusable,
     Item,
     Rejected,
     lines_of,
+    process_name,
     rejected,
     whole_clock,
 )
+from causalcast.trace.importers.text import open_log
 
 if TYPE_CHECKING:
     import os
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
+
+_SENDS: Final = frozenset({"send", "sent", "snd"})
+_RECEPTIONS: Final = frozenset({"receive", "received", "recv", "rcv"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,50 +58,110 @@ def tla(*paths: str | os.PathLike[str], fields: TlaFields | None = None) -> Iter
     a name with its k-th reception. Clocks may grow only by what is received. Line by line, in constant memory.
 
     Raises:
+        ImportUnusable: no line has the process or the clock where `fields` says.
         OSError: the file cannot be read.
     """
-    names = fields or TlaFields()
-    for source in map(Path, paths):
-        with source.open("rb") as file:
-            for line in lines_of(source, file):
-                item = line if isinstance(line, Rejected) else _item(*line, names, source)
-                if item is not None:
-                    yield item
+    names, found = fields or TlaFields(), False
+    with contextlib.ExitStack() as stack:
+        pipes = {path: stack.enter_context(open_log(path)) for path in map(Path, paths) if path.is_fifo()}
+
+        def rows() -> Iterator[_Row | Rejected]:
+            for path in map(Path, paths):
+                with contextlib.nullcontext(pipes[path]) if path in pipes else open_log(path) as file:
+                    yield from _rows(path, file, names)
+
+        told = _with_receptions((row.fields for row in rows() if isinstance(row, _Row)), names)
+        for row in rows():
+            found = True
+            yield row if isinstance(row, Rejected) else _item(row, told or names, exact=told is not None)
+    if paths and not found:
+        advice = "say where they are by --field process=PLACE --field clock=PLACE"
+        raise ImportUnusable(Path(paths[0]), f"no line has {names.process} or {names.clock}; {advice}")
 
 
-def _item(number: int, text: bytes, names: TlaFields, path: Path) -> Item | None:
+@dataclass(frozen=True, slots=True)
+class _Row:
+    path: Path
+    line: int
+    text: bytes
+    fields: dict[str, Any]
+
+
+def _rows(path: Path, file: IO[bytes], names: TlaFields) -> Iterator[_Row | Rejected]:
+    """Yield the objects of a file that are events. A line may hold an array of them."""
+    file.seek(0)
+    for line in lines_of(path, file):
+        if isinstance(line, Rejected):
+            yield line
+            continue
+        number, text = line
+        try:
+            value = msgspec.json.decode(text)
+        except (ValueError, RecursionError) as error:
+            yield rejected(path, number, _told(error), text)
+            continue
+        for row in value if isinstance(value, list) and value else [value]:
+            if not isinstance(row, dict):
+                yield rejected(path, number, "not a JSON object", text)
+            elif _at(row, names.clock) is not None or _at(row, names.process) is not None:
+                yield _Row(path, number, text, row)
+
+
+def _with_receptions(rows: Iterable[dict[str, Any]], names: TlaFields) -> TlaFields | None:
+    """Return `names` with the trace's words for a send and a reception, `None` where these cannot be told.
+
+    Words like `send` and `receive` count if exactly their events have a sender and a receiver.
+    """
+    addressed, others = set[str](), set[str]()
+    for row in rows:
+        kind = _kind(row, names)
+        if kind == names.receive:
+            return names
+        if None in (_at(row, names.sender), _at(row, names.receiver)):
+            others.update({kind} if kind.lower() in _SENDS | _RECEPTIONS else ())
+        elif len(addressed) <= 2:
+            addressed.add(kind)
+    if len(addressed) == 2 and not others:
+        receive, send = sorted(addressed, key=lambda kind: kind.lower() in _SENDS)
+        if send.lower() in _SENDS and receive.lower() in _RECEPTIONS:
+            return replace(names, send=send, receive=receive)
+    # A trace that calls its sends as expected would call a reception so too.
+    return names if addressed == {names.send} else None
+
+
+def _item(row: _Row, names: TlaFields, *, exact: bool) -> Item:
+    kind = _kind(row.fields, names)
     try:
-        row = msgspec.json.decode(text)
-        if not isinstance(row, dict):
-            raise ValueError("not a JSON object")
-        clock = _at(row, names.clock)
-        if clock is None and _at(row, names.process) is None:
-            return None
-        return _event(row, clock, names, path, number)
+        process = _name(row.fields, names, "process")
+        if (given := _at(row.fields, names.clock)) is None:
+            raise ValueError(f"no clock at {names.clock}; say where it is by --field clock=PLACE")
+        clock = whole_clock(given)
+        message = _message(row.fields, names, process) if kind in (names.send, names.receive) else None
     except (ValueError, RecursionError) as error:
-        return rejected(path, number, _told(error), text)
-
-
-def _event(row: dict[str, Any], clock: object, names: TlaFields, path: Path, number: int) -> ClockedEvent:
-    process = _name(row, names.process)
-    kind = _at(row, names.event)
-    message = None
-    if kind in (names.send, names.receive):
-        content = msgspec.json.encode(_at(row, names.message), order="sorted").decode()
-        message = f"{_name(row, names.sender)}>{_name(row, names.receiver)} {content}"
-        end = names.sender if kind == names.send else names.receiver
-        if _name(row, end) != process:
-            raise ValueError(f"{names.process} is {process!r}, and {end} is {_name(row, end)!r}")
+        return rejected(row.path, row.line, _told(error), row.text)
+    receives = (message,) if message is not None and kind == names.receive else ()
     return ClockedEvent(
         process,
-        str(path),
-        number,
-        whole_clock(clock),
+        str(row.path),
+        row.line,
+        clock,
         sends=message if kind == names.send else None,
-        receives=(message,) if message is not None and kind == names.receive else (),
-        exact=True,
+        receives=receives if exact else None,
+        exact=exact,
         text=f"{kind} {message or ''}".strip()[:MAX_TEXT],
     )
+
+
+def _message(row: dict[str, Any], names: TlaFields, process: str) -> str:
+    sender, receiver = _name(row, names, "sender"), _name(row, names, "receiver")
+    place, end = (names.sender, sender) if _kind(row, names) == names.send else (names.receiver, receiver)
+    if end != process:
+        raise ValueError(f"{names.process} is {process!r}, and {place} is {end!r}")
+    return f"{sender}>{receiver} {msgspec.json.encode(_at(row, names.message), order='sorted').decode()}"
+
+
+def _kind(row: dict[str, Any], names: TlaFields) -> str:
+    return (process_name(_at(row, names.event)) or "").strip()
 
 
 def _at(row: dict[str, Any], place: str) -> Any:
@@ -103,11 +171,12 @@ def _at(row: dict[str, Any], place: str) -> Any:
     return value
 
 
-def _name(row: dict[str, Any], place: str) -> str:
-    value = _at(row, place)
-    if isinstance(value, bool) or not isinstance(value, str | int) or value == "":
-        raise ValueError(f"{place} names no process")
-    return str(value)
+def _name(row: dict[str, Any], names: TlaFields, field: str) -> str:
+    place = getattr(names, field)
+    name = process_name(_at(row, place))
+    if name is None:
+        raise ValueError(f"{place} names no process; say where the {field} is by --field {field}=PLACE")
+    return name
 
 
 def _told(error: Exception) -> str:

@@ -1,0 +1,85 @@
+"""A log as plain UTF-8 with line feeds, whatever its compression, encoding and line ends."""
+
+from __future__ import annotations
+
+import bz2
+import codecs
+import contextlib
+import gzip
+import itertools
+import lzma
+import tempfile
+import zlib
+from functools import partial
+from typing import IO, TYPE_CHECKING, Any, Final
+
+from causalcast.extras import require
+from causalcast.trace.encoding import UTF8, compression_of, encoding_of
+from causalcast.trace.importers.items import ImportUnusable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+_BLOCK: Final = 2**20
+_OPENERS: Final[dict[str, Callable[[IO[bytes]], Any]]] = {"gzip": gzip.open, "bz2": bz2.open, "xz": lzma.open}
+
+
+@contextlib.contextmanager
+def open_log(path: Path, most: int | None = None, *, keep_returns: bool = False) -> Iterator[IO[bytes]]:
+    """Open a log as a file that can be mapped and read twice: itself if it is plain, else a temporary copy.
+
+    Raises:
+        ImportUnusable: its text has more than `most` bytes, or its compression or encoding is damaged.
+        OSError: it cannot be opened, or there is no room for the copy.
+    """
+
+    def check(size: int) -> None:
+        if most is not None and size > most:
+            raise ImportUnusable(path, f"more than {most:,} bytes; a file of this size has to be split")
+
+    with path.open("rb") as file:
+        head = file.peek(8)
+        plain = not compression_of(head) and encoding_of(head) == UTF8 and not head.startswith(codecs.BOM_UTF8)
+        if plain and file.seekable():
+            check(path.stat().st_size)
+            returns = not keep_returns and any(b"\r" in block for block in iter(partial(file.read, _BLOCK), b""))
+            file.seek(0)
+            if not returns:
+                yield file
+                return
+        with tempfile.TemporaryFile(prefix="causalcast-log-") as copy:
+            blocks = _utf8(path, file, compression_of(head))
+            for block in blocks if keep_returns else _line_feeds(blocks):
+                copy.write(block)
+                check(copy.tell())
+            copy.flush()
+            copy.seek(0)
+            yield copy
+
+
+def _utf8(path: Path, file: IO[bytes], compression: str) -> Iterator[bytes]:
+    if compression in _OPENERS:
+        file = _OPENERS[compression](file)
+    elif compression:
+        require(f"a {compression} file", "audit", "pyarrow")
+        import pyarrow as pa  # noqa: PLC0415 - an optional dependency
+
+        file = pa.CompressedInputStream(file, compression)
+    try:
+        head = file.read(_BLOCK)
+        blocks = itertools.chain([head], iter(partial(file.read, _BLOCK), b""))
+        for text in codecs.iterdecode(blocks, encoding_of(head), "surrogateescape"):
+            yield text.encode(errors="surrogateescape")
+    except (OSError, EOFError, UnicodeError, zlib.error, lzma.LZMAError) as error:
+        raise ImportUnusable(path, f"cannot be read: {error}") from error
+
+
+def _line_feeds(blocks: Iterator[bytes]) -> Iterator[bytes]:
+    """A lone carriage return ends a line only in a file without line feeds: elsewhere it is part of an event."""
+    held, feeds = b"", False
+    for block in blocks:
+        feeds = feeds or b"\n" in block
+        data, held = held + block.removesuffix(b"\r"), b"\r" if block.endswith(b"\r") else b""
+        yield data.replace(b"\r\n" if feeds else b"\r", b"\n")
+    yield b"\n" if held else b""
