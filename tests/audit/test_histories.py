@@ -167,7 +167,7 @@ def test_what_failed_must_not_be_read_and_what_may_have_happened_may(tmp_path: P
 
 
 def test_values_that_are_not_unique_leave_the_verdict_open(tmp_path: Path) -> None:
-    result = check(tmp_path, "w x 1\n=\nw x 1\n=\nr x 1")
+    result = check(tmp_path, "w x 1\n=\nw x 1\n-\nw x 2\n-\nr x 1")
 
     assert result.verdict == "undecided"
     assert {item.kind for item in result.unjudged} >= {"ambiguous-read", "repeated-value"}
@@ -189,7 +189,7 @@ def test_an_operation_that_cannot_be_read_leaves_the_verdict_open(tmp_path: Path
         ("h.edn", '{:a "never ends'),
         ("h.edn", "{:type :ok, :f :transfer, :value {:from 1}}"),
         ("h.edn", "{:type :ok :f :read :value {0 10}}"),
-        ("h.edn", "{:process 1, :type :invoke, :f :cas, :value [1 2]}"),
+        ("h.edn", "{:process 1, :type :invoke, :f :swap, :value [1 2]}"),
         ("h.edn", "}"),
         ("h.edn", "[[1 2] 3]"),
         ("h.json", "[1, 2]"),

@@ -13,7 +13,7 @@ DATA = Path(__file__).with_name("data")
 
 def test_the_exit_status_is_the_verdict(tmp_path: Path) -> None:
     open_ = tmp_path / "open.txt"
-    open_.write_text("w x 1\n=\nw x 1\n=\nr x 1\n")
+    open_.write_text("w x 1\n-\nrubbish\n-\nr x 1\n")
     good, bad = DATA / "awdit_causal_long-fork.txt", DATA / "awdit_read-atomic_biswas-enea.txt"
 
     answers = {str(path): run("history", str(path), "--json") for path in (good, bad, open_)}

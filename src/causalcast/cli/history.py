@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -12,6 +11,7 @@ import typer
 
 from causalcast.cli.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.errors import CommandError
+from causalcast.extras import require
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -20,9 +20,7 @@ if TYPE_CHECKING:
 
 EXIT_VIOLATED: Final = 1
 EXIT_UNDECIDED: Final = 2
-EXIT_ENVIRONMENT: Final = 3
 FINDINGS_SHOWN: Final = 3
-NEEDED: Final = ("numpy", "pyarrow")
 
 
 class HistoryFormat(StrEnum):
@@ -37,7 +35,7 @@ def history(
     files: Annotated[list[Path], typer.Argument(metavar="FILE...", help="Histories, each judged by itself.")],
     form: Annotated[
         HistoryFormat | None,
-        typer.Option("--format", help="Without it the name decides: .edn, .json (Jepsen), .txt (AWDIT)."),
+        typer.Option("--format", help="Without it the name decides: .edn, .json (Jepsen), .txt (AWDIT, Plume)."),
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object a history and nothing else.")] = False,
     master: Annotated[
@@ -56,9 +54,7 @@ def history(
 
     - `causalcast history run.json --json | jq .guarantees`
     """
-    missing = [name for name in NEEDED if importlib.util.find_spec(name) is None]
-    if missing:
-        raise CommandError(f"this needs {', '.join(missing)}: run pip install 'causalcast[audit]'", EXIT_ENVIRONMENT)
+    require("judging histories", "audit", "numpy", "pyarrow")
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without NumPy
     from causalcast.audit.histories.judge import check_history  # noqa: PLC0415
     from causalcast.cli.audit import showing_progress  # noqa: PLC0415

@@ -1,7 +1,7 @@
 """EDN, as far as histories use it: a bounded reader without recursion.
 
 The package `edn_format` takes 2.6 ms for an operation, a hundred times what this takes; a history has hundreds of
-thousands. Keywords and symbols become strings, lists and vectors lists, sets lists too, tags are dropped.
+thousands. Keywords, symbols and the keys of maps become strings; lists, vectors and sets lists; tags are dropped.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def read_edn(text: str) -> Any:
     """Return the one value in `text`.
 
     Raises:
-        ValueError: it is not EDN, nested deeper than `MAX_DEPTH`, uses `#_`, or has a map key that is a collection.
+        ValueError: it is not EDN, nested deeper than `MAX_DEPTH`, or uses `#_`.
     """
     stack: list[tuple[str, list[Any]]] = [("", [])]
     at = 0
@@ -60,10 +60,7 @@ def read_edn(text: str) -> Any:
 def _map(items: list[Any]) -> dict[Any, Any]:
     if len(items) % 2:
         raise ValueError("a map has a key without a value")
-    try:
-        return dict(zip(items[::2], items[1::2], strict=True))
-    except TypeError:
-        raise ValueError("a map has a collection as a key") from None
+    return {str(key): value for key, value in zip(items[::2], items[1::2], strict=True)}
 
 
 def _atom(kind: str | None, token: re.Match[str]) -> Any:

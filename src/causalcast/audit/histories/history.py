@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from array import array
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 import numpy as np
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     from numpy.typing import NDArray
 
@@ -22,6 +22,7 @@ OK: Final = 0
 MAYBE: Final = 1
 """It may have taken effect, at any time after it began, or never."""
 FAILED: Final = 2
+SET_ASIDE_SHOWN: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +96,40 @@ class History:
     def transactions(self) -> int:
         """How many there are."""
         return len(self.session)
+
+
+@dataclass(slots=True)
+class Loaded:
+    """A history, and the operations that could not be used: line and reason."""
+
+    history: History
+    set_aside: list[tuple[int, str]] = field(default_factory=list)
+    lost: int = 0
+    """How many were set aside; the list holds the first ones."""
+    doubts: dict[str | None, int] = field(default_factory=dict)
+    """The line from which on a key may have been written by an operation that was set aside; `None` is every key."""
+
+    def certain(self) -> Loaded:
+        """Return the history without the reads that an operation that was set aside may explain."""
+        history, names = self.history, list(self.history.keys)
+        kept = replace(history, read_txn=array("q"), read_key=array("q"), read_order=array("q"))
+        kept.read_ends, kept.seen = array("q"), array("q")
+        for read, (txn, key) in enumerate(zip(history.read_txn, history.read_key, strict=True)):
+            if all(history.line[txn] < self.doubts[name] for name in (None, names[key]) if name in self.doubts):
+                kept.read_txn.append(txn)
+                kept.read_key.append(key)
+                kept.read_order.append(history.read_order[read])
+                kept.seen.extend(history.seen[history.read_ends[read - 1] if read else 0 : history.read_ends[read]])
+                kept.read_ends.append(len(kept.seen))
+        return replace(self, history=kept)
+
+    def reject(self, line: int, reason: str, keys: Iterable[str | None] = (None,), since: int = 0) -> None:
+        """Set an operation aside that may have written `keys`, at the earliest at the line `since`."""
+        for key in keys:
+            self.doubts[key] = min(since, self.doubts.get(key, since))
+        self.lost += 1
+        if len(self.set_aside) < SET_ASIDE_SHOWN:
+            self.set_aside.append((line, reason))
 
 
 def column(values: array[int]) -> Ints:

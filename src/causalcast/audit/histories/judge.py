@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import tempfile
 from collections import Counter
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -43,6 +44,7 @@ SAMPLE: Final = 50
 """Findings of one property that a result holds."""
 LONG_FORK: Final = "no-long-fork"
 _FATAL: Final = ("aborted-read", "future-read", "intermediate-read")
+_CHOSEN: Final = "Values repeat: the guarantees hold with each read taken to return the last write of its value."
 _NOT_COVERED: Final = (
     "Not judged: real-time order, serializability, snapshot isolation, and whether keys converge. "
     "A history that passes may still violate these."
@@ -72,19 +74,50 @@ def judge_history(
     loaded: Loaded, source: str, *, master: str | None = None, progress: Callable[[str], None] | None = None
 ) -> HistoryResult:
     """Judge a history that has been read; see `check_history`."""
-    return _Judge(loaded, source, master, progress or (lambda _: None)).run()
+
+    def judge(some: Loaded, *, choose: bool = False) -> HistoryResult:
+        return _Judge(some, source, master, progress or (lambda _: None), choose=choose).run()
+
+    result = judge(loaded)
+    if result.verdict == "fail" and loaded.doubts:
+        return _without_doubts(result, judge(loaded.certain()))
+    ambiguous = any(item.kind == "ambiguous-read" for item in result.unjudged)
+    if result.verdict == "undecided" and ambiguous and result.model == "register" and not loaded.lost:
+        # One choice of writes that explains all reads proves the guarantees. One that fails proves nothing.
+        chosen = judge(loaded, choose=True)
+        if chosen.verdict == "pass":
+            unjudged = tuple(item for item in chosen.unjudged if item.kind != "repeated-value")
+            return replace(chosen, unjudged=unjudged, notes=(_CHOSEN, *chosen.notes))
+    return result
+
+
+def _without_doubts(whole: HistoryResult, certain: HistoryResult) -> HistoryResult:
+    """Return the result of the reads that are certain; a guarantee that only the others violate is not judged."""
+    if certain.counts == whole.counts:
+        return whole
+    guarantees: dict[str, Judgement] = {
+        name: "not judged" if name in whole.counts and name not in certain.counts else judgement
+        for name, judgement in whole.guarantees.items()
+    }
+    guarantees.update(dict.fromkeys(certain.counts, "violated"))
+    first = next((finding for finding in whole.findings if finding not in certain.findings), whole.findings[0])
+    detail = f"reads of keys that an operation set aside may have written; else {first.kind}: {first.witness[-1]}"
+    unjudged = (*whole.unjudged, Unjudged("uncertain-read", whole.reads - certain.reads, detail))
+    return replace(certain, guarantees=guarantees, reads=whole.reads, unjudged=unjudged)
 
 
 class _Judge:
     """One check."""
 
-    def __init__(self, loaded: Loaded, source: str, master: str | None, say: Callable[[str], None]) -> None:
+    def __init__(
+        self, loaded: Loaded, source: str, master: str | None, say: Callable[[str], None], *, choose: bool
+    ) -> None:
         self.loaded = loaded
         self.history = loaded.history
         self.master = master
         self.say = say
         self.source = source
-        self.resolved: Resolved = resolve(self.history)
+        self.resolved: Resolved = resolve(self.history, choose=choose)
         self.words = Words(self.resolved, source)
         self.violated: Counter[str] = Counter()
         self.findings: list[HistoryFinding] = []

@@ -7,6 +7,7 @@ its clocks are computed once, in topological order, one entry a session: `n` tra
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
@@ -88,13 +89,15 @@ class Past:
         return found
 
 
-def resolve(history: History) -> Resolved:
-    """Find the writes of all reads, and the edges of happens-before."""
+def resolve(history: History, *, choose: bool = False) -> Resolved:
+    """Find the writes of all reads, and the edges of happens-before; see `_choose` for `choose`."""
     write_txn, write_key = column(history.write_txn), column(history.write_key)
     read_txn, ends = column(history.read_txn), column(history.read_ends)
     starts = np.r_[np.zeros(1, dtype=np.int64), ends]
     read_of = np.repeat(np.arange(read_txn.size), np.diff(starts))
     seen, repeated = _match(history, read_of)
+    if choose:
+        _choose(history, seen, read_of, repeated)
     status = column(history.status)
     reader = read_txn[read_of]
     writer = np.where(seen >= 0, write_txn[np.maximum(seen, 0)] if write_txn.size else -1, -1)
@@ -179,6 +182,21 @@ def _match(history: History, read_of: Ints) -> tuple[Ints, Ints]:
     at = np.minimum(np.searchsorted(ordered, wanted), ordered.size - 1)
     seen = np.where(ordered[at] == wanted, np.where(repeated[at], SEVERAL, order[at]), NOBODY)
     return seen.astype(np.int64), order[repeated]
+
+
+def _choose(history: History, seen: Ints, read_of: Ints, repeated: Ints) -> None:
+    """Give each read of a repeated value a write: the last one above it that did not fail, else the next."""
+    writes: dict[tuple[int, int], list[tuple[int, int, int]]] = {}
+    for write in sorted(repeated.tolist()):
+        txn = history.write_txn[write]
+        if history.status[txn] != FAILED:
+            place = (txn, history.write_order[write], write)
+            writes.setdefault((history.write_key[write], history.write_value[write]), []).append(place)
+    for at in np.flatnonzero(seen == SEVERAL).tolist():
+        read = int(read_of[at])
+        if candidates := writes.get((history.read_key[read], history.seen[at])):
+            above = bisect_left(candidates, (history.read_txn[read], history.read_order[read]))
+            seen[at] = candidates[max(above - 1, 0)][2]
 
 
 def _chains(history: History, observed: Ints) -> tuple[Ints, Ints, tuple[Ints, Ints]]:
