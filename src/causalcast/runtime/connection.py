@@ -74,6 +74,9 @@ class Owner(Protocol[L]):
     def may_write(self) -> bool:
         """Whether anything may leave now: what led to it is written down."""
 
+    def why_unanswered(self) -> str:
+        """A clause that may explain why a dialled peer hung up before its first byte."""
+
     def ended(self, connection: Connection[L], error: LinkError) -> None:
         """The connection is of no use any more, for this reason; called once."""
 
@@ -89,6 +92,8 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
         self.wrote = False
         """Something was written since the owner last reset this."""
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.answered = False
+        """Any bytes have come."""
         self._owner = owner
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
@@ -107,6 +112,11 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
         return self._reading
 
     @property
+    def made(self) -> bool:
+        """Whether it has come about, and is not still being dialled."""
+        return self._transport is not None
+
+    @property
     def remote_host(self) -> str:
         """The address from which the other side is connected."""
         assert self._transport is not None
@@ -121,6 +131,10 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
+        if self._over:
+            # It was given up while it was dialled.
+            self._transport.abort()
+            return
         self._transport.set_write_buffer_limits(high=WRITE_CHUNK)
         self.heard = self._loop.time()
         self._deadline = self._loop.call_later(HANDSHAKE_S, self._too_late)
@@ -145,6 +159,7 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
         data = bytes(self._owner.incoming[:nbytes])
         self.heard = self._loop.time()
         try:
+            self.answered = True
             link = self.link
             if link is None:
                 link = self._introduce(data)
@@ -177,10 +192,10 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
         self.flush()
 
     def eof_received(self) -> None:
-        self._finish(LinkError("the peer closed the connection without a word"))
+        self._broke("the peer closed the connection without a word")
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._finish(LinkError(f"the connection broke: {exc}" if exc else "the connection was closed"))
+        self._broke(f"the connection broke: {exc}" if exc else "the connection was closed")
         if not self.closed.done():
             self.closed.set_result(None)
 
@@ -283,6 +298,14 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
         if self._deadline is not None:
             self._deadline.cancel()
             self._deadline = None
+
+    def _broke(self, reason: str) -> None:
+        if not self.made:
+            # A TLS handshake that failed: its caller has the reason.
+            return
+        if not self._over and not self.answered and self.link is not None:
+            reason += self._owner.why_unanswered()
+        self._finish(LinkError(reason))
 
     def _too_late(self) -> None:
         self.end(LinkError(f"no hello came within {HANDSHAKE_S:g} s"))

@@ -6,14 +6,17 @@ import asyncio
 import logging
 import os
 import socket
-from typing import TYPE_CHECKING, Generic
+import ssl
+from typing import TYPE_CHECKING, Generic, cast
 
 import msgspec
 
 from causalcast.model import ProcessId
 from causalcast.runtime.connection import Connection, L
+from causalcast.runtime.dialling import connect, resolve
 from causalcast.runtime.frames import REFUSED, LinkError
-from causalcast.runtime.limits import HANDSHAKE_S, HEARTBEAT_S, READ_CHUNK, SILENCE_S, STRANGERS
+from causalcast.runtime.limits import BOOK_ENTRIES, HANDSHAKE_S, HEARTBEAT_S, READ_CHUNK, SILENCE_S, STRANGERS
+from causalcast.runtime.tls import Credentials, handshake_failure
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -38,6 +41,22 @@ class LinkState(msgspec.Struct, frozen=True):
     """Why the last connection ended, or the last attempt failed; `None` if neither has happened."""
 
 
+class _Handover(asyncio.Protocol):
+    """Passes an accepted socket on, unread.
+
+    A TLS server of asyncio keeps its first context for ever and hides why a handshake failed.
+    """
+
+    def __init__(self, take: Callable[[socket.socket], None]) -> None:
+        self._take = take
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        try:
+            self._take(transport.get_extra_info("socket").dup())
+        finally:
+            cast("asyncio.Transport", transport).abort()
+
+
 class Endpoint(Generic[L]):
     """A server, and at most one connection for each of what `L` stands for. The `Owner` of the connections."""
 
@@ -49,8 +68,11 @@ class Endpoint(Generic[L]):
         self.barrier: Callable[[], asyncio.Future[None] | None] | None = None
         """See `Owner`."""
         self._name = name
-        self._server_tls = tls.context(server=True) if tls is not None else None
-        self._client_tls = tls.context(server=False) if tls is not None else None
+        self._credentials = Credentials(tls, name) if tls is not None else None
+        self._handshakes: dict[asyncio.Task[None], None] = {}
+        """TLS handshakes of accepted connections, the oldest first."""
+        self._unanswered: dict[Address, int] = {}
+        """Of names with several addresses: connections that brought no byte. So many addresses go to the back."""
         self._connections: dict[L, Connection[L]] = {}
         self._strangers: dict[Connection[L], None] = {}
         self._refusal = ""
@@ -65,16 +87,15 @@ class Endpoint(Generic[L]):
         """Listen; raises `OSError` if the address cannot be had."""
         loop = asyncio.get_running_loop()
         host, port = self.address
+        secure = self._credentials is not None
+        # In two steps: cancelled inside one call, asyncio would leave a listening socket that nobody holds.
         self._server = await loop.create_server(
-            lambda: Connection(self),
-            host or None,
-            port,
-            ssl=self._server_tls,
-            ssl_handshake_timeout=HANDSHAKE_S if self._server_tls is not None else None,
+            lambda: _Handover(self._accept_tls) if secure else Connection(self), host or None, port, start_serving=False
         )
         # Any port may be one for IPv4 and another for IPv6.
         sockets = sorted(self._server.sockets, key=lambda each: each.family != socket.AF_INET)
         self.address = self.address._replace(port=sockets[0].getsockname()[1])
+        await self._server.start_serving()
         self._last_tick = loop.time()
         self._ticking = loop.call_later(HEARTBEAT_S, self._tick)
 
@@ -98,7 +119,9 @@ class Endpoint(Generic[L]):
         self._closed = True
         if self._ticking is not None:
             self._ticking.cancel()
-        dialling = list(self._dialling)
+        if self._server is not None:
+            self._server.close()
+        dialling = [*self._dialling, *self._handshakes]
         for task in dialling:
             task.cancel()
         await asyncio.gather(*dialling, return_exceptions=True)
@@ -106,8 +129,6 @@ class Endpoint(Generic[L]):
         for connection in open_now:
             connection.flush()
             connection.end(LinkError(f"{self._name} closes its group", code))
-        if self._server is not None:
-            self._server.close()
         if open_now:
             try:
                 await asyncio.wait([connection.closed for connection in open_now], timeout=timeout)
@@ -144,35 +165,103 @@ class Endpoint(Generic[L]):
     def arrived(self, connection: Connection[L]) -> None:
         """See `Owner`."""
         self._strangers[connection] = None
-        if len(self._strangers) > STRANGERS:
+        if self._closed:
+            connection.drop(LinkError(f"{self._name} has closed its group"))
+        elif len(self._strangers) > STRANGERS:
             next(iter(self._strangers)).end(LinkError("too many connections that do not say who they are", REFUSED))
+
+    def why_unanswered(self) -> str:
+        """See `Owner`."""
+        if self._credentials is None:
+            return ""
+        return (
+            f"; {self._credentials.own_fault() or f'if it refuses the certificate of {self._name}, its log says why'}"
+        )
 
     def _stranger_ended(self, connection: Connection[L], error: LinkError) -> None:
         self._strangers.pop(connection, None)
-        level = logging.DEBUG if self._refusal == error.reason else logging.WARNING
-        self._refusal = error.reason
-        logger.log(level, "%s: refused a connection: %s", self._name, error.reason)
+        # Health checks connect and say nothing, and so does the loser among a peer's attempts.
+        if connection.answered or error.code == REFUSED:
+            self._log_refusal(error.reason)
+
+    def _log_refusal(self, reason: str) -> None:
+        level = logging.DEBUG if self._refusal == reason else logging.WARNING
+        self._refusal = reason
+        logger.log(level, "%s: refused a connection: %s", self._name, reason)
+
+    def _accept_tls(self, accepted: socket.socket) -> None:
+        if self._closed:
+            accepted.close()
+            return
+        if len(self._handshakes) >= STRANGERS:
+            oldest = next(iter(self._handshakes))
+            del self._handshakes[oldest]
+            oldest.cancel()
+
+        def ended(task: asyncio.Task[None]) -> None:
+            self._handshakes.pop(task, None)
+            accepted.close()
+
+        task = asyncio.create_task(self._handshake(accepted), name="causalcast accepts")
+        self._handshakes[task] = None
+        task.add_done_callback(ended)
+
+    async def _handshake(self, accepted: socket.socket) -> None:
+        assert self._credentials is not None
+        try:
+            host = accepted.getpeername()[0]
+            # The transport gets a copy: `accepted` is closed with this task, even one that never ran.
+            await asyncio.get_running_loop().connect_accepted_socket(
+                lambda: Connection(self),
+                accepted.dup(),
+                ssl=self._credentials.context(server=True),
+                ssl_handshake_timeout=HANDSHAKE_S,
+            )
+        except ssl.SSLError as error:
+            self._log_refusal(handshake_failure(error, f"the peer at {host}"))
+        except OSError:
+            # The peer hung up, perhaps at the sight of this member's certificate.
+            self._credentials.own_fault()
 
     async def _open_connection(self, link: L, address: Address) -> Connection[L] | None:
         """Dial; a connection that comes about has the handshake before it. `None` if none does: `ended` said why."""
         connection: Connection[L] = Connection(self, link)
         self._connections[link] = connection
+        candidates = []
         try:
-            async with asyncio.timeout(HANDSHAKE_S):
-                await asyncio.get_running_loop().create_connection(
-                    lambda: connection,
-                    *address,
-                    ssl=self._client_tls,
-                    # asyncio wants a name to ask for; members are known by their own.
-                    server_hostname="" if self._client_tls is not None else None,
-                )
+            candidates = await resolve(address)
+            first = self._unanswered.get(address, 0) % (len(candidates) or 1)
+            await self._attach(connection, await connect(candidates[first:] + candidates[:first], HANDSHAKE_S))
         except asyncio.CancelledError:
             connection.drop(LinkError("it is not wanted any more"))
             raise
-        except (OSError, TimeoutError) as error:
-            connection.drop(LinkError(f"{address} cannot be reached: {_reason(error)}"))
+        except OSError as error:
+            connection.drop(
+                LinkError(f"{address} cannot be reached: {_reason(error, link.peer or 'the member there')}")
+            )
+            if len(candidates) > 1:
+                self._rotate(address)
             return None
+        if len(candidates) > 1:
+            connection.closed.add_done_callback(lambda _: None if connection.answered else self._rotate(address))
         return connection
+
+    async def _attach(self, connection: Connection[L], connected: socket.socket) -> None:
+        loop = asyncio.get_running_loop()
+        if self._credentials is None:
+            await loop.create_connection(lambda: connection, sock=connected)
+            return
+        context = self._credentials.context(server=False)
+        # asyncio wants a name to ask for; members are known by their own.
+        await loop.create_connection(
+            lambda: connection, sock=connected, ssl=context, server_hostname="", ssl_handshake_timeout=HANDSHAKE_S
+        )
+
+    def _rotate(self, address: Address) -> None:
+        """Begin with another address next time: one that accepts and stays mute would win every race."""
+        self._unanswered[address] = self._unanswered.pop(address, 0) + 1
+        if len(self._unanswered) > BOOK_ENTRIES:
+            del self._unanswered[next(iter(self._unanswered))]
 
     def _flush(self) -> None:
         self._flushing = False
@@ -187,7 +276,7 @@ class Endpoint(Generic[L]):
         was_away = now - self._last_tick > 2 * HEARTBEAT_S
         self._last_tick = now
         for link, connection in list(self._connections.items()):
-            if was_away or not connection.reading:
+            if was_away or not connection.reading or not connection.made:
                 connection.heard = now
             elif now - connection.heard > SILENCE_S:
                 connection.drop(LinkError(f"nothing was heard for {SILENCE_S:g} s"))
@@ -198,8 +287,13 @@ class Endpoint(Generic[L]):
             connection.wrote = False
 
 
-def _reason(error: OSError | TimeoutError) -> str:
+def _reason(error: OSError, peer: str) -> str:
     """Without what asyncio puts around it."""
+    # The numbers of these two are no `errno`.
+    if isinstance(error, ssl.SSLError):
+        return handshake_failure(error, peer)
+    if isinstance(error, socket.gaierror):
+        return f"its name cannot be looked up: {error.strerror or error}"
     if error.errno is not None and error.errno > 0:
         return os.strerror(error.errno)
     return str(error) or "no answer"
