@@ -3,17 +3,28 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+import contextlib
+import sys
+import time
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Final, Protocol
 
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-from prometheus_client.registry import Collector
+from causalcast.extras import require
+from causalcast.model import GroupClosedError
+from causalcast.version import __version__
+
+try:
+    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+    from prometheus_client.registry import Collector
+except ImportError:
+    require("serving metrics", "metrics", "prometheus_client")
+    raise
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator, Mapping
 
     from prometheus_client import Metric
 
-    from causalcast.runtime.group import Group
     from causalcast.runtime.status import Status
 
 ANSWER_SECONDS: Final = 5.0
@@ -30,45 +41,109 @@ _GAUGES: Final = {
     "unstable": "Own messages that are not known to be stable: the lag of stability.",
     "resend_bytes": "Bytes kept for peers until they acknowledge them, or can be written.",
 }
+_LABELLED: Final[tuple[tuple[str, str, str, Callable[[Status], Mapping[str, float]]], ...]] = (
+    ("table_entries", "Entries of a table of the stack.", "table", lambda status: status.tables),
+    (
+        "link_up",
+        "Whether a link has a connection.",
+        "peer",
+        lambda status: {link.peer: link.connected for link in status.links},
+    ),
+    ("build_info", "Always 1; the label is the version of causalcast.", "version", lambda _: {__version__: 1}),
+)
+
+
+class Observable(Protocol):
+    """A group, or its synchronous face."""
+
+    def status(self) -> Status: ...
 
 
 class GroupCollector(Collector):
-    """The metrics of one group, made inside its event loop: `REGISTRY.register(GroupCollector(group))`.
+    """The metrics of some groups: `REGISTRY.register(GroupCollector(group))`, called inside their event loop.
 
-    A scrape runs in a thread of its own and asks the loop; it raises `TimeoutError` if the loop is busy for
-    `ANSWER_SECONDS`.
+    A scrape in that loop reads them directly. One from another thread asks the loop, and reports `causalcast_up` 0 if
+    that is busy for `ANSWER_SECONDS`. Several collectors in one registry make one page, with each family once.
     """
 
-    def __init__(self, group: Group) -> None:
-        self._group = group
-        self._loop = asyncio.get_running_loop()
+    def __init__(self, group: Observable, *groups: Observable) -> None:
+        self._groups = (group, *groups)
+        self._loop = _running_loop()
+        self._last = self._read()
 
     def describe(self) -> Iterator[Metric]:
-        """Nothing, so that registering does not ask the loop that it runs in."""
+        """Nothing, so that a registry takes several of these."""
         return iter(())
 
     def collect(self) -> Iterator[Metric]:
-        """One family for each metric, with the labels `group` and `member`, links with `peer` besides."""
-        status = asyncio.run_coroutine_threadsafe(self._status(), self._loop).result(ANSWER_SECONDS)
-        names, labels = ("group", "member"), (status.group, status.name)
-        for field, text in _COUNTERS.items():
-            counter = CounterMetricFamily(f"causalcast_{field}", text, labels=names)
-            counter.add_metric(labels, getattr(status, field))
-            yield counter
-        for field, text in _GAUGES.items():
-            gauge = GaugeMetricFamily(f"causalcast_{field}", text, labels=names)
-            gauge.add_metric(labels, getattr(status, field))
-            yield gauge
-        tables = GaugeMetricFamily(
-            "causalcast_table_entries", "Entries of a table of the stack.", labels=(*names, "table")
-        )
-        for table, size in status.tables.items():
-            tables.add_metric((*labels, table), size)
-        yield tables
-        up = GaugeMetricFamily("causalcast_link_up", "Whether a link has a connection.", labels=(*names, "peer"))
-        for link in status.links:
-            up.add_metric((*labels, link.peer), link.connected)
-        yield up
+        """One family for each metric, with the labels `group` and `member`."""
+        collectors = self._siblings(sys._getframe(1).f_locals.get("self"))
+        if self is not collectors[0]:
+            return
+        deadline = time.monotonic() + ANSWER_SECONDS
+        # A member that was opened again takes the place of its closed self.
+        found: dict[tuple[str, str], Status | None] = {}
+        for collector, answer in [(each, each._ask()) for each in collectors]:
+            try:
+                collector._last, current = answer.result(max(0.0, deadline - time.monotonic())), True
+            except TimeoutError:
+                current = False
+            found |= {(status.group, status.name): status if current else None for status in collector._last}
+        yield from _families(found)
 
-    async def _status(self) -> Status:
-        return self._group.status()
+    def _siblings(self, caller: object) -> list[GroupCollector]:
+        """The collectors of this kind in the registry that scrapes; the first reports for all.
+
+        A family may stand only once on a page, but a registry neither merges them nor tells a collector about itself.
+        """
+        registered = [
+            each for each in list(getattr(caller, "_collector_to_names", ())) if isinstance(each, GroupCollector)
+        ]
+        return registered if self in registered else [self]
+
+    def _ask(self) -> Future[list[Status]]:
+        answer: Future[list[Status]] = Future()
+        loop = self._loop
+        if loop is not None and loop is not _running_loop() and loop.is_running():
+            # It raises if the loop has closed since.
+            with contextlib.suppress(RuntimeError):
+                loop.call_soon_threadsafe(lambda: answer.set_result(self._read()))
+                return answer
+        answer.set_result(self._read())
+        return answer
+
+    def _read(self) -> list[Status]:
+        statuses = []
+        for group in self._groups:
+            # Not entered yet, or its thread has ended.
+            with contextlib.suppress(RuntimeError, GroupClosedError):
+                statuses.append(group.status())
+        return statuses
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
+def _families(found: Mapping[tuple[str, str], Status | None]) -> Iterator[Metric]:
+    names = ("group", "member")
+    up = GaugeMetricFamily("causalcast_up", "Whether the member's event loop answered this scrape.", labels=names)
+    for labels, answer in found.items():
+        up.add_metric(labels, answer is not None)
+    yield up
+    statuses = {labels: status for labels, status in found.items() if status is not None}
+    for kind, fields in ((CounterMetricFamily, _COUNTERS), (GaugeMetricFamily, _GAUGES)):
+        for field, text in fields.items():
+            family = kind(f"causalcast_{field}", text, labels=names)
+            for labels, status in statuses.items():
+                family.add_metric(labels, getattr(status, field))
+            yield family
+    for name, text, label, values in _LABELLED:
+        gauge = GaugeMetricFamily(f"causalcast_{name}", text, labels=(*names, label))
+        for labels, status in statuses.items():
+            for key, value in values(status).items():
+                gauge.add_metric((*labels, key), value)
+        yield gauge
