@@ -171,8 +171,6 @@ class Journal:
             if not self.commit():
                 return False
             self._untallied = False
-        if self._writer.unsafe == self._tail.number:
-            self._end_volume()
         return self._closing is None
 
     def replace(
@@ -255,21 +253,26 @@ class Journal:
         return self._next_sync or self._syncing
 
     def _begin_sync(self) -> None:
-        self._syncing = waiting = self._next_sync
-        self._next_sync = None
-        if waiting is None:
+        self._syncing, self._next_sync = self._next_sync, None
+        if self._syncing is not None:
+            self._unsynced = False
+            self._follow(self._closing or self._writer.sync())
+
+    def _follow(self, job: Future[None]) -> None:
+        when_done(job, lambda: self._sync_ended(job.exception()))
+
+    def _sync_ended(self, error: BaseException | None) -> None:
+        assert self._syncing is not None
+        if isinstance(error, OSError) and self._closing is None:
+            # The kernel may have dropped the pages, so a second sync would prove nothing: write them again.
+            self._end_volume()
+            self._follow(self._writer.moved())
             return
-        self._unsynced = False
-        job = self._closing or self._writer.sync()
-
-        def ended() -> None:
-            if job.exception() is None and not (self._closing and self._writer.failure):
-                waiting.set_result(None)
-            else:
-                waiting.cancel()
-            self._begin_sync()
-
-        when_done(job, ended)
+        if error is None and not (self._closing and self._writer.failure):
+            self._syncing.set_result(None)
+        else:
+            self._syncing.cancel()
+        self._begin_sync()
 
     # ------------------------------------------------------------------ closing
 

@@ -38,14 +38,11 @@ class Writer:
     def __init__(self, file: JournalFile, tail: Tail) -> None:
         self.failure = ""
         """Why the file cannot be written now; empty if it can."""
-        self.unsafe = 0
-        """The last volume whose sync failed. A second sync would prove nothing: it must be moved into the file."""
         self._file = file
         self._tail = tail
         self._changed = threading.Condition()
         self._waiting = 0
         """Bytes of the volumes that wait to be moved."""
-        self._moved = file.number
         self._closing = False
         self._gave_up = False
         self._syncer = Worker(f"causalcast syncs {file.path.name}")
@@ -63,8 +60,12 @@ class Writer:
             return not self.failure
 
     def sync(self) -> Future[None]:
-        """Bring all that is in the tail now to the disk."""
+        """Bring all that is in the tail now to the disk; the result may be an `OSError`."""
         return self._syncer.submit(self._sync)
+
+    def moved(self) -> Future[None]:
+        """Done when all volumes and snapshots that were handed over are in the file."""
+        return self._submit(lambda: None, None)
 
     def move(self, volume: Volume) -> None:
         """Move a volume that gets no more records into the file."""
@@ -101,14 +102,9 @@ class Writer:
     # ------------------------------------------------------------------ in the threads
 
     def _sync(self) -> None:
-        try:
-            self._tail.sync()
-        except OSError:
-            self.unsafe = self._tail.number
+        self._tail.sync()
         with self._changed:
-            self._changed.wait_for(lambda: (self._moved >= self.unsafe and not self.behind) or self._closing)
-            if self._moved < self.unsafe:
-                raise self._closed_early()
+            self._changed.wait_for(lambda: not self.behind or self._closing)
 
     def _write(self, write: Callable[[], None], volume: Volume | None) -> None:
         while not self._attempt(write):
@@ -116,16 +112,14 @@ class Writer:
                 self._changed.notify_all()
                 if self._closing:
                     self._gave_up = True
-                    raise self._closed_early()
+                    raise JournalError(f"the journal {self._file.path} was closed while it could not be written")
                 self._changed.wait(RETRY_S)
         if volume is not None:
-            number = volume.number
             # Space that could not be wiped is not used again.
             with contextlib.suppress(OSError):
                 if not self._closing:
                     self._tail.recycle(volume)
             with self._changed:
-                self._moved = number
                 self._waiting -= volume.size
                 self._changed.notify_all()
 
@@ -152,6 +146,3 @@ class Writer:
                 self._tail.sync()
         self._tail.close()
         self._file.close()
-
-    def _closed_early(self) -> JournalError:
-        return JournalError(f"the journal {self._file.path} was closed before all of it was on the disk")

@@ -6,7 +6,7 @@ would skip new frames as old ones. So the log has tallies, and names the version
 * Same version and equal tallies: the numbers are right.
 * Otherwise the links are *in doubt*. At its next connection such a link sends all broadcasts in its buffer again,
   numbered from what the peer expects. Every ordering layer ignores a broadcast that it has already.
-* A tally shows other events, or a shift under a frame that cannot be sent twice: the journal is refused.
+* A tally shows other events, fewer frames, or a shift under a frame that cannot be sent twice: the journal is refused.
 
 Logs of 0.1.0 have no tallies and are always in doubt.
 """
@@ -97,8 +97,11 @@ class Replay:
         now = self.tally()
         if (now.events, now.head) != (then.events, then.head):
             raise DivergenceError("its inputs lead to other events than they did")
-        for peer in then.frames.keys() & now.frames.keys() - self._shifted:
-            if then.frames[peer] == now.frames[peer]:
+        for peer in then.frames.keys() & now.frames.keys():
+            if now.frames[peer] < then.frames[peer]:
+                # The peer has seen something that this process no longer knows it has said.
+                raise DivergenceError(f"its inputs lead to fewer messages to {peer} than they did")
+            if then.frames[peer] == now.frames[peer] and peer not in self._shifted:
                 self._agreed[peer] = now.frames[peer]
             else:
                 self._shifted.add(peer)
