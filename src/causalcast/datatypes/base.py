@@ -27,6 +27,8 @@ class DataType(msgspec.Struct, array_like=True):
     """The letter that stands for the type in batches and stored states."""
     title: ClassVar[str]
     """The type's name in messages."""
+    positional: ClassVar[bool] = False
+    """Whether concurrent operations may refer to settled content, so that a reset cannot simply drop it."""
 
     def apply(self, operation: Any, context: Context) -> None:
         """Apply an operation, in causal order. Never fails for what a correct member sent."""

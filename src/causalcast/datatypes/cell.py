@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 import msgspec
 
 from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
+from causalcast.datatypes.shared import Shared
 from causalcast.datatypes.timeline import Stamp, epoch_of
+from causalcast.datatypes.values import checked_integer, checked_number, checked_text, refusal
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -16,6 +18,8 @@ if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context
 
 ASSIGN, PATCH = range(2)
+MAX_OFFSET = 1 << 24
+"""The greatest offset of a range: a few bytes sent make every member allocate that much padding."""
 _BIG_INTEGER = 1  # MessagePack extension: sums may outgrow its 64 bits
 
 
@@ -250,6 +254,57 @@ class Cell(DataType):
         for _, patch in self.patches:
             value = self._edited(value, patch)
         self.value = value
+
+
+class SharedCell(Shared[Cell]):
+    """A number or a string. Of concurrent assignments the last counts; concurrent edits all apply to it."""
+
+    __slots__ = ()
+
+    @property
+    def value(self) -> int | float | str | bytes | None:
+        """The current value, or None."""
+        value: int | float | str | bytes | None = self._state().value
+        return value
+
+    def set(self, value: float | str | bytes) -> None:
+        """Assign a number or a string."""
+        if isinstance(value, str):
+            value = checked_text(value, "a cell's value")
+        elif isinstance(value, (int, float)):
+            value = checked_number(value, "a cell's value")
+        elif type(value) is not bytes:
+            raise refusal(value, "a cell's value", "a number, a str or bytes; a register holds other values")
+        self._document.write(self._path, (ASSIGN, value, self._state().observed()))
+
+    def increment(self, amount: float = 1) -> None:
+        """Add to the number; an empty cell counts as 0."""
+        cell = self._state()
+        if isinstance(cell.value, (str, bytes)):
+            raise refusal(cell.value, "incremented", "set() to assign a number first")
+        self._document.write(self._path, cell.addition(checked_number(amount, "an amount")))
+
+    def append(self, part: str | bytes) -> None:
+        """Append to the string."""
+        self._patch(None, part)
+
+    def set_range(self, offset: int, part: str | bytes) -> None:
+        """Overwrite the string from `offset` on. A shorter string is padded with NUL first."""
+        if not 0 <= checked_integer(offset, "an offset") <= MAX_OFFSET:
+            raise refusal(offset, "an offset", f"0 to {MAX_OFFSET:,}")
+        self._patch(offset, part)
+
+    def clear(self) -> None:
+        """Remove the value. Concurrent assignments and edits stay."""
+        self._reset()
+
+    def _patch(self, offset: int | None, part: str | bytes) -> None:
+        if type(part) is not bytes:
+            part = checked_text(part, "part of a string")
+        value = self.value
+        if value is not None and type(value) is not type(part):
+            raise refusal(part, f"written into a value of type {type(value).__name__}", "set() to replace the value")
+        self._document.write(self._path, (PATCH, (offset, part)))
 
 
 def _widened(value: Any) -> Any:

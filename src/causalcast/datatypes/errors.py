@@ -12,7 +12,7 @@ class WrongTypeError(CausalcastError, TypeError):
 
 
 class BatchError(CausalcastError, RuntimeError):
-    """A batch that gave up control before its end, or a replica used from another thread; the batch was undone."""
+    """A batch that gave up control before its end, or in which an inner batch failed; it was undone."""
 
 
 class TokenError(CausalcastError, ValueError):
@@ -21,6 +21,16 @@ class TokenError(CausalcastError, ValueError):
 
 class FormatError(CausalcastError, ValueError):
     """A state or a batch that is damaged or of another version; none of it was applied."""
+
+
+class VersionError(FormatError):
+    """A state or a batch in a format that this release does not read."""
+
+    def __init__(self, subject: str, found: int, known: int) -> None:
+        super().__init__(
+            f"{subject} has format version {found}, but this release of causalcast reads version {known}; "
+            "run the release that wrote it, or a later one"
+        )
 
 
 class HistoryError(CausalcastError, LookupError):

@@ -164,13 +164,11 @@ class Timeline(msgspec.Struct, array_like=True):
 
     def context(self, tag: Tag, clock: int, epoch: int) -> Context:
         """The context of a delivered batch."""
-        # An origin that the tag's roster lacks is forgotten, so all its batches are stable and seen.
-        slots, counts, seen = tag.roster.slots, tag.counts, self.seen
-        missed = {
-            origin: counts[slots[origin]]
-            for origin in self.recent
-            if origin in slots and counts[slots[origin]] < seen[origin]
-        }
+        missed = {}
+        for origin in self.recent:
+            if origin != tag.origin and not tag.saw((origin, self.seen[origin])):
+                slot = tag.roster.slots.get(origin)
+                missed[origin] = 0 if slot is None else tag.counts[slot]
         return Context(tag.origin, tag.counter, clock, epoch, missed)
 
     def record(self, context: Context) -> None:

@@ -1,0 +1,53 @@
+"""A batch as a message: a marker, a version, a checksum, and MessagePack."""
+
+from __future__ import annotations
+
+import zlib
+from typing import Annotated, Any
+
+import msgspec
+
+from causalcast.datatypes.base import encode
+from causalcast.datatypes.errors import FormatError, VersionError
+from causalcast.datatypes.timeline import MAX_CLOCK, MAX_EPOCH
+from causalcast.datatypes.values import MAX_DEPTH
+
+VERSION = 1
+"""Of batches and stored states. A new type or operation needs a new version."""
+
+_MARKER = b"\xc1DT"  # neither UTF-8 nor MessagePack begins with 0xC1
+_PREFIX = _MARKER + bytes([VERSION])
+_BODY_AT = len(_PREFIX) + 4
+
+
+class Batch(msgspec.Struct, array_like=True, gc=False):
+    """The operations of one message, grouped by the value that they change."""
+
+    clock: Annotated[int, msgspec.Meta(ge=0, le=MAX_CLOCK // 2)]
+    epoch: Annotated[int, msgspec.Meta(ge=0, le=MAX_EPOCH // 2)]
+    serial: int
+    """The next number that the author gives to an element of a sequence."""
+    steps: list[tuple[Annotated[tuple[str, ...], msgspec.Meta(max_length=MAX_DEPTH)], list[Any]]]
+
+    def payload(self) -> bytes:
+        """The message."""
+        body = encode(self)
+        return _PREFIX + zlib.crc32(body).to_bytes(4) + body
+
+
+_decode = msgspec.msgpack.Decoder(Batch).decode
+
+
+def parse(payload: bytes) -> Batch:
+    """The batch in a message. Raises `FormatError`."""
+    if not payload.startswith(_PREFIX):
+        if payload.startswith(_MARKER) and len(payload) >= len(_PREFIX):
+            raise VersionError("a batch", payload[len(_MARKER)], VERSION)
+        raise FormatError(f"the message {payload[:20]!r} is not a batch; only replicas may send in this group")
+    body = payload[_BODY_AT:]
+    if zlib.crc32(body).to_bytes(4) != payload[len(_PREFIX) : _BODY_AT]:
+        raise FormatError(f"a batch of {len(payload):,} bytes is cut short or damaged; check the member that sent it")
+    try:
+        return _decode(body)
+    except (ValueError, RecursionError, msgspec.DecodeError) as error:
+        raise FormatError(f"a batch is malformed ({error}); check the member that sent it") from None

@@ -1,0 +1,137 @@
+"""A table of replicated values by key: the common part of maps and sorted sets."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Self
+
+import msgspec
+
+from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
+
+if TYPE_CHECKING:
+    from causalcast.datatypes.timeline import Context
+
+PACKED_BYTES = 4096
+"""A larger container stays unpacked, however few its entries."""
+
+_decode = msgspec.msgpack.Decoder(tuple[dict[str, bytes], dict[str, bytes]]).decode
+
+
+class Container(DataType):
+    """Values by key; a reset of the container is a reset of each.
+
+    Small values that are not in use are kept as bytes, a fraction of the size of their objects. Methods recurse into
+    inner containers, which `MAX_DEPTH` bounds.
+    """
+
+    plain: dict[str, DataType | bytes] = msgspec.field(default_factory=dict)
+    """The settled values. None of them is empty."""
+    tagged: dict[str, DataType | bytes] = msgspec.field(default_factory=dict)
+    opened: set[str] = msgspec.field(default_factory=set)
+    """The keys unpacked since the last `compact`."""
+
+    def kind(self, key: str) -> type[DataType]:
+        """The type of the value at a key."""
+        raise NotImplementedError
+
+    def holds(self, key: str) -> bool:
+        """Whether a key has any state, visible or not."""
+        return key in self.tagged or key in self.plain
+
+    def shows(self, key: str) -> bool:
+        """Whether a key has a value that is not empty."""
+        return key in self.plain or (key in self.tagged and self.peek(key).exists())
+
+    def shown(self) -> list[str]:
+        """The keys of the values that are not empty."""
+        return [*self.plain, *filter(self.shows, self.tagged)]
+
+    def peek(self, key: str) -> Any:
+        """The value at a key, for reading only; an empty one if there is none."""
+        table = self.tagged if key in self.tagged else self.plain
+        value = table.get(key)
+        if value is None:
+            return self.kind(key)()
+        if isinstance(value, bytes):
+            value = self.kind(key).load(value)
+            if not value.compact():
+                table[key] = value
+        return value
+
+    def open(self, key: str) -> Any:
+        """The value at a key, created if necessary. It may be changed until the next reset, `settle` or `compact`."""
+        value = self.tagged.get(key)
+        if value is None:
+            value = self.plain.pop(key, None)
+            if value is None:
+                value = self.kind(key)()
+        if isinstance(value, bytes):
+            value = self.kind(key).load(value)
+        self.tagged[key] = value
+        self.opened.add(key)
+        return value
+
+    def drop(self, key: str) -> None:
+        """Forget all state of a key."""
+        self.plain.pop(key, None)
+        self.tagged.pop(key, None)
+        self.opened.discard(key)
+
+    def observed(self) -> Any:
+        return {key: observed for key in self.tagged if (observed := self.peek(key).observed())} or None
+
+    def reset(self, observed: Any, context: Context) -> None:
+        for key in [*self.plain, *self.tagged]:
+            self.reset_key(key, observed.get(key) if observed else None, context)
+
+    def reset_key(self, key: str, observed: Any, context: Context) -> None:
+        """Reset the value at a key, and free it if nothing is left."""
+        if key in self.tagged or (key in self.plain and self.kind(key).positional):
+            value = self.open(key)
+            value.reset(observed, context)
+            if value.exists() or not value.settle(context.horizon):
+                return
+        self.drop(key)
+
+    def settle(self, horizon: int) -> bool:
+        for key in list(self.tagged):
+            self.settle_key(key, horizon)
+        return not self.tagged
+
+    def settle_key(self, key: str, horizon: int) -> None:
+        """Settle the value at a key of `tagged`."""
+        value = self.peek(key)
+        if not value.settle(horizon):
+            return
+        self.drop(key)
+        if value.exists():
+            self.plain[key] = value.dump() if value.compact() else value
+        if not self.tagged:
+            self.tagged, self.opened = {}, set()  # deletions alone never shrink them
+
+    def exists(self) -> bool:
+        return bool(self.plain) or any(map(self.shows, self.tagged))
+
+    def compact(self) -> bool:
+        for key in self.opened:
+            value = self.tagged[key]
+            if not isinstance(value, bytes) and value.compact():
+                self.tagged[key] = value.dump()
+        self.opened.clear()
+        if len(self.plain) + len(self.tagged) > PACKED_ENTRIES:
+            return False
+        values = (*self.plain.values(), *self.tagged.values())
+        return sum(len(value) if isinstance(value, bytes) else PACKED_BYTES for value in values) < PACKED_BYTES
+
+    def dump(self) -> bytes:
+        return encode(
+            [
+                {key: value if isinstance(value, bytes) else value.dump() for key, value in table.items()}
+                for table in (self.plain, self.tagged)
+            ]
+        )
+
+    @classmethod
+    def load(cls, data: bytes) -> Self:
+        tables: tuple[Any, Any] = _decode(data)
+        return cls(*tables)

@@ -1,0 +1,287 @@
+"""One member's copy of all named values, without I/O: batches go out, batches and stability come in.
+
+An operation is applied at once, so that a batch reads its own writes, and gets its tag when the batch is sent. That
+tag must cover exactly what the operation saw. So anything else that reaches the document while a batch is open
+undoes the batch first.
+"""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Protocol
+
+from causalcast.datatypes.batch import Batch, parse
+from causalcast.datatypes.changes import ChangeRecorder
+from causalcast.datatypes.errors import BatchError, FormatError, VersionError
+from causalcast.datatypes.map import Map
+from causalcast.datatypes.storage import Storage, top_keys
+from causalcast.model import Dot
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, MutableMapping
+
+    from causalcast.datatypes.base import DataType
+    from causalcast.datatypes.changes import Change
+    from causalcast.datatypes.shared import Path
+    from causalcast.datatypes.timeline import Context
+    from causalcast.model import ProcessId, RawDot, Tag
+
+SETTLED_AT_ONCE = 2000
+"""Top-level values that one call of `tidy` settles."""
+UNPACKED_OPERATIONS = 8192
+"""Values are packed again after so many operations."""
+
+
+class Host(Protocol):
+    """The document's way to the outside."""
+
+    def now_us(self) -> int:
+        """Wall time in microseconds."""
+
+    def check_read(self) -> None:
+        """Raise if the caller may not use the document."""
+
+    def check_write(self) -> None:
+        """Raise if a batch could not be sent now; this spares undoing it."""
+
+    def send(self, payload: bytes, /) -> None:
+        """Broadcast at once, after all that was received and nothing else; or raise, having sent nothing."""
+
+
+class _Draft:
+    """A batch of this member that is not sent yet."""
+
+    __slots__ = ("batch", "context", "ended", "recorder", "targets")
+
+    def __init__(self, context: Context, recorder: ChangeRecorder | None) -> None:
+        self.context = context
+        self.batch = Batch(context.clock, context.epoch, 0, [])
+        self.recorder = recorder
+        self.targets: dict[Path, tuple[DataType, list[Any]]] = {}
+        """The open values with their operations since the last removal; those on different values commute."""
+        self.ended = False
+
+
+class Document:
+    """The values in `rows`, which it keeps up to date. Raises `FormatError` if they are no replica's state."""
+
+    def __init__(self, origin: ProcessId, rows: MutableMapping[str, bytes], host: Host, history: int = 0) -> None:
+        self.origin = origin
+        self.storage = Storage(rows, history)
+        self.root = self.storage.root
+        self.timeline = self.storage.timeline
+        self.on_change: Callable[[Change], None] | None = None
+        self._host = host
+        self._draft: _Draft | None = None
+        self._callers_draft: ContextVar[_Draft | None] = ContextVar("batch", default=None)
+        self._settled_to: int | None = None
+        self._unsettled: list[str] = []
+        self._operations = 0
+
+    @property
+    def in_batch(self) -> bool:
+        """Whether the caller is inside a batch."""
+        return self._current() is not None
+
+    def read(self, path: Path) -> Any:
+        """The state at a path, for reading only."""
+        draft = self._callers_draft.get()
+        if draft is None or draft is not self._draft:
+            self._current()
+        elif (target := draft.targets.get(path)) is not None:
+            return target[0]
+        value = self.root
+        for key in path:
+            value = value.peek(key)
+        return value
+
+    def write(self, path: Path, operation: Any) -> None:
+        """Apply an operation in the caller's batch, or in one of its own."""
+        draft = self._callers_draft.get()
+        alone = draft is None or draft is not self._draft
+        if draft is None or alone:
+            self._current()
+            draft = self._begin()
+        value, operations = draft.targets.get(path) or self._open(draft, path)
+        operations.append(operation)
+        value.apply(operation, draft.context)
+        if alone:
+            self._commit(draft)
+
+    def reset(self, path: Path) -> None:
+        """Remove what is at a path, in the caller's batch or in one of its own."""
+        parent = self.read(path[:-1])
+        if not parent.holds(path[-1]):
+            return
+        draft = self._draft or self._begin()
+        if not draft.batch.steps:
+            self._host.check_write()
+        operations = [(path[-1], parent.peek(path[-1]).observed())]
+        draft.targets.clear()
+        draft.batch.steps.append((path[:-1], operations))
+        self._apply(path[:-1], operations, draft.context, draft.recorder)
+        if draft is not self._draft:
+            self._commit(draft)
+
+    def reserve(self, count: int) -> int:
+        """The first of `count` numbers that this member has never given to an element."""
+        first = self.storage.serial
+        self.storage.serial = first + count
+        return first
+
+    @contextmanager
+    def batch(self) -> Iterator[None]:
+        """Send the operations of the block as one message, or undo them. An inner batch is part of the outer one."""
+        outer = self._current()
+        draft = self._draft = outer or self._begin()
+        before = self._callers_draft.set(draft)
+        try:
+            yield
+            self._current()
+        except BaseException:
+            if draft is self._draft:
+                self.interrupt()
+            raise
+        finally:
+            draft.ended = outer is None
+            self._callers_draft.reset(before)
+        if outer is None:
+            self._draft = None
+            if draft.batch.steps:
+                self._commit(draft)
+
+    def interrupt(self) -> None:
+        """Undo the open batch, if there is one. Its owner gets `BatchError`."""
+        if self._draft is not None:
+            draft, self._draft = self._draft, None
+            self._undo(top_keys(draft.batch))
+
+    def receive(self, tag: Tag, payload: bytes) -> None:
+        """Apply another member's batch.
+
+        Raises `FormatError` with no value changed. A malformed message counts as an empty batch, as it does at every
+        member. After a `VersionError` the document must not go on, since other members may have applied the batch.
+        """
+        self.interrupt()
+        recorder = ChangeRecorder() if self.on_change else None
+        try:
+            batch = parse(payload)
+            context = self.timeline.context(tag, batch.clock, batch.epoch)
+            self._apply_whole(batch, context, recorder)
+        except VersionError:
+            raise
+        except FormatError:
+            empty = Batch(0, self.timeline.recent.get(tag.origin, 0), 0, [])
+            self.storage.append(self.timeline.context(tag, empty.clock, empty.epoch), empty, empty.payload())
+            raise
+        self._record(context, batch, payload, recorder)
+
+    def stable(self, dot: RawDot) -> bool:
+        """Note that a batch is stable, and return whether `tidy` may have new work."""
+        self.interrupt()
+        return self.timeline.stable(dot)
+
+    def tidy(self) -> bool:
+        """Settle some values, and return whether more can be settled now. Sends an empty batch if the epoch needs one.
+
+        Call it some time after anything has happened. Raises what the host's `send` raises.
+        """
+        self.interrupt()
+        root, horizon = self.root, self.timeline.horizon
+        if not self._unsettled and self._settled_to != horizon:
+            self._settled_to, self._unsettled = horizon, list(root.tagged)
+        for key in self._unsettled[-SETTLED_AT_ONCE:]:
+            if key in root.tagged:
+                root.settle_key(key, horizon)
+                if not isinstance(root.tagged.get(key), bytes):
+                    self.storage.settled(key)
+        del self._unsettled[-SETTLED_AT_ONCE:]
+        self.storage.checkpoint_if_due(at_rest=not root.tagged)
+        if self._unsettled or self._settled_to != horizon:
+            return True
+        if root.tagged and self.timeline.idle:
+            self._commit(self._begin())
+        return False
+
+    def _current(self) -> _Draft | None:
+        """The caller's open batch. That of anybody else is undone, so that no part of it is seen."""
+        self._host.check_read()
+        draft = self._callers_draft.get()
+        if draft is None or draft.ended:  # a task started inside a batch inherits the variable
+            self.interrupt()
+            return None
+        if draft is not self._draft:
+            raise BatchError(
+                "the batch was undone, because it awaited or an inner batch failed; "
+                "await before or after the batch, and let errors of inner batches pass"
+            )
+        return draft
+
+    def _begin(self) -> _Draft:
+        context = self.timeline.begin(self.origin, self._host.now_us())
+        return _Draft(context, ChangeRecorder() if self.on_change else None)
+
+    def _open(self, draft: _Draft, path: Path) -> tuple[DataType, list[Any]]:
+        if not draft.batch.steps:
+            self._host.check_write()
+        value = self.root
+        for key in path:
+            value.require(key)
+            value = value.open(key)
+        operations: list[Any] = []
+        draft.batch.steps.append((path, operations))
+        draft.targets[path] = value, operations
+        if draft.recorder:
+            draft.recorder.writing(path, value)
+        return value, operations
+
+    def _commit(self, draft: _Draft) -> None:
+        draft.batch.serial = self.storage.serial
+        try:
+            payload = draft.batch.payload()
+            self._host.send(payload)
+        except BaseException:
+            self._undo(top_keys(draft.batch))
+            raise
+        self._record(draft.context, draft.batch, payload, draft.recorder)
+
+    def _undo(self, keys: set[str]) -> None:
+        self.storage.restore(keys)
+        self._settled_to = None
+
+    def _apply_whole(self, batch: Batch, context: Context, recorder: ChangeRecorder | None) -> None:
+        keys: set[str] = set()
+        try:
+            keys = top_keys(batch)
+            for path, operations in batch.steps:
+                self._apply(path, operations, context, recorder)
+        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
+            self._undo({key for key in keys if isinstance(key, str)})
+            raise FormatError(
+                f"batch {context.origin}:{context.counter} has an operation that no replica sends ({error!r:.120}); "
+                "check that member"
+            ) from error
+
+    def _apply(self, path: Path, operations: list[Any], context: Context, recorder: ChangeRecorder | None) -> None:
+        value = self.root.descend(path)
+        if type(value) is Map:
+            ((key, _),) = operations
+            if recorder:
+                recorder.removing((*path, key), value)
+        elif recorder:
+            recorder.writing(path, value)
+        for operation in operations:
+            value.apply(operation, context)
+
+    def _record(self, context: Context, batch: Batch, payload: bytes, recorder: ChangeRecorder | None) -> None:
+        self.storage.append(context, batch, payload)
+        for _, operations in batch.steps:
+            self._operations += len(operations)
+        if self._operations >= UNPACKED_OPERATIONS:
+            self._operations = 0
+            self.root.compact()
+        if recorder and batch.steps:
+            change = recorder.finish(Dot(context.origin, context.counter), local=context.origin == self.origin)
+            if self.on_change:
+                self.on_change(change)

@@ -1,0 +1,233 @@
+"""The map of named values of any type, with observed reset."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, ClassVar
+
+from causalcast.datatypes.cell import Cell, SharedCell
+from causalcast.datatypes.container import Container
+from causalcast.datatypes.counter import Counter, SharedCounter
+from causalcast.datatypes.errors import WrongTypeError
+from causalcast.datatypes.flag import DisableWinsFlag, EnableWinsFlag, SharedFlag
+from causalcast.datatypes.register import MultiValueRegister, Register, SharedMultiValueRegister, SharedRegister
+from causalcast.datatypes.sequence import Sequence, SharedSequence, SharedText, Text
+from causalcast.datatypes.sets import AddWinsSet, GrowOnlySet, RemoveWinsSet, SharedGrowOnlySet, SharedSet
+from causalcast.datatypes.shared import Shared
+from causalcast.datatypes.sorted_set import SharedSortedSet, SortedSet
+from causalcast.datatypes.values import MAX_DEPTH, checked_text, refusal
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from causalcast.datatypes.base import DataType
+    from causalcast.datatypes.shared import Path
+    from causalcast.datatypes.timeline import Context
+
+
+class Map(Container):
+    """Each field is its type's value over the operations there that no removal, of it or of a map above, has seen.
+
+    Empty fields are not shown. A field is a name and a type, as in Riak and AntidoteDB: members that create one name
+    concurrently with different types lose nothing, and the name shows the type that is first in `TYPES`.
+
+    The map's own operation is the removal `(key, observed)`, at the cost of what it removes.
+    """
+
+    code: ClassVar[str] = "m"
+    title: ClassVar[str] = "map"
+    positional: ClassVar[bool] = True
+
+    codes: str | None = None
+    """The types that may occur here, in the order of `TYPES`; found at the first query. Most maps have one or two."""
+
+    def kind(self, key: str) -> type[DataType]:
+        return TYPES[key[0]]
+
+    def open(self, key: str) -> Any:
+        if self.codes is not None and key[0] not in self.codes:
+            self.codes = None
+        return Container.open(self, key)
+
+    def descend(self, path: Path) -> Any:
+        """Open the value at a path below this map."""
+        value: Any = self
+        for key in path:
+            value = value.open(key)
+        return value
+
+    def apply(self, operation: Any, context: Context) -> None:
+        self.reset_key(operation[0], operation[1], context)
+
+    def shown_key(self, name: str) -> str | None:
+        """The key of the value that a name shows."""
+        if self.codes is None:
+            found = {key[0] for table in (self.plain, self.tagged) for key in table}
+            self.codes = "".join(filter(found.__contains__, TYPES))
+        for code in self.codes:
+            if self.shows(code + name):
+                return code + name
+        return None
+
+    def require(self, key: str) -> None:
+        """Raise `WrongTypeError` if the key's name has a value, but none of the key's type."""
+        if self.codes == key[0] or self.shows(key):
+            return
+        if (other := self.shown_key(key[1:])) is not None:
+            raise WrongTypeError(
+                f"{key[1:]!r:.80} has the type {self.kind(other).title}, not {self.kind(key).title}; "
+                "delete it first, or use another name"
+            )
+
+    def names(self) -> list[str]:
+        """The names that show a value, sorted."""
+        return sorted({key[1:] for key in self.shown()})
+
+    def read(self) -> dict[str, Any]:
+        return {name: self.peek(key).read() for name in self.names() if (key := self.shown_key(name))}
+
+
+TYPES: dict[str, type[DataType]] = {
+    kind.code: kind
+    for kind in (
+        Map,
+        Text,
+        Sequence,
+        SortedSet,
+        AddWinsSet,
+        RemoveWinsSet,
+        GrowOnlySet,
+        MultiValueRegister,
+        Register,
+        Cell,
+        Counter,
+        EnableWinsFlag,
+        DisableWinsFlag,
+    )
+}
+
+
+class SharedMap(Shared[Map]):
+    """Named values of any type. A value exists from its first write until it is empty or deleted.
+
+    `map[name]` reads any value, `map[name] = value` assigns a register, and `del map[name]` removes what this member
+    has seen of any value. The methods named after types return handles; they, and writes through older handles,
+    raise `WrongTypeError` if the name holds another type.
+    """
+
+    __slots__ = ()
+
+    @property
+    def value(self) -> dict[str, Any]:
+        """A copy of all values as plain data, sorted by name."""
+        return self._state().read()
+
+    def __contains__(self, name: object) -> bool:
+        return isinstance(name, str) and self._state().shown_key(name) is not None
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.keys())
+
+    def __len__(self) -> int:
+        return len({key[1:] for key in self._state().shown()})
+
+    def __bool__(self) -> bool:
+        return self._state().exists()
+
+    def __getitem__(self, name: str) -> Any:
+        state = self._state()
+        key = state.shown_key(checked_text(name, "a name"))
+        if key is None:
+            raise KeyError(name)
+        return state.peek(key).read()
+
+    def __setitem__(self, name: str, value: object) -> None:
+        self.register(name).set(value)
+
+    def __delitem__(self, name: str) -> None:
+        if name not in self:
+            raise KeyError(name)
+        self.discard(name)
+
+    def get(self, name: str, default: Any = None) -> Any:
+        """The plain value of a name, or `default`."""
+        try:
+            return self[name]
+        except KeyError:
+            return default
+
+    def keys(self) -> list[str]:
+        """The names, sorted."""
+        return self._state().names()
+
+    def items(self) -> list[tuple[str, Any]]:
+        """The names with their plain values."""
+        return list(self.value.items())
+
+    def discard(self, name: str) -> None:
+        """Remove a value of any type, if there is one. Concurrent operations on it stay."""
+        name, state = checked_text(name, "a name"), self._state()
+        self._remove([code + name for code in TYPES if state.holds(code + name)])
+
+    def clear(self) -> None:
+        """Remove all values. Concurrent operations stay."""
+        if self._path:
+            self._reset()
+        else:
+            state = self._state()
+            self._remove([*state.plain, *state.tagged])
+
+    def flag(self, name: str, *, disable_wins: bool = False) -> SharedFlag:
+        """A boolean. An enable wins over a concurrent disable, unless `disable_wins`."""
+        return SharedFlag(self._document, self._field(DisableWinsFlag if disable_wins else EnableWinsFlag, name))
+
+    def counter(self, name: str) -> SharedCounter:
+        """An integer that can be incremented, decremented and reset."""
+        return SharedCounter(self._document, self._field(Counter, name))
+
+    def register(self, name: str) -> SharedRegister:
+        """A plain value; the last writer wins."""
+        return SharedRegister(self._document, self._field(Register, name))
+
+    def multi_value_register(self, name: str) -> SharedMultiValueRegister:
+        """A plain value; concurrent assignments are all kept."""
+        return SharedMultiValueRegister(self._document, self._field(MultiValueRegister, name))
+
+    def cell(self, name: str) -> SharedCell:
+        """A number or string that can be both assigned and edited."""
+        return SharedCell(self._document, self._field(Cell, name))
+
+    def set(self, name: str, *, remove_wins: bool = False) -> SharedSet:
+        """A set. An add wins over a concurrent removal, unless `remove_wins`."""
+        return SharedSet(self._document, self._field(RemoveWinsSet if remove_wins else AddWinsSet, name))
+
+    def grow_only_set(self, name: str) -> SharedGrowOnlySet:
+        """A set without removals."""
+        return SharedGrowOnlySet(self._document, self._field(GrowOnlySet, name))
+
+    def sorted_set(self, name: str) -> SharedSortedSet:
+        """Strings ordered by their scores."""
+        return SharedSortedSet(self._document, self._field(SortedSet, name))
+
+    def sequence(self, name: str) -> SharedSequence:
+        """A list of plain values."""
+        return SharedSequence(self._document, self._field(Sequence, name))
+
+    def text(self, name: str) -> SharedText:
+        """A string for collaborative editing."""
+        return SharedText(self._document, self._field(Text, name))
+
+    def map(self, name: str) -> SharedMap:
+        """A map within this one."""
+        if len(self._path) + 1 >= MAX_DEPTH:
+            raise refusal(name, "a map here", f"at most {MAX_DEPTH} levels of maps")
+        return SharedMap(self._document, self._field(Map, name))
+
+    def _field(self, kind: type[DataType], name: str) -> Path:
+        key = kind.code + checked_text(name, "a name")
+        self._document.read(self._path).require(key)
+        return (*self._path, key)
+
+    def _remove(self, keys: list[str]) -> None:
+        with self._document.batch():
+            for key in keys:
+                self._document.reset((*self._path, key))

@@ -1,0 +1,103 @@
+"""Registers of any plain value: last writer wins, or all concurrent values."""
+
+from __future__ import annotations
+
+from bisect import insort
+from typing import TYPE_CHECKING, Any, ClassVar
+
+import msgspec
+
+from causalcast.datatypes.base import DataType
+from causalcast.datatypes.cell import Cell
+from causalcast.datatypes.shared import Shared
+from causalcast.datatypes.timeline import Stamp, epoch_of
+from causalcast.datatypes.values import pack, unpack
+
+if TYPE_CHECKING:
+    from causalcast.datatypes.timeline import Context
+
+
+class Register(Cell):
+    """A cell of assignments only: of those that no assignment or reset has seen, the last in arbitration order.
+
+    The others stay until they are settled, since a reset may have seen the winner alone.
+    """
+
+    code: ClassVar[str] = "r"
+    title: ClassVar[str] = "register"
+
+    def apply(self, operation: bytes, context: Context) -> None:
+        self.assign(operation, None, context)
+
+    def read(self) -> Any:
+        return None if self.value is None else unpack(self.value)
+
+
+class MultiValueRegister(DataType):
+    """The value is all assignments that no assignment or reset has seen, in arbitration order: one a member at most."""
+
+    code: ClassVar[str] = "v"
+    title: ClassVar[str] = "multi-value register"
+
+    plain: list[bytes] = msgspec.field(default_factory=list)
+    tagged: list[tuple[Stamp, bytes]] = msgspec.field(default_factory=list)
+
+    def apply(self, operation: bytes, context: Context) -> None:
+        self.reset(None, context)
+        insort(self.tagged, (context.stamp, operation))
+
+    def reset(self, observed: None, context: Context) -> None:
+        self.plain = []
+        self.tagged = [entry for entry in self.tagged if not context.saw(entry[0])]
+
+    def settle(self, horizon: int) -> bool:
+        if self.tagged and all(epoch_of(stamp) <= horizon for stamp, _ in self.tagged):
+            self.plain, self.tagged = [value for _, value in self.tagged], []
+        return not self.tagged
+
+    def read(self) -> list[Any]:
+        return [unpack(value) for value in self.plain or [value for _, value in self.tagged]]
+
+    def exists(self) -> bool:
+        return bool(self.plain or self.tagged)
+
+    def compact(self) -> bool:
+        return True
+
+
+class SharedRegister(Shared[Register]):
+    """A plain value that is replaced as a whole. Of concurrent assignments the last by the hybrid clock counts."""
+
+    __slots__ = ()
+
+    @property
+    def value(self) -> Any:
+        """A copy of the value, or None."""
+        return self._state().read()
+
+    def set(self, value: object) -> None:
+        """Assign None, a bool, int, float, str or bytes, or lists and dicts of these."""
+        self._document.write(self._path, pack(value))
+
+    def clear(self) -> None:
+        """Remove the value. A concurrent assignment stays."""
+        self._reset()
+
+
+class SharedMultiValueRegister(Shared[MultiValueRegister]):
+    """A register that keeps all concurrent assignments until the application replaces them."""
+
+    __slots__ = ()
+
+    @property
+    def value(self) -> list[Any]:
+        """The concurrent values, the latest last."""
+        return self._state().read()
+
+    def set(self, value: object) -> None:
+        """Replace all values seen here by one."""
+        self._document.write(self._path, pack(value))
+
+    def clear(self) -> None:
+        """Remove all values seen here."""
+        self._reset()

@@ -1,0 +1,142 @@
+"""The elements of a sequence in runs, found by position or by identifier in O(log runs)."""
+
+from __future__ import annotations
+
+from bisect import bisect_right, insort
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+FANOUT = 24
+"""The most children of a node of the B-tree."""
+PAGE = 256
+"""Identifiers are indexed in pages of so many numbers. No run crosses a page, which bounds the cost of an edit."""
+
+_start = attrgetter("start")
+_size = attrgetter("size")
+
+
+class Run:
+    """Adjacent elements with the identifiers (author, start) to (author, end - 1).
+
+    A deleted run has `size` 0, and the epoch of its deletion as its `content`.
+    """
+
+    __slots__ = ("author", "content", "end", "next", "parent", "previous", "size", "start")
+
+    next: Run
+    previous: Run
+    parent: Node
+
+    def __init__(self, author: str, start: int, end: int, content: Any, size: int) -> None:
+        self.author = author
+        self.start = start
+        self.end = end
+        self.content = content
+        self.size = size
+
+
+class Node:
+    """A node of the B-tree; `size` counts the visible elements below it."""
+
+    __slots__ = ("children", "parent", "size")
+
+    def __init__(self, children: list[Any], parent: Node | None) -> None:
+        self.children = children
+        self.parent = parent
+        self.size: int = sum(map(_size, children))
+        for child in children:
+            child.parent = self
+
+
+class Runs:
+    """A ring of runs through the empty `head`, under a counted B-tree."""
+
+    __slots__ = ("head", "pages", "root")
+
+    def __init__(self) -> None:
+        self.head = Run("", 0, 1, None, 0)
+        self.head.next = self.head.previous = self.head
+        self.root = Node([self.head], None)
+        self.pages: dict[tuple[str, int], list[Run]] = {("", 0): [self.head]}
+
+    def __iter__(self) -> Iterator[Run]:
+        run = self.head.next
+        while run is not self.head:
+            yield run
+            run = run.next
+
+    def at(self, index: int) -> tuple[Run, int]:
+        """The run of the visible element at `index`, which must exist, and its offset there."""
+        node: Any = self.root
+        while type(node) is Node:
+            children = node.children
+            for node in children:
+                if index < node.size:
+                    break
+                index -= node.size
+        return node, index
+
+    def index(self, run: Run) -> int:
+        """The number of visible elements before a run."""
+        index = 0
+        node: Run | Node = run
+        while (parent := node.parent) is not None:
+            index += sum(map(_size, parent.children[: parent.children.index(node)]))
+            node = parent
+        return index
+
+    def find(self, author: str, number: int) -> Run:
+        """The run of an element. Raises `KeyError`."""
+        page = self.pages[author, number // PAGE]
+        run = page[-1]
+        if number < run.start:
+            run = page[bisect_right(page, number, key=_start) - 1]
+        if not run.start <= number < run.end:
+            raise KeyError((author, number))
+        return run
+
+    def link(self, previous: Run, run: Run) -> None:
+        """Put `run` after `previous`. Its size must be 0, or have been taken from `previous`."""
+        run.previous, run.next = previous, previous.next
+        run.next.previous = previous.next = run
+        page = self.pages.setdefault((run.author, run.start // PAGE), [])
+        if page and run.start < page[-1].start:
+            insort(page, run, key=_start)
+        else:
+            page.append(run)
+        node = run.parent = previous.parent
+        node.children.insert(node.children.index(previous) + 1, run)
+        while len(node.children) > FANOUT:
+            parent = node.parent
+            if parent is None:
+                parent = self.root = Node([node], None)
+            sibling = Node(node.children[FANOUT // 2 :], parent)
+            del node.children[FANOUT // 2 :]
+            node.size -= sibling.size
+            parent.children.insert(parent.children.index(node) + 1, sibling)
+            node = parent
+
+    def unlink(self, run: Run) -> None:
+        """Free a deleted run."""
+        run.previous.next, run.next.previous = run.next, run.previous
+        key = run.author, run.start // PAGE
+        self.pages[key].remove(run)
+        if not self.pages[key]:
+            del self.pages[key]
+        node = run.parent
+        node.children.remove(run)
+        while not node.children and node.parent is not None:
+            node.parent.children.remove(node)
+            node = node.parent
+
+
+def resize(run: Run, change: int) -> None:
+    """Change the number of visible elements of a linked run."""
+    run.size += change
+    node: Node | None = run.parent
+    while node is not None:
+        node.size += change
+        node = node.parent

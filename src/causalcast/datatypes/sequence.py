@@ -1,0 +1,347 @@
+"""Sequences and texts."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from itertools import islice
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Self, TypeAlias
+
+import msgspec
+
+from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
+from causalcast.datatypes.runs import PAGE, Run, Runs, resize
+from causalcast.datatypes.shared import Shared
+from causalcast.datatypes.timeline import MAX_EPOCH, Stamp, epoch_of
+from causalcast.datatypes.values import checked_integer, checked_text, pack, refusal, unpack
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from causalcast.datatypes.timeline import Context
+
+Span: TypeAlias = tuple[str, int, int]
+"""An author, and the first and the end of a range of its numbers."""
+Insert: TypeAlias = tuple[int, Stamp, bool, str, int]
+"""An unsettled insert: its first number, its stamp, whether it is a right child, and its parent's identifier."""
+
+_first = itemgetter(0)
+_decode = msgspec.msgpack.Decoder(tuple[list[tuple[str, int, int, Any]], dict[str, list[Insert]]]).decode
+
+
+class Edit(NamedTuple):
+    """A change to a sequence or text: `value[position : position + deleted] = inserted`."""
+
+    position: int
+    deleted: int
+    inserted: Any
+
+
+class Sequence(DataType):
+    """The value is the elements that no deletion names and no reset has seen, in the order of a tree.
+
+    Each element is the left or right child of a neighbour that was visible to its author, or a right child of the
+    root. The order is: left children, the element, right children. A run typed forward or backward is one subtree,
+    so concurrent runs do not interleave, as in Fugue (Weidner and Kleppmann 2023). Of two siblings the later in
+    arbitration order is nearer to the parent, as in RGA (Roh et al. 2011). An insert therefore lands next to its parent
+    and passes concurrent inserts only: settled elements need no tree, and settled deletions no tombstone.
+
+    An insert is `(number, content, is_right_child, parent's author, parent's number)`, a deletion `(spans,)`. Each
+    costs O(log runs), an insert also O(concurrent inserts at the same spot).
+    """
+
+    code: ClassVar[str] = "s"
+    title: ClassVar[str] = "sequence"
+    positional: ClassVar[bool] = True
+
+    runs: Runs = msgspec.field(default_factory=Runs)
+    inserts: dict[str, list[Insert]] = msgspec.field(default_factory=dict)
+    """By author, in the order of their numbers."""
+    tombstones: dict[int, list[Run]] = msgspec.field(default_factory=dict)
+    """By the epoch of their deletion."""
+    edits: list[Edit] | None = None
+    """Receives the changes by position, while somebody asks for them."""
+
+    @staticmethod
+    def joined(contents: Iterable[Any]) -> Any:
+        """The plain value of the contents of some runs."""
+        return [unpack(item) for content in contents for item in content]
+
+    def insertion(self, index: int, content: Any, author: str, number: int) -> Any:
+        """The operation that inserts at `index`. The parent is the neighbour that the author inserted last."""
+        runs = self.runs
+        left, offset = runs.at(index - 1) if index else (runs.head, 0)
+        parent = left.start + offset
+        if (left.author != author or parent + 1 != number) and index < runs.root.size:
+            if offset + 1 < left.size:
+                right, following = left, parent + 1
+            else:
+                right = left.next if left.next.size else runs.at(index)[0]
+                following = right.start
+            if right.author == author and (left.author != author or following > parent):
+                return number, content, False, author, following
+        return number, content, True, left.author, parent
+
+    def parts(self, start: int, stop: int) -> Iterator[tuple[Run, int, int]]:
+        """The runs of the visible elements from `start` to `stop`, each with its range of offsets."""
+        run = self.runs.head
+        while start < stop:
+            run, offset = (run.next, 0) if run.size and run.next.size else self.runs.at(start)
+            count = min(run.size - offset, stop - start)
+            yield run, offset, offset + count
+            start += count
+
+    def spans(self, start: int, stop: int) -> list[Span]:
+        """The identifiers of the visible elements from `start` to `stop`."""
+        return [(run.author, run.start + low, run.start + high) for run, low, high in self.parts(start, stop)]
+
+    def apply(self, operation: Any, context: Context) -> None:
+        if len(operation) == 1:
+            self._delete(operation[0], context.epoch)
+            return
+        number, content, is_right, author, parent = operation
+        run = self.runs.find(author, parent)
+        boundary = parent + 1 if is_right else parent
+        if boundary == run.start:
+            run = run.previous
+        elif boundary < run.end:
+            self._split(run, boundary)
+        insert = number, context.stamp, is_right, author, parent
+        if context.missed:
+            run = self._pass_later_siblings(run, insert)
+        self.inserts.setdefault(context.origin, []).append(insert)
+        if self.edits is not None:
+            self.edits.append(Edit(self.runs.index(run) + run.size, 0, self.joined([content])))
+        # Within a run each element is the right child of the one before it.
+        continues = run.end == number == parent + 1 and is_right and run.author == author == context.origin
+        done = 0
+        while done < len(content):
+            part = content[done : done + PAGE - number % PAGE]
+            size = len(part)
+            if continues and run.size and number % PAGE:
+                run.content += part
+                run.end += size
+            else:
+                self.runs.link(run, run := Run(context.origin, number, number + size, part, 0))
+            resize(run, size)
+            done += size
+            number += size
+
+    def skip(self, operation: Any, context: Context) -> None:
+        if len(operation) > 1:
+            self.apply(operation, context)
+            self._delete([(context.origin, operation[0], operation[0] + len(operation[1]))], MAX_EPOCH)
+
+    def reset(self, observed: None, context: Context) -> None:
+        first_unseen = {}
+        for author, inserts in self.inserts.items():
+            seen = bisect_right(inserts, False, key=lambda insert: not context.saw(insert[1]))
+            if seen < len(inserts):
+                first_unseen[author] = inserts[seen][0]
+        spans = self.spans(0, self.runs.root.size)
+        self._delete([(by, start, min(end, first_unseen.get(by, end))) for by, start, end in spans], context.epoch)
+
+    def _delete(self, spans: list[Span], epoch: int) -> None:
+        for author, start, end in spans:
+            number = start
+            while number < end:
+                run = self.runs.find(author, number)
+                if run.size:
+                    if run.start < number:
+                        run = self._split(run, number)
+                    if end < run.end:
+                        self._split(run, end)
+                    if self.edits is not None:
+                        self.edits.append(Edit(self.runs.index(run), run.size, self.joined(())))
+                    resize(run, -run.size)
+                    run.content = epoch
+                    self.tombstones.setdefault(epoch, []).append(run)
+                number = run.end
+
+    def settle(self, horizon: int) -> bool:
+        for epoch in [epoch for epoch in self.tombstones if epoch <= horizon]:
+            for run in self.tombstones.pop(epoch):
+                self.runs.unlink(run)
+        for author, inserts in list(self.inserts.items()):
+            del inserts[: bisect_right(inserts, horizon, key=lambda insert: epoch_of(insert[1]))]
+            if not inserts:
+                del self.inserts[author]
+        return not (self.inserts or self.tombstones)
+
+    def read(self) -> Any:
+        return self.joined([run.content for run in self.runs if run.size])
+
+    def exists(self) -> bool:
+        return self.runs.root.size > 0
+
+    def compact(self) -> bool:
+        return self.runs.root.size <= PAGE and not any(islice(self.runs, PACKED_ENTRIES, None))
+
+    def dump(self) -> bytes:
+        return encode(([(run.author, run.start, run.end, run.content) for run in self.runs], self.inserts))
+
+    @classmethod
+    def load(cls, data: bytes) -> Self:
+        stored, inserts = _decode(data)
+        sequence = cls(inserts=inserts)
+        authors: dict[str, str] = {}  # one string for all runs of an author
+        for author, start, end, content in stored:
+            run = Run(authors.setdefault(author, author), start, end, content, 0)
+            sequence.runs.link(sequence.runs.head.previous, run)
+            if isinstance(content, int):
+                sequence.tombstones.setdefault(content, []).append(run)
+            else:
+                resize(run, end - start)
+        return sequence
+
+    def _split(self, run: Run, number: int) -> Run:
+        """Cut a run before `number`, and return the second part."""
+        if run.size:
+            kept = run.size = number - run.start
+            rest = Run(run.author, number, run.end, run.content[kept:], run.end - number)
+            run.content = run.content[:kept]
+        else:
+            rest = Run(run.author, number, run.end, run.content, 0)
+            self.tombstones[run.content].append(rest)
+        run.end = number
+        self.runs.link(run, rest)
+        return rest
+
+    def _pass_later_siblings(self, run: Run, insert: Insert) -> Run:
+        """Move the gap after `run` away from the parent, and return the run before the gap."""
+        passed: set[Insert] = set()
+        if insert[2]:
+            while self._under_later_sibling(run.next.author, run.next.start, insert, passed):
+                run = run.next
+        else:
+            while self._under_later_sibling(run.author, run.end - 1, insert, passed):
+                run = run.previous
+        return run
+
+    def _under_later_sibling(self, author: str, number: int, insert: Insert, passed: set[Insert]) -> bool:
+        # A descendant is later than its ancestor, and what is later than a new insert is concurrent, so unsettled.
+        while inserts := self.inserts.get(author):
+            at = bisect_right(inserts, number, key=_first)
+            ancestor = inserts[at - 1]
+            if not at or ancestor[1] <= insert[1]:
+                break
+            if ancestor in passed or ancestor[2:] == insert[2:]:
+                return True
+            passed.add(ancestor)  # never asked again if the answer turns out to be no
+            author, number = ancestor[3:]
+        return False
+
+
+class Text(Sequence):
+    """A `Sequence` of Unicode code points."""
+
+    code: ClassVar[str] = "t"
+    title: ClassVar[str] = "text"
+
+    @staticmethod
+    def joined(contents: Iterable[Any]) -> str:
+        return "".join(contents)
+
+
+class _SharedRuns(Shared[Sequence]):
+    __slots__ = ()
+
+    def __len__(self) -> int:
+        return self._state().runs.root.size
+
+    def __iter__(self) -> Iterator[Any]:
+        yield from self._state().read()
+
+    def __contains__(self, item: object) -> bool:
+        return item in self._state().read()
+
+    def __getitem__(self, index: int | slice) -> Any:
+        state = self._state()
+        if isinstance(index, slice) and index.step not in (None, 1):
+            return state.read()[index]
+        found = state.joined(run.content[low:high] for run, low, high in state.parts(*_bounds(state, index)))
+        return found if isinstance(index, slice) else found[0]
+
+    def __delitem__(self, index: int | slice) -> None:
+        state = self._state()
+        if spans := state.spans(*_bounds(state, index)):
+            self._document.write(self._path, (spans,))
+
+    def clear(self) -> None:
+        """Delete all elements seen here. Concurrent inserts stay."""
+        self._reset()
+
+    def _insert(self, index: int, content: Any) -> None:
+        document = self._document
+        state = document.read(self._path)
+        size = state.runs.root.size
+        if type(index) is not int or not 0 <= index <= size:
+            index = slice(checked_integer(index, "an index"), None).indices(size)[0]
+        if content:
+            document.write(self._path, state.insertion(index, content, document.origin, document.reserve(len(content))))
+
+
+class SharedSequence(_SharedRuns):
+    """A list of plain values. Indices, slices and `del` work as on a list."""
+
+    __slots__ = ()
+
+    @property
+    def value(self) -> list[Any]:
+        """A copy of the list."""
+        items: list[Any] = self._state().read()
+        return items
+
+    def insert(self, index: int, item: object) -> None:
+        """Insert before `index`."""
+        self._insert(index, [pack(item)])
+
+    def append(self, item: object) -> None:
+        """Insert at the end."""
+        self.insert(len(self), item)
+
+    def extend(self, items: Iterable[object]) -> None:
+        """Insert several items at the end, as one run."""
+        content = [pack(item) for item in items]
+        self._insert(len(self), content)
+
+    def pop(self, index: int = -1) -> Any:
+        """Delete an item and return it. Members that pop concurrently may get the same item."""
+        item = self[index]
+        del self[index]
+        return item
+
+
+class SharedText(_SharedRuns):
+    """A string that members edit together. Indices count code points; slices and `del` work as on a list."""
+
+    __slots__ = ()
+
+    @property
+    def value(self) -> str:
+        """The text."""
+        text: str = self._state().read()
+        return text
+
+    def __str__(self) -> str:
+        return self.value
+
+    def insert(self, index: int, text: str) -> None:
+        """Insert before `index`."""
+        self._insert(index, checked_text(text, "text"))
+
+    def append(self, text: str) -> None:
+        """Insert at the end."""
+        self.insert(len(self), text)
+
+
+def _bounds(state: Sequence, index: int | slice) -> tuple[int, int]:
+    size = state.runs.root.size
+    if isinstance(index, slice):
+        start, stop, step = index.indices(size)
+        if step != 1:
+            raise refusal(index, "deleted", "a slice without a step")
+        return start, stop
+    if not -size <= checked_integer(index, "an index") < size:
+        raise IndexError(f"index {index} is outside a {state.title} of length {size}")
+    return index % size, index % size + 1

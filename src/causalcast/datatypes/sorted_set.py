@@ -1,0 +1,123 @@
+"""The sorted set: members ordered by their scores."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Any, ClassVar
+
+from sortedcontainers import SortedList
+
+from causalcast.datatypes.cell import ASSIGN, Cell
+from causalcast.datatypes.container import Container
+from causalcast.datatypes.shared import Shared
+from causalcast.datatypes.values import checked_number, checked_text
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from causalcast.datatypes.timeline import Context
+
+
+class SortedSet(Container):
+    """Each member's score is a `Cell`, and a removal resets it. The value is the members by (score, member).
+
+    An operation is `(member, is_removal, argument)` and costs O(log members).
+    """
+
+    code: ClassVar[str] = "z"
+    title: ClassVar[str] = "sorted set"
+
+    index: Any = None
+    """The pairs (score, member) in order; built at the first query."""
+
+    def kind(self, key: str) -> type[Cell]:
+        return Cell
+
+    def apply(self, operation: Any, context: Context) -> None:
+        member, is_removal, argument = operation
+        if self.index is not None and (score := self.peek(member).value) is not None:
+            self.index.remove((score, member))
+        if is_removal:
+            self.reset_key(member, argument, context)
+        else:
+            self.open(member).apply(argument, context)
+        if self.index is not None and (score := self.peek(member).value) is not None:
+            self.index.add((score, member))
+
+    def reset(self, observed: Any, context: Context) -> None:
+        self.index = None
+        super().reset(observed, context)
+
+    def ranking(self) -> Any:
+        """The `SortedList` of (score, member)."""
+        if self.index is None:
+            self.index = SortedList((self.peek(member).value, member) for member in self.shown())
+        return self.index
+
+    def read(self) -> list[tuple[str, float]]:
+        return [(member, score) for score, member in self.ranking()]
+
+
+class SharedSortedSet(Shared[SortedSet]):
+    """Strings ordered by a score, then by themselves. A score is assigned and incremented like a cell."""
+
+    __slots__ = ()
+
+    @property
+    def value(self) -> list[tuple[str, float]]:
+        """The pairs (member, score), lowest score first."""
+        return self._state().read()
+
+    def __contains__(self, member: object) -> bool:
+        return isinstance(member, str) and self._state().shows(member)
+
+    def __len__(self) -> int:
+        return len(self._state().ranking())
+
+    def __iter__(self) -> Iterator[str]:
+        return (member for member, _ in self.value)
+
+    def score(self, member: str) -> float | None:
+        """The score of a member, or None."""
+        score: float | None = self._state().peek(checked_text(member, "a member")).value
+        return score
+
+    def rank(self, member: str) -> int | None:
+        """The number of members before this one, or None."""
+        score = self.score(member)
+        return None if score is None else int(self._state().ranking().index((score, member)))
+
+    def range(self, start: int = 0, stop: int | None = None) -> list[tuple[str, float]]:
+        """`value[start:stop]`, at the cost of that part."""
+        return [(member, score) for score, member in self._state().ranking()[start:stop]]
+
+    def range_by_score(self, low: float = -math.inf, high: float = math.inf) -> list[tuple[str, float]]:
+        """The pairs (member, score) with `low <= score <= high`."""
+        low, high = checked_number(low, "a score"), checked_number(high, "a score")
+        found = []
+        for score, member in self._state().ranking().irange((low,)):
+            if score > high:
+                break
+            found.append((member, score))
+        return found
+
+    def add(self, member: str, score: float) -> None:
+        """Add a member, or assign its score."""
+        member = checked_text(member, "a member")
+        assignment = ASSIGN, checked_number(score, "a score"), self._state().peek(member).observed()
+        self._document.write(self._path, (member, False, assignment))
+
+    def increment(self, member: str, amount: float = 1) -> None:
+        """Add to a score; a new member starts at 0."""
+        member = checked_text(member, "a member")
+        addition = self._state().peek(member).addition(checked_number(amount, "an amount"))
+        self._document.write(self._path, (member, False, addition))
+
+    def discard(self, member: str) -> None:
+        """Remove a member if it is there. Concurrent adds and increments stay."""
+        member = checked_text(member, "a member")
+        self._document.write(self._path, (member, True, self._state().peek(member).observed()))
+
+    def clear(self) -> None:
+        """Remove all members seen here."""
+        self._reset()

@@ -1,0 +1,262 @@
+"""A replica's data as rows of bytes: a checkpoint, and a log of the batches since.
+
+A batch costs one row of its own size, however large the value that it changes. A checkpoint rewrites the changed
+top-level values, once the log is long enough to pay for that. The same rows serve restarts, joiners, clones, and the
+undoing of a failed batch.
+
+| row | content |
+|---|---|
+| `head` | the version, then `Head` |
+| `=KEY`, `~KEY` | a top-level value at the checkpoint: settled, or with stamps |
+| `+N` | a `Record` of the log |
+| `end` | the number of the next record, if any follows the checkpoint |
+| `previous` | with history: the values at the checkpoint before, where they differ |
+"""
+
+from __future__ import annotations
+
+import zlib
+from typing import TYPE_CHECKING, TypeVar
+
+import msgspec
+
+from causalcast.datatypes.base import encode
+from causalcast.datatypes.batch import VERSION, parse
+from causalcast.datatypes.errors import FormatError, HistoryError, VersionError
+from causalcast.datatypes.map import Map
+from causalcast.datatypes.timeline import Context, Timeline
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, MutableMapping
+
+    from causalcast.datatypes.batch import Batch
+    from causalcast.datatypes.timeline import Token
+
+MIN_LOG_BYTES = 1 << 18
+"""A busy replica writes no checkpoint for a shorter log; one at rest always rewrites so many bytes."""
+ROW_OVERHEAD_BYTES = 150
+"""The memory of a row beside its content."""
+REWRITE_FACTOR = 2
+"""The bytes of large values that a checkpoint may rewrite for each byte of log."""
+LARGE_ROW_BYTES = 1024
+
+_HEAD, _END, _PREVIOUS, _PLAIN, _TAGGED, _LOG = "head", "end", "previous", "=", "~", "+"
+_T = TypeVar("_T")
+
+
+class Position(msgspec.Struct, array_like=True):
+    """A checkpoint's place: the number of the first record after it, and its timeline."""
+
+    first: int = 0
+    timeline: bytes = Timeline().dump()
+
+
+class Head(msgspec.Struct, array_like=True):
+    """The last checkpoint. `checksum` is the XOR of those of its rows."""
+
+    position: Position = msgspec.field(default_factory=Position)
+    previous: Position | None = None
+    serial: int = 0
+    checksum: int = 0
+
+
+class Record(msgspec.Struct, array_like=True, gc=False):
+    """A batch with what its tag said."""
+
+    origin: str
+    counter: int
+    missed: dict[str, int]
+    payload: bytes
+
+
+class Storage:
+    """The values and timeline that `rows` stand for. Raises `FormatError`, and then leaves the rows as they were."""
+
+    def __init__(self, rows: MutableMapping[str, bytes], history: int) -> None:
+        self._rows = rows
+        self._history = history
+        self._head = _read_head(rows) if rows else Head()
+        self._end = self._head.position.first
+        self._dirty: set[str] = set()
+        self._log_bytes = 0
+        self._writes = 0
+        self._due_at = MIN_LOG_BYTES
+        self.root = Map()
+        self.timeline = Timeline.load(self._head.position.timeline)
+        self.serial = self._head.serial
+        if rows:
+            self._load()
+        else:
+            self._write_head()
+
+    def append(self, context: Context, batch: Batch, payload: bytes) -> None:
+        """Record a batch that has been applied."""
+        self._rows[f"{_LOG}{self._end}"] = encode((context.origin, context.counter, context.missed, payload))
+        self._end += 1
+        self._rows[_END] = encode(self._end)
+        self._log_bytes += len(payload) + ROW_OVERHEAD_BYTES
+        self._count(context, batch)
+        if self._log_bytes >= self._due_at:
+            self.checkpoint_if_due(at_rest=False)
+
+    def settled(self, key: str) -> None:
+        """Note that a top-level value has lost stamps."""
+        if key not in self._dirty:
+            self._dirty.add(key)
+            self._log_bytes += ROW_OVERHEAD_BYTES  # so that settling many values makes many short checkpoints
+
+    def checkpoint_if_due(self, *, at_rest: bool) -> None:
+        """Write a checkpoint if the log pays for it, or if it is cheap and the replica is at rest."""
+        if self._log_bytes < (1 if at_rest else self._due_at) or (self._history and self._writes <= self._history):
+            return
+        sizes = (len(self._stored(key) or b"") for key in self._dirty if self.root.holds(key))
+        cost = sum(size for size in sizes if size > LARGE_ROW_BYTES)
+        if cost <= max(MIN_LOG_BYTES, self._log_bytes * REWRITE_FACTOR):
+            self.checkpoint()
+        else:
+            self._due_at = max(MIN_LOG_BYTES, cost // REWRITE_FACTOR)
+
+    def checkpoint(self) -> None:
+        """Rewrite the changed values, and drop the log that is not kept as history."""
+        head, root = self._head, self.root
+        for number in range(
+            (head.previous or head.position).first, head.position.first if self._history else self._end
+        ):
+            del self._rows[f"{_LOG}{number}"]
+        self._rows.pop(_END, None)
+        self._put(_PREVIOUS, encode({key: self._stored(key) for key in self._dirty}) if self._history else None)
+        root.compact()
+        for key in self._dirty:
+            for prefix, table in ((_PLAIN, root.plain), (_TAGGED, root.tagged)):
+                value = table.get(key)
+                self._put(prefix + key, value if value is None or isinstance(value, bytes) else value.dump())
+        head.previous = head.position if self._history else None
+        head.position = Position(self._end, self.timeline.dump())
+        head.serial = self.serial
+        self._write_head()
+        self._dirty = set()
+        self._log_bytes = self._writes = 0
+        self._due_at = MIN_LOG_BYTES
+
+    def restore(self, keys: set[str]) -> None:
+        """Rebuild top-level values from the rows, which undoes what is not recorded. O(log + these values)."""
+        if not keys:
+            return
+        for key in keys:
+            self.root.drop(key)
+            if (stored := self._stored(key)) is not None:
+                self.root.tagged[key] = stored
+        self.root.codes = None
+        for context, batch in self._log(self._head.position.first):
+            _replay(self.root, context, batch, keys)
+
+    def clone(self, at: Token, without: Collection[str], since: Token | None) -> Map:
+        """The values at a cut, less the batches of `without` that are not in `since`. Raises `HistoryError`."""
+        position = self._head.previous or self._head.position
+        oldest = Timeline.load(position.timeline)
+        for origin, count in oldest.seen.items():
+            last = origin, count, oldest.recent.get(origin, oldest.horizon)
+            if not at.includes(*last) or (origin in without and not (since and since.includes(*last))):
+                raise HistoryError(
+                    f"the batches up to {origin}:{count} are merged into the values and cannot be left out; "
+                    f"give a later token as at= or since=, or keep more than history={self._history} batches"
+                )
+        stored: dict[str, bytes | None] = {row[1:]: self._rows[row] for row in self._rows if row[0] in _PLAIN + _TAGGED}
+        if self._head.previous:
+            stored.update(_decoded(self._rows[_PREVIOUS], dict[str, bytes | None]))
+        root = Map(tagged={key: value for key, value in stored.items() if value is not None})
+        for context, batch in self._log(position.first):
+            place = context.origin, context.counter, context.epoch
+            if at.includes(*place):
+                skipped = context.origin in without and not (since and since.includes(*place))
+                _replay(root, context, batch, skipped=skipped)
+        return root
+
+    def _load(self) -> None:
+        checksum = 0
+        records = 0
+        for row, content in self._rows.items():
+            if row.startswith(_LOG):
+                records += 1
+                self._log_bytes += len(content) + ROW_OVERHEAD_BYTES
+            elif row not in (_HEAD, _END):
+                checksum ^= _checksum(row, content)
+                if row != _PREVIOUS:
+                    (self.root.plain if row.startswith(_PLAIN) else self.root.tagged)[row[1:]] = content
+        if checksum != self._head.checksum:
+            raise _damaged("its checksum is wrong")
+        self._end = (self._head.previous or self._head.position).first + records
+        if self._rows.get(_END, encode(self._head.position.first)) != encode(self._end):
+            raise _damaged("a part of its log is missing")
+        for context, batch in self._log(self._head.position.first):
+            _replay(self.root, context, batch)
+            self._count(context, batch)
+            self.serial = max(self.serial, batch.serial)
+        self.timeline.awaited.clear()  # their Stable events may have come before the restart
+        self.root.compact()
+
+    def _count(self, context: Context, batch: Batch) -> None:
+        self.timeline.record(context)
+        if batch.steps:
+            self._writes += 1
+            self._dirty |= top_keys(batch)
+
+    def _log(self, first: int) -> Iterator[tuple[Context, Batch]]:
+        for number in range(first, self._end):
+            record = _decoded(self._rows.get(f"{_LOG}{number}", b""), Record)
+            batch = parse(record.payload)
+            yield Context(record.origin, record.counter, batch.clock, batch.epoch, record.missed), batch
+
+    def _stored(self, key: str) -> bytes | None:
+        return self._rows.get(_PLAIN + key) or self._rows.get(_TAGGED + key)
+
+    def _put(self, row: str, content: bytes | None) -> None:
+        old = self._rows.get(row)
+        if old is not None:
+            self._head.checksum ^= _checksum(row, old)
+        if content is not None:
+            self._head.checksum ^= _checksum(row, content)
+            self._rows[row] = content
+        elif old is not None:
+            del self._rows[row]
+
+    def _write_head(self) -> None:
+        self._rows[_HEAD] = bytes([VERSION]) + encode(self._head)
+
+
+def top_keys(batch: Batch) -> set[str]:
+    """The keys of the top-level values that a batch changes. A step at the root is one removal."""
+    return {path[0] if path else operations[0][0] for path, operations in batch.steps}
+
+
+def _replay(root: Map, context: Context, batch: Batch, keys: set[str] | None = None, *, skipped: bool = False) -> None:
+    for path, operations in batch.steps:
+        if keys is None or (path[0] if path else operations[0][0]) in keys:
+            value = root.descend(path)
+            apply = value.skip if skipped else value.apply
+            for operation in operations:
+                apply(operation, context)
+
+
+def _read_head(rows: MutableMapping[str, bytes]) -> Head:
+    content = rows.get(_HEAD)
+    if not content:
+        raise FormatError("the state was not written by a replica; use a group and a journal of the replicas' own")
+    if content[0] != VERSION:
+        raise VersionError("the state", content[0], VERSION)
+    return _decoded(content[1:], Head)
+
+
+def _decoded(content: bytes, kind: type[_T]) -> _T:
+    try:
+        return msgspec.msgpack.decode(content, type=kind)
+    except (ValueError, msgspec.DecodeError) as error:
+        raise _damaged(str(error)) from None
+
+
+def _checksum(row: str, content: bytes) -> int:
+    return zlib.crc32(content, zlib.crc32(row.encode()))
+
+
+def _damaged(reason: str) -> FormatError:
+    return FormatError(f"the replica's state is cut short or damaged ({reason}); join again with a new journal")
