@@ -1,10 +1,9 @@
-"""The audit on Spark against one NumPy process that does the same check.
+"""The audit on Spark against the local engine.
 
 Both sides are processes of their own and are charged for everything they start (the JVM, the Python workers):
 CPU seconds from the kernel's accounting, peak memory as the sum over all their processes, sampled. Spark's Python
 daemon ignores the end of its workers, and the kernel charges nobody for a child whose parent does so: what such a
-worker used is sampled too. The NumPy side reads the same Parquet files with pyarrow and runs the audit's kernels
-without Spark, all in one process.
+worker used is sampled too.
 
     python -m benchmarks.bench_audit [--sizes EVENTS,... | --again EVENTS | --only PART]
 
@@ -28,8 +27,6 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-import pyarrow as pa
-import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from benchmarks.audit_traces import (
@@ -48,7 +45,6 @@ from benchmarks.report import Case, write
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.audit.logs.digests import LogBody, LogIndex
 
 TARGET: Final = 3.0
 MILLION: Final = 1_000_000
@@ -62,8 +58,8 @@ CROSSING: Final = (10_000, 400_000)
 """Events between which the kernels come to be cheaper than algorithm 14."""
 SQUARE: Final = 30_000
 """Events up to which algorithm 16 is run: it grows with their square."""
-NUMPY: Final = 20 * MILLION
-"""Events up to which the NumPy process is run too: it holds them all at once."""
+LOCAL: Final = 20 * MILLION
+"""Events up to which the local engine is run too: it holds them all at once."""
 AGAIN: Final = 2 * MILLION
 LITTLE: Final = 100_000
 MEMORY: Final = 120
@@ -73,41 +69,12 @@ _PERIOD: Final = 0.1
 """Seconds between two samples of the processes."""
 
 
-def numpy_audit(folder: Path) -> dict[str, Any]:
-    """Check a folder of Parquet files in this process, with the audit's kernels and no Spark."""
-    from causalcast.audit.causality.clock import build_clock  # noqa: PLC0415 - only the measured process pays for it
-    from causalcast.audit.checks.replay import replay_logs  # noqa: PLC0415
-    from causalcast.audit.events import EVENT_CODES  # noqa: PLC0415
-    from causalcast.audit.findings.collection import Collection  # noqa: PLC0415
-    from causalcast.audit.logs.bundles import split  # noqa: PLC0415
-    from causalcast.audit.logs.digesting import digest  # noqa: PLC0415
+def local_audit(folder: Path) -> dict[str, Any]:
+    """Run the audit on the local engine."""
+    from causalcast.audit.pipeline import run_audit  # noqa: PLC0415 - only the measured process pays for it
 
-    pa.set_cpu_count(1)
-    codes = pa.array(list(EVENT_CODES))
-    digests: list[tuple[LogIndex, LogBody]] = []
-    for file in sorted(folder.glob("*.parquet")):
-        table = pq.read_table(file, use_threads=False)
-        event = pc.index_in(table.column("event"), codes)
-        valid = pc.and_(pc.is_valid(event), pc.greater(table.column("seq"), 0))
-        valid = pc.and_(valid, pc.and_(pc.is_valid(table.column("origin")), pc.greater(table.column("counter"), 0)))
-        none = pa.nulls(table.num_rows, pa.string())
-        table = table.set_column(table.schema.get_field_index("event"), "event", event)
-        for name, column in (
-            ("topic", none),
-            ("peer", none),
-            ("overhead_bytes", pa.nulls(table.num_rows, pa.int64())),
-            ("context", none),
-        ):
-            table = table.append_column(name, column)
-        digests.extend(digest(process, rows) for process, rows in split(table.filter(valid)))
-    logs = {index.process: index for index, _ in digests}
-    known = build_clock(list(logs.values()))
-    collection = Collection(known.clock)
-    collection.add_log_findings(known.findings)
-    for _, body in digests:
-        for replay in replay_logs(body.source, known.clock).found:
-            collection.add(replay)
-    return {"verdict": "fail" if collection.counts else "pass", "events": sum(log.rows for log in logs.values())}
+    result = run_audit([folder], engine="local")
+    return {"verdict": result.verdict, "events": result.events}
 
 
 def spark_audit(folder: Path, out: Path | None) -> dict[str, Any]:
@@ -214,13 +181,13 @@ def main() -> None:
     parser.add_argument("--sizes", help="numbers of events, with commas between them", type=_sizes, default=[])
     parser.add_argument("--again", help="only a run of so many events and one on 1 %% more", type=int, metavar="EVENTS")
     parser.add_argument("--only", choices=PARTS, help="run this part alone")
-    parser.add_argument("--side", choices=["numpy", "spark"], help=argparse.SUPPRESS)
+    parser.add_argument("--side", choices=["local", "spark"], help=argparse.SUPPRESS)
     parser.add_argument("--out", type=Path, help=argparse.SUPPRESS)
     parser.add_argument("folder", nargs="?", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if arguments.side:
         answer = (
-            numpy_audit(arguments.folder) if arguments.side == "numpy" else spark_audit(arguments.folder, arguments.out)
+            local_audit(arguments.folder) if arguments.side == "local" else spark_audit(arguments.folder, arguments.out)
         )
         print(json.dumps(answer))
         return
@@ -237,7 +204,7 @@ def main() -> None:
         write("audit", [case for events in SIZES for case in _cases(events)])
     print("verdicts: as they must be")
     if arguments.only is None:
-        print(f"target: ratio_to_numpy at most {TARGET} at 10 million events")
+        print(f"target: ratio_to_local at most {TARGET} at 10 million events")
 
 
 def _sizes(text: str) -> list[int]:
@@ -245,7 +212,7 @@ def _sizes(text: str) -> list[int]:
 
 
 def _cases(events: int) -> list[Case]:
-    if events <= NUMPY:
+    if events <= LOCAL:
         return [_case(processes, events) for processes in (10, 50)]
     if _free() < MEMORY * events:
         print(f"{events // MILLION} M events: left out, since {MEMORY * events / 2**30:.0f} GiB of memory are not free")
@@ -263,20 +230,20 @@ def _case(processes: int, events: int) -> Case:
     with tempfile.TemporaryDirectory(prefix="causalcast-bench-") as name:
         folder = Path(name)
         rows = write_trace(folder, processes, events)
-        alone = measure("numpy", folder)
+        alone = measure("local", folder)
         spark = measure("spark", folder)
     if not alone["verdict"] == spark["verdict"] == "pass" or not alone["events"] == spark["events"] == rows:
         raise SystemExit(f"the two sides disagree: {alone}, {spark}")
     return Case(
         f"{rows // MILLION} M events, {processes} processes",
         {
-            "numpy_cpu_seconds": alone["cpu_seconds"],
-            "numpy_cpu_seconds_per_million": alone["cpu_seconds"] / rows * 1e6,
+            "local_cpu_seconds": alone["cpu_seconds"],
+            "local_cpu_seconds_per_million": alone["cpu_seconds"] / rows * 1e6,
             "spark_cpu_seconds": spark["cpu_seconds"],
             "spark_cpu_seconds_per_million": spark["cpu_seconds"] / rows * 1e6,
-            "ratio_to_numpy": spark["cpu_seconds"] / alone["cpu_seconds"],
+            "ratio_to_local": spark["cpu_seconds"] / alone["cpu_seconds"],
             "spark_wall_seconds": spark["wall_seconds"],
-            "numpy_peak_mib": alone["peak_mib"],
+            "local_peak_mib": alone["peak_mib"],
             "spark_peak_mib": spark["peak_mib"],
         },
     )
@@ -415,7 +382,7 @@ def _published(processes: int, events: int, square: int = SQUARE) -> Case:
                 raise SystemExit(f"{label} fails a correct run")
             figures[f"{label}_cpu_seconds"] = time.process_time() - began
         began = time.process_time()
-        numpy_audit(folder)
+        local_audit(folder)
         figures["kernels_cpu_seconds"] = time.process_time() - began
         figures["kernels_to_algorithm_14"] = figures["kernels_cpu_seconds"] / figures["algorithm_14_cpu_seconds"]
     return Case(f"{events:,} events, {processes} processes", figures)

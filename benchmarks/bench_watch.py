@@ -11,8 +11,8 @@ before it is started: how fast that is read is the most that it can follow.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import multiprocessing
-import pickle
 import re
 import signal
 import subprocess
@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from benchmarks.report import Case, write
+from causalcast.audit.live.watcher import Watcher
 from causalcast.trace import JsonLinesWriter, TraceEvent
 
 if TYPE_CHECKING:
@@ -87,16 +88,14 @@ class Watched:
     said: list[str] = field(default_factory=list)
     """All other lines that it printed."""
     samples: list[tuple[float, Progress, int]] = field(default_factory=list)
-    """When, what had been judged by then, and the bytes of the state."""
+    """When, what had been judged by then, and the bytes of the window's rows."""
 
     def look(self, state: Path) -> int:
         """Sample the state; return how many rows have been judged."""
-        try:
-            data = (state / "window.pickle").read_bytes()
-        except FileNotFoundError:
-            return 0
-        progress: Progress = pickle.loads(data)
-        self.samples.append((time.time(), progress, len(data)))
+        progress = Watcher(state.with_name("trace"), state).progress
+        with contextlib.suppress(FileNotFoundError):  # a step replaced it just now
+            if progress.events:
+                self.samples.append((time.time(), progress, sum(path.stat().st_size for path in state.glob("*.arrow"))))
         return progress.events
 
 

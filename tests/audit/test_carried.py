@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from causalcast.audit.carried import stages
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.findings.outputs import to_json
-from causalcast.audit.pipeline import run_audit
 from causalcast.trace.importers import ClockedEvent, opentelemetry, write_import
+from tests.audit.local import run_audit
 from tests.trace.public_logs import LOGS, folders, items
 from tests.trace.test_importers import document, span
 
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
-    from pyspark.sql import SparkSession
 
 _EVENTS = pa.schema(
     [
@@ -77,7 +76,7 @@ def test_the_clocks_of_public_logs_are_valid(name: str) -> None:
             assert missing == 128
 
 
-def test_the_audit_judges_a_public_log_and_its_clocks(spark: SparkSession, tmp_path: Path) -> None:
+def test_the_audit_judges_a_public_log_and_its_clocks(tmp_path: Path) -> None:
     write_import(items("shiviz_reliable-broadcast.log"), tmp_path / "in")
 
     answer = to_json(run_audit([tmp_path / "in"]))
@@ -87,7 +86,7 @@ def test_the_audit_judges_a_public_log_and_its_clocks(spark: SparkSession, tmp_p
     assert any("crashed: node1" in note for note in answer["notes"])
 
 
-def test_lost_sends_are_reported_apart_and_clocks_alone_are_enough(spark: SparkSession, tmp_path: Path) -> None:
+def test_lost_sends_are_reported_apart_and_clocks_alone_are_enough(tmp_path: Path) -> None:
     write_import(items("ewd998_EWD998ChanTrace.ndjson", excerpt=True), tmp_path / "in")
 
     answer = to_json(run_audit([tmp_path / "in"], out=tmp_path / "out"))
@@ -98,7 +97,7 @@ def test_lost_sends_are_reported_apart_and_clocks_alone_are_enough(spark: SparkS
     assert json.loads((tmp_path / "out" / "audit.json").read_text())["counts"] == answer["counts"]
 
 
-def test_what_an_import_set_aside_or_lost_is_never_a_pass(spark: SparkSession, tmp_path: Path) -> None:
+def test_what_an_import_set_aside_or_lost_is_never_a_pass(tmp_path: Path) -> None:
     folder = tmp_path / "in"
     write_import([ClockedEvent("a", "log", 1, {"a": 1}), ClockedEvent("a", "log", 2, {"a": 3, "b": 1})], folder)
     (folder / "rejected.import").write_text('{"file":"log","line":3,"reason":"bad","text":"x"}\n')
@@ -113,7 +112,7 @@ def test_what_an_import_set_aside_or_lost_is_never_a_pass(spark: SparkSession, t
     assert any("goes from 1 to event 3: 1 event is missing (log:2)" in f["detail"] for f in answer["findings"])
 
 
-def test_clocks_without_an_event_and_imports_that_were_killed_are_refused(spark: SparkSession, tmp_path: Path) -> None:
+def test_clocks_without_an_event_and_imports_that_were_killed_are_refused(tmp_path: Path) -> None:
     (tmp_path / "clocks.import").write_text("")
     with pytest.raises(InputUnusable, match=f"{tmp_path}: no rows"):
         run_audit([tmp_path])
@@ -124,7 +123,7 @@ def test_clocks_without_an_event_and_imports_that_were_killed_are_refused(spark:
         run_audit([tmp_path])
 
 
-def test_spans_are_checked_for_their_causes(spark: SparkSession, tmp_path: Path) -> None:
+def test_spans_are_checked_for_their_causes(tmp_path: Path) -> None:
     spans = [
         span("web", "01", 1),
         span("store", "02", 1, parentSpanId="99"),

@@ -106,6 +106,6 @@ def test_a_cluster_comes_to_the_verdict_of_local_mode_and_reads_what_is_new_only
     undelivered = {"causal-order": 1, "undelivered": 1}
     assert first[:4] == kept[:4] == [undelivered, 8, 3, 0]
     assert later[:4] == [{"causal-order": 1}, 9, 3, 0]
-    assert re.search(r"Reading what is new: 1 of \d pieces", str(later[4]))
+    assert re.search(r"Reading what is new \(1 of \d pieces", str(later[4]))
     # An executor of its own did the work.
     assert re.search(r"Launching ExecutorRunner|Asked to launch executor", (tmp_path / "cluster.log").read_text())

@@ -9,15 +9,13 @@ from typing import TYPE_CHECKING, Any
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit.causality.clock import build_clock
-from causalcast.audit.checks.replay import replay_logs
+from causalcast.audit import stages
 from causalcast.audit.checks.violations import KINDS
 from causalcast.audit.findings import collection as findings
 from causalcast.audit.findings import file as findings_file
 from causalcast.audit.findings.collection import SAMPLE, Case, Collection
 from causalcast.audit.findings.file import FindingsFile
-from causalcast.audit.logs.bundles import split
-from causalcast.audit.logs.digesting import digest
+from causalcast.audit.logs.bundles import bundle
 from tests.audit.local import judge, table
 
 if TYPE_CHECKING:
@@ -35,10 +33,8 @@ def replays(processes: int) -> tuple[Clock, list[Replay]]:
     for number in range(processes):
         for seq, n in enumerate([n for n in range(1, 31) if n % 3 != number % 3], 1):
             rows.append({"process": f"p{number:02}", "seq": seq, "event": "deliver", "origin": "s", "counter": n})
-    digests = [digest(process, columns) for process, columns in split(table(rows))]
-    logs = {index.process: index for index, _ in digests}
-    clock = build_clock(list(logs.values())).clock
-    return clock, [replay for _, body in digests for replay in replay_logs(body.source, clock).found]
+    judged = stages.judge(bundle(table(rows)))
+    return judged.known.clock, judged.faulty
 
 
 def test_a_full_sample_holds_what_comes_first_in_whatever_order_processes_come() -> None:

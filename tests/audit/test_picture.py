@@ -8,10 +8,9 @@ from xml.etree import ElementTree
 import pytest
 from rich.cells import cell_len
 
-from causalcast.audit.causality.clock import build_clock
+from causalcast.audit import stages
 from causalcast.audit.findings.witness import Witness
-from causalcast.audit.logs.bundles import split
-from causalcast.audit.logs.digesting import digest
+from causalcast.audit.logs.bundles import bundle
 from causalcast.audit.report.picture import NEVER, draw_svg, draw_text, shorten, visible
 from causalcast.audit.result import PictureEvent, SpaceTime
 from tests.audit.local import judge, table
@@ -144,9 +143,8 @@ def test_what_never_came_stands_behind_the_line_of_who_waits_for_it() -> None:
         {"process": "a", "seq": 2, "event": "deliver", "origin": "b", "counter": 1},
         {"process": "c", "seq": 1, "event": "deliver", "origin": "b", "counter": 1},
     ]
-    digests = [digest(process, columns) for process, columns in split(table(rows))]
-    logs = {index.process: index for index, _ in digests}
-    witness = Witness(build_clock(list(logs.values())).clock, logs)
+    judged = stages.judge(bundle(table(rows)))
+    witness = Witness(judged.known.clock, judged.logs)
     (root,) = [case for case in judge(rows) if case.root]
     assert (root.kind, root.culprit, root.explains) == ("undelivered", "a:1", 1)
 

@@ -10,19 +10,16 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import files, pipeline
-from causalcast.audit.engine.depot import Depot
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.live.watcher import Watcher
-from causalcast.audit.pipeline import run_audit
 from causalcast.cli import app
 from causalcast.trace import JsonLinesWriter, ParquetWriter, TraceEvent
+from tests.audit.local import run_audit
 from tests.audit.test_trouble import PAIR
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from pyspark.sql import SparkSession
 
 Row = dict[str, Any]
 
@@ -41,13 +38,9 @@ def saying(version: object, *, row: int = 1) -> list[Row]:
     return rows
 
 
-@pytest.fixture(params=["workers read", "Spark reads"])
-def folder(
-    request: pytest.FixtureRequest, spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Path:
-    """A folder with a good log of `b`, audited in each of the two ways."""
-    if request.param == "Spark reads":
-        monkeypatch.setattr(pipeline, "Depot", lambda _: Depot(None))
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    """A folder with a good log of `b`."""
     write(tmp_path / "b.jsonl", [PAIR[3] | {"schema": 1}, *PAIR[4:]])
     return tmp_path
 
@@ -85,7 +78,7 @@ def test_a_parquet_file_says_it_in_its_metadata_or_in_a_column(folder: Path) -> 
     in_column = refused(folder)
 
     assert in_metadata == f"{folder}/a.parquet: trace schema 2{READ}"
-    assert in_column == f"{folder}/a.parquet: trace schema 7{READ}"
+    assert in_column == f"{folder}/a.parquet:3: trace schema 7{READ}"
 
 
 def test_version_1_and_none_pass_in_all_forms(folder: Path) -> None:
@@ -102,7 +95,7 @@ def test_version_1_and_none_pass_in_all_forms(folder: Path) -> None:
     assert (result.verdict, result.events, result.quarantined) == ("pass", 6, 0)
 
 
-def test_a_uri_that_only_spark_may_see_is_looked_into_too(spark: SparkSession, tmp_path: Path) -> None:
+def test_a_uri_is_looked_into_too(tmp_path: Path) -> None:
     parts = tmp_path / "spark.parquet"
     parts.mkdir()
     table = pa.Table.from_pylist(PAIR)
@@ -113,22 +106,24 @@ def test_a_uri_that_only_spark_may_see_is_looked_into_too(spark: SparkSession, t
         run_audit([f"file://{parts}"])
 
 
-def test_watch_ends_with_the_line_that_says_it(spark: SparkSession, tmp_path: Path) -> None:
+def test_watch_ends_with_the_line_that_says_it(tmp_path: Path) -> None:
     write(tmp_path / "a.jsonl", [*PAIR[:3], {"process": "a", "seq": 4, "event": "leave", "schema": 2}])
     write(tmp_path / "b.jsonl", PAIR[3:])
 
     with pytest.raises(InputUnusable) as raised:
-        Watcher(tmp_path).run(lambda _: None, lambda quiet: quiet > 60)
+        Watcher(tmp_path, engine="local").run(lambda _: None, lambda quiet: quiet > 60)
 
     assert str(raised.value) == f"{tmp_path}/a.jsonl:4: trace schema 2{READ}"
-    assert Watcher(tmp_path).progress.events == 0  # so that it comes to the same when it is started again
+    assert (
+        Watcher(tmp_path, engine="local").progress.events == 0
+    )  # so that it comes to the same when it is started again
 
 
 def test_the_command_says_one_line_and_ends_with_2(
-    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     write(tmp_path / "a.jsonl", saying(2))
-    for command in (["audit"], ["import", "schema1", "--out", str(tmp_path / "out")]):
+    for command in (["audit", "--engine", "local"], ["import", "schema1", "--out", str(tmp_path / "out")]):
         named = tmp_path / "a.jsonl" if command[0] == "import" else tmp_path
         monkeypatch.setattr("sys.argv", ["causalcast", *command, str(named)])
         with pytest.raises(SystemExit) as raised:
@@ -144,6 +139,6 @@ def test_a_line_that_only_looks_like_it_says_no_version(tmp_path: Path) -> None:
     rows = [PAIR[0] | {"origin": '"schema":2'}, PAIR[1] | {"note": {"schema": 2}}]
     write(tmp_path / "a.jsonl", rows)
 
-    assert files.first_other_schema(str(tmp_path / "a.jsonl")) is None
+    assert run_audit(tmp_path).events == 2
     (tmp_path / "a.jsonl").write_text('{"s\\u0063hema": 2}\n')
-    assert files.first_other_schema(str(tmp_path / "a.jsonl")) == f"{tmp_path}/a.jsonl:1: trace schema 2{READ}"
+    assert refused(tmp_path / "a.jsonl") == f"{tmp_path}/a.jsonl:1: trace schema 2{READ}"

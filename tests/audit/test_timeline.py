@@ -7,12 +7,10 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pytest
 
-from causalcast.audit.causality.clock import build_clock
-from causalcast.audit.checks.replay import replay_logs
-from causalcast.audit.logs.bundles import split
-from causalcast.audit.logs.digesting import digest
-from causalcast.audit.measures.sums import Measures
-from causalcast.audit.measures.timeline import SLICES, ProcessTimeline, summarise, transport
+from causalcast.audit.logs.bundles import bundle
+from causalcast.audit.measures.timeline import SLICES
+from causalcast.audit.reading.quarantine import NO_BAD_ROWS
+from causalcast.audit.stages import judge
 from tests.audit.local import table
 
 if TYPE_CHECKING:
@@ -23,16 +21,9 @@ MS = 10**6
 
 
 def measure(rows: list[Row]) -> tuple[Timeline | None, Transport | None]:
-    digests = [digest(process, columns) for process, columns in split(table(rows))]
-    logs = {index.process: index for index, _ in digests}
-    known = build_clock(list(logs.values()))
-    whole, deliveries = ProcessTimeline(), 0
-    for _, body in digests:
-        result = replay_logs(body.source, known.clock).sums
-        whole.merge(result.timeline)
-        deliveries += result.latency.count
-    broadcasts = Measures.of(known.clock.grid, known.clock.topics.measures()).broadcasts
-    return summarise(whole, broadcasts, known.clock.grid, logs), transport(whole, logs.values(), deliveries)
+    judged = judge(bundle(table(rows)))
+    result = judged.result(judged.collect(), NO_BAD_ROWS, frozenset(), ())
+    return result.timeline, result.transport
 
 
 def log(process: str, *events: tuple[str, int | None]) -> list[Row]:

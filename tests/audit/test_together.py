@@ -13,7 +13,7 @@ from causalcast.audit.causality.clock import build_clock
 from causalcast.audit.checks import replay
 from causalcast.audit.checks.replay import replay_logs
 from causalcast.audit.logs.bundles import bundle
-from causalcast.audit.logs.digesting import digest, digest_logs
+from causalcast.audit.logs.digesting import digest_logs
 from causalcast.audit.measures.sums import Measures
 from tests.audit.churn import Churn
 from tests.audit.histories import mutate
@@ -59,8 +59,8 @@ def together(rows: list[Row]) -> list[tuple[LogIndex, LogBody]]:
 
 
 def one_by_one(rows: list[Row]) -> list[tuple[LogIndex, LogBody]]:
-    whole = bundle(table(rows))
-    return [digest(whole.owner(group), whole.part(group)) for group in range(whole.process.size)]
+    processes = sorted({row["process"] for row in rows})
+    return [together([row for row in rows if row["process"] == process])[0] for process in processes]
 
 
 def told(result: Replay, names: Any) -> list[Any]:

@@ -12,23 +12,19 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import direct, files, ingest, pipeline
-from causalcast.audit.causality.clock import build_clock
-from causalcast.audit.checks.replay import replay_logs
+from causalcast.audit import stages
 from causalcast.audit.columns import LogColumns
-from causalcast.audit.engine.depot import Depot
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.events import BROADCAST, DELIVER, NO_VALUE
-from causalcast.audit.files import MAX_LINE
 from causalcast.audit.findings.outputs import to_json
-from causalcast.audit.logs.digesting import digest
-from causalcast.audit.pipeline import run_audit
-from tests.audit.local import judge
+from causalcast.audit.logs.bundles import bundle_logs
+from causalcast.audit.reading.reader import from_lines
+from causalcast.audit.reading.text import MAX_LINE
+from tests.audit.local import judge, run_audit
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from pyspark.sql import SparkSession
 
 Row = dict[str, Any]
 
@@ -111,7 +107,7 @@ def test_a_restart_under_the_same_name_is_named() -> None:
 # ------------------------------------------------------------------------------------- one bad line, one bad name
 
 
-def test_one_bad_line_is_named_with_file_and_line_and_the_rest_is_judged(spark: SparkSession, tmp_path: Path) -> None:
+def test_one_bad_line_is_named_with_file_and_line_and_the_rest_is_judged(tmp_path: Path) -> None:
     swapped = log("c", "deliver b:1", "deliver a:1", "deliver a:2")
     text = lines([*PAIR, *swapped])
     text.insert(2, '{"process": "x", "seq": ')
@@ -123,12 +119,12 @@ def test_one_bad_line_is_named_with_file_and_line_and_the_rest_is_judged(spark: 
 
     assert result.quarantined == 2
     assert [(row.file, row.line) for row in result.quarantine] == [(str(trace), 3), (str(trace), len(text))]
-    assert "unknown event delivered" in result.quarantine[1].reason
+    assert "event is 'delivered'" in result.quarantine[1].reason
     assert result.counts["causal-order"] == 1
     assert any(f"{trace}:3" in finding.detail for finding in result.findings if finding.kind == "absent-log")
 
 
-def test_a_torn_last_line_never_passes(spark: SparkSession, tmp_path: Path) -> None:
+def test_a_torn_last_line_never_passes(tmp_path: Path) -> None:
     (tmp_path / "a.jsonl").write_text("\n".join([*lines(PAIR), '{"process": "b", "se']))
 
     result = run_audit([tmp_path])
@@ -137,7 +133,7 @@ def test_a_torn_last_line_never_passes(spark: SparkSession, tmp_path: Path) -> N
     assert {finding.kind for finding in result.findings} == {"absent-log"}
 
 
-def test_a_misspelt_process_is_named_with_file_and_line(spark: SparkSession, tmp_path: Path) -> None:
+def test_a_misspelt_process_is_named_with_file_and_line(tmp_path: Path) -> None:
     rows = [dict(row) for row in PAIR]
     rows[4]["process"] = "B"
     trace = tmp_path / "trace.jsonl"
@@ -177,30 +173,14 @@ def test_a_misspelt_process_is_named_with_file_and_line(spark: SparkSession, tmp
         '{"process": "a", "seq": 1, "event": "evict"}',
     ],
 )
-def test_bad_lines_are_told_from_good_ones(line: str, judged_lines: dict[str, str | None]) -> None:
-    assert judged_lines[line] is not None
-
-
-@pytest.fixture(scope="module")
-def judged_lines(spark: SparkSession, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str | None]:
-    """Every line of the test above, read in one job: line to reason."""
-    marks = [mark for mark in test_bad_lines_are_told_from_good_ones.pytestmark if mark.name == "parametrize"]  # type: ignore[attr-defined]
-    folder = tmp_path_factory.mktemp("lines")
-    found: dict[str, str | None] = {}
-    for number, line in enumerate(marks[0].args[1]):
-        (folder / f"{number:03d}.jsonl").write_text(line + "\n")
-        found[line] = None
-    rows = ingest.read(spark, ingest.find_inputs([folder])).select("file", "reason").collect()
-    ordered = list(found)
-    for row in rows:
-        found[ordered[int(row["file"][-9:-6])]] = row["reason"]
-    return found
+def test_bad_lines_are_told_from_good_ones(line: str) -> None:
+    assert from_lines(f"{line}\n".encode(), "t").facts[0].bad
 
 
 # ------------------------------------------------------------------------------------- inputs
 
 
-def test_unusable_inputs_are_one_clear_line(spark: SparkSession, tmp_path: Path) -> None:
+def test_unusable_inputs_are_one_clear_line(tmp_path: Path) -> None:
     empty = tmp_path / "empty.jsonl"
     empty.touch()
     garbage = tmp_path / "garbage.jsonl"
@@ -222,7 +202,7 @@ def test_unusable_inputs_are_one_clear_line(spark: SparkSession, tmp_path: Path)
         run_audit([])
 
 
-def test_a_parquet_file_cut_short_or_overwritten_is_named(spark: SparkSession, tmp_path: Path) -> None:
+def test_a_parquet_file_cut_short_or_overwritten_is_named(tmp_path: Path) -> None:
     whole = tmp_path / "whole.parquet"
     rows = [row | {"time_ns": number} for number, row in enumerate(PAIR)] * 500
     pq.write_table(pa.Table.from_pylist(rows), whole)
@@ -237,7 +217,7 @@ def test_a_parquet_file_cut_short_or_overwritten_is_named(spark: SparkSession, t
         assert "\n" not in str(raised.value)
 
 
-def test_parquet_files_of_unlike_schemas_are_read_together_or_refused(spark: SparkSession, tmp_path: Path) -> None:
+def test_parquet_files_of_unlike_schemas_are_read_together_or_refused(tmp_path: Path) -> None:
     newer = [row | {"region": "eu", "zone": 2} for row in PAIR if row["process"] == "b"]
     pq.write_table(pa.Table.from_pylist([row for row in PAIR if row["process"] == "a"]), tmp_path / "1.parquet")
     pq.write_table(pa.Table.from_pylist(newer), tmp_path / "2.parquet")
@@ -248,7 +228,7 @@ def test_parquet_files_of_unlike_schemas_are_read_together_or_refused(spark: Spa
     assert run_audit([tmp_path]).verdict == "pass"
 
     pq.write_table(pa.Table.from_pylist([row | {"schema": 2} for row in newer]), tmp_path / "2.parquet")
-    with pytest.raises(InputUnusable, match=rf"{tmp_path}/2.parquet: trace schema 2"):
+    with pytest.raises(InputUnusable, match=rf"{tmp_path}/2.parquet:1: trace schema 2"):
         run_audit([tmp_path])
 
     pq.write_table(pa.table({"process": ["a"], "what": ["b"]}), tmp_path / "2.parquet")
@@ -268,21 +248,20 @@ def test_a_line_without_end_is_refused_before_it_is_read(tmp_path: Path) -> None
 
     for path in (plain, packed):
         with pytest.raises(InputUnusable, match=rf"{path}:\d+: a line of more than 16 MiB"):
-            ingest.find_inputs([path])
+            run_audit([path])
 
     long_but_whole = tmp_path / "long.jsonl"
     long_but_whole.write_text(first * (2 * MAX_LINE // len(first)))
-    assert ingest.find_inputs([long_but_whole]).json == (str(long_but_whole),)
+    assert run_audit([long_but_whole]).events == len(PAIR)
 
 
 def test_a_gzip_file_that_is_none_or_cut_short_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(files, "MAX_LINE", 1)
     whole = gzip.compress("\n".join(lines(PAIR)).encode())
     for number, data in enumerate((b"no gzip", whole[:-12])):
         path = tmp_path / f"{number}.jsonl.gz"
         path.write_bytes(data)
-        with pytest.raises(InputUnusable, match=f"{path}: cannot be read"):
-            ingest.find_inputs([path])
+        with pytest.raises(InputUnusable, match=f"{path}: (cannot be read|none of 1 rows)"):
+            run_audit([path])
 
 
 def test_an_unreadable_file_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -294,11 +273,11 @@ def test_an_unreadable_file_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr("pathlib.Path.open", refused)  # root, who runs tests in containers, may read everything
     with pytest.raises(InputUnusable, match=f"{path}: cannot be read: Permission denied"):
-        ingest.find_inputs([path])
+        run_audit([path])
 
 
 @pytest.mark.parametrize("name", [".c.jsonl", "c.parquet.tmp", ".c.parquet.123.tmp"])
-def test_a_folder_that_is_being_written_never_passes(spark: SparkSession, tmp_path: Path, name: str) -> None:
+def test_a_folder_that_is_being_written_never_passes(tmp_path: Path, name: str) -> None:
     (tmp_path / "ab.jsonl").write_text("\n".join(lines(PAIR)) + "\n")
     (tmp_path / name).write_text('{"process": "c", "seq": 1, "ev')
 
@@ -308,7 +287,7 @@ def test_a_folder_that_is_being_written_never_passes(spark: SparkSession, tmp_pa
     assert [(f.kind, str(tmp_path / name) in f.detail) for f in result.findings] == [("absent-log", True)]
 
 
-def test_a_file_that_grows_while_it_is_read_is_no_verdict(spark: SparkSession, tmp_path: Path) -> None:
+def test_a_file_that_grows_while_it_is_read_is_no_verdict(tmp_path: Path) -> None:
     path = tmp_path / "trace.jsonl"
     path.write_text("\n".join(lines(PAIR)) + "\n")
 
@@ -321,7 +300,7 @@ def test_a_file_that_grows_while_it_is_read_is_no_verdict(spark: SparkSession, t
         run_audit([path], progress=grow)
 
 
-def test_json_gzip_and_parquet_are_read_alike(spark: SparkSession, tmp_path: Path) -> None:
+def test_json_gzip_and_parquet_are_read_alike(tmp_path: Path) -> None:
     rows = [dict(row) for row in PAIR]
     (tmp_path / "a.jsonl").write_text("\n".join(lines(rows[:2])) + "\n\n")
     with gzip.open(tmp_path / "b.ndjson.gz", "wt") as file:
@@ -336,79 +315,18 @@ def test_json_gzip_and_parquet_are_read_alike(spark: SparkSession, tmp_path: Pat
     assert [(f.kind, f.message, f.cause) for f in result.findings] == [("tag-mismatch", "a:2", "b:1")]
 
 
-def test_workers_and_spark_set_the_same_parquet_rows_aside(spark: SparkSession, tmp_path: Path) -> None:
-    fine: Row = {"process": "a", "seq": 1, "event": "broadcast", "origin": "a", "counter": 1, "peer": "b"}
-    changes: list[Row] = [
-        {},
-        {"process": None},
-        {"process": ""},
-        {"event": None},
-        {"event": "jion"},
-        {"seq": None},
-        {"seq": 0},
-        {"origin": None},
-        {"origin": ""},
-        {"counter": None},
-        {"counter": -1},
-        {"event": "join", "origin": None, "counter": None},
-        {"event": "evict", "peer": None},
-        {"event": "evict"},
-        {"event": "send", "counter": None},
-        {"payload_bytes": -1},
-        {"payload_bytes": 0},
-        {"overhead_bytes": -5},
-        {"context": []},
-        {"context": [{"origin": "b", "counter": 2}]},
-        {"context": [{"origin": "b", "counter": 0}]},
-        {"context": [{"origin": None, "counter": 1}]},
-        {"context": [{"origin": "", "counter": 1}]},
-        {"context": [{"origin": "b", "counter": None}]},
-        {"event": "deliver", "context": [{"origin": "b", "counter": 0}]},
-    ]
-    dot = pa.struct([("origin", pa.string()), ("counter", pa.int64())])
-    kinds = {"context": pa.list_(dot), "payload_bytes": pa.int64(), "overhead_bytes": pa.int64()}
-    rows = [fine | change | {"time_ns": number} for number, change in enumerate(changes)]
-    names = ("process", "seq", "event", "origin", "counter", "peer", "time_ns", *kinds)
-    columns = {name: pa.array([row.get(name) for row in rows], kinds.get(name)) for name in names}
-    pq.write_table(pa.table(columns), tmp_path / "t.parquet", row_group_size=7)
-
-    inputs = ingest.find_inputs([tmp_path])
-    by_spark = ingest.usable(ingest.read(spark, inputs)).select("time_ns").collect()
-    loaded = direct.load(direct.RowGroups(inputs.parquet[0], 0, -1))
-    assert loaded is not None
-    table, good = direct.checked(loaded)
-    by_worker, bad = table.filter(pa.array(good)), int((~good).sum())
-
-    assert by_worker.column("time_ns").to_pylist() == [row["time_ns"] for row in by_spark]
-    assert bad == len(rows) - by_worker.num_rows == 19
-
-
-def test_a_bad_parquet_row_never_passes(spark: SparkSession, tmp_path: Path) -> None:
+def test_a_bad_parquet_row_never_passes(tmp_path: Path) -> None:
     rows = [*PAIR, {"process": "a", "seq": 4, "event": "jion"}]
     pq.write_table(pa.Table.from_pylist(rows), tmp_path / "t.parquet")
 
     result = run_audit([tmp_path])
 
     assert (result.verdict, result.events, result.quarantined) == ("fail", 6, 1)
-    assert result.quarantine[0].reason == "unknown event jion"
+    assert result.quarantine[0].reason.startswith("event is 'jion'")
     assert result.quarantine[0].file == str(tmp_path / "t.parquet")
 
 
-def test_workers_without_a_common_disk_come_to_the_same_result(
-    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """As on a cluster: values travel in Spark's rows, and Spark itself reads Parquet."""
-    rows = [*PAIR, *log("c", "deliver b:1", "deliver a:1", "deliver a:2"), {"process": "a", "seq": 4, "event": "jion"}]
-    pq.write_table(pa.Table.from_pylist(rows), tmp_path / "t.parquet")
-    here = run_audit([tmp_path])
-
-    monkeypatch.setattr(pipeline, "Depot", lambda _: Depot(None))
-
-    assert run_audit([tmp_path]) == here
-    assert here.counts == {"absent-log": 1, "causal-order": 1}
-
-
-def test_a_process_in_several_files_is_one_log(spark: SparkSession, tmp_path: Path) -> None:
+def test_a_process_in_several_files_is_one_log(tmp_path: Path) -> None:
     for number in range(3):
         pq.write_table(pa.Table.from_pylist(PAIR[number::3]), tmp_path / f"{number}.parquet")
     with_tag = PAIR[0] | {"context": []}
@@ -423,7 +341,7 @@ def test_a_process_in_several_files_is_one_log(spark: SparkSession, tmp_path: Pa
 # ------------------------------------------------------------------------------------- verdict and report
 
 
-def test_invalid_is_invalid_and_no_file_is_empty(spark: SparkSession, tmp_path: Path) -> None:
+def test_invalid_is_invalid_and_no_file_is_empty(tmp_path: Path) -> None:
     trace = tmp_path / "trace.jsonl"
     trace.write_text("\n".join(lines([*PAIR, *log("c", "deliver b:1", "deliver a:1", "deliver a:2")])))
 
@@ -439,7 +357,7 @@ def test_invalid_is_invalid_and_no_file_is_empty(spark: SparkSession, tmp_path: 
         assert pq.read_schema(tmp_path / "out" / f"{name}.parquet").names
 
 
-def test_the_violating_sequence_is_shown(spark: SparkSession, tmp_path: Path) -> None:
+def test_the_violating_sequence_is_shown(tmp_path: Path) -> None:
     trace = tmp_path / "trace.jsonl"
     trace.write_text("\n".join(lines([*PAIR, *log("c", "deliver b:1", "deliver a:1", "deliver a:2")])))
 
@@ -477,30 +395,26 @@ def peak_bytes_per_event(processes: int, messages: int) -> float:
     absent = np.full(messages, NO_VALUE, dtype=np.int64)
     none = np.zeros(0, dtype=np.int64)
     tracemalloc.start()
-    digests = [
-        digest(
-            name,
-            LogColumns(
-                names=names,
-                seq=np.arange(1, messages + 1),
-                event=np.where(sender == i, BROADCAST, DELIVER).astype(np.int8),
-                origin=sender,
-                counter=counter,
-                topic=np.full(messages, -1),
-                time=absent,
-                payload=absent,
-                overhead=absent,
-                peers={},
-                context_rows=none,
-                context_ends=none,
-                context_origin=none,
-                context_counter=none,
-            ),
+    logs = {
+        name: LogColumns(
+            names=names,
+            seq=np.arange(1, messages + 1),
+            event=np.where(sender == i, BROADCAST, DELIVER).astype(np.int8),
+            origin=sender,
+            counter=counter,
+            topic=np.full(messages, -1),
+            time=absent,
+            payload=absent,
+            overhead=absent,
+            peers={},
+            context_rows=none,
+            context_ends=none,
+            context_origin=none,
+            context_counter=none,
         )
         for i, name in enumerate(names)
-    ]
-    known = build_clock([index for index, _ in digests])
-    found = [replay_logs(body.source, known.clock).found for _, body in digests]
+    }
+    found = stages.judge(bundle_logs(logs)).faulty
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert not any(found)
@@ -513,7 +427,7 @@ def test_clock_skew_never_decides_order() -> None:
     assert judge(skewed) == judge(PAIR) == []
 
 
-def test_negative_latency_is_reported_and_judges_nothing(spark: SparkSession, tmp_path: Path) -> None:
+def test_negative_latency_is_reported_and_judges_nothing(tmp_path: Path) -> None:
     trace = tmp_path / "trace.jsonl"
     skewed = [row | {"time_ns": row["seq"] if row["process"] == "b" else 10**9} for row in PAIR]
     trace.write_text("\n".join(lines(skewed)))

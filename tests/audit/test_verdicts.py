@@ -3,17 +3,12 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
 from causalcast.audit.findings.outputs import to_json
-from causalcast.audit.pipeline import run_audit
 from tests.audit.foreign_traces import shiviz_reliable_broadcast, synthetic, write_jsonl
-from tests.audit.local import judge
-
-if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
+from tests.audit.local import judge, run_audit
 
 DATA = Path(__file__).resolve().parents[3] / "shared" / "data"
 
@@ -67,7 +62,7 @@ def test_an_unexcused_crash_is_undelivered() -> None:
     assert judge(rows, crashed=["node1"]) == []
 
 
-def test_the_whole_pipeline_agrees_on_a_known_trace(spark: SparkSession, tmp_path: Path) -> None:
+def test_the_whole_pipeline_agrees_on_a_known_trace(tmp_path: Path) -> None:
     trace = write_jsonl(synthetic(DATA / "synthetic" / "m_causal.txt"), tmp_path / "trace.jsonl")
 
     answer = to_json(run_audit([trace]))

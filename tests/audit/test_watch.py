@@ -3,40 +3,44 @@
 from __future__ import annotations
 
 import json
+import os
+import pickle
 import shutil
+from functools import partial
 from typing import TYPE_CHECKING
 
 import pytest
 
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.files import WATCH_STATE
-from causalcast.audit.ingest import find_inputs
-from causalcast.audit.live.tail import whole_lines
-from causalcast.audit.live.watcher import Watcher
-from causalcast.audit.pipeline import run_audit
+from causalcast.audit.live import watcher as watching
+from causalcast.audit.reading.sources import WATCH_STATE, find_inputs
 from causalcast.cli.watch import _verdict
+from tests.audit.local import run_audit
 from tests.audit.test_trouble import PAIR, lines, log
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from pyspark.sql import SparkSession
 
+Watcher = partial(watching.Watcher, engine="local")
 THIRD = log("c", "deliver b:1", "deliver a:1", "deliver a:2")
 
 
-def test_a_line_without_its_end_waits(tmp_path: Path) -> None:
-    file = tmp_path / "a.jsonl"
-    file.write_bytes(b'{"a": 1}\n{"b": ')
-
-    assert whole_lines(file, 0) == 9
-    assert whole_lines(file, 9) == 9
-    with file.open("ab") as more:
-        more.write(b"2}\n")
-    assert whole_lines(file, 9) == 18
+@pytest.fixture(autouse=True)
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watching, "PERIOD", 0.01)
 
 
-def test_what_grows_is_judged_once_over_a_restart(spark: SparkSession, tmp_path: Path) -> None:
+def watched(folder: Path, **options: object) -> watching.Watcher:
+    watcher = Watcher(folder, **options)
+    watcher.run(lambda _: None, lambda quiet: quiet > 0)
+    return watcher
+
+
+@pytest.mark.parametrize("engine", ["local", "spark"])
+def test_what_grows_is_judged_once_over_a_restart(engine: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
+    if engine == "spark":
+        request.getfixturevalue("spark")
     trace = tmp_path / "trace"
     trace.mkdir()
     text = {"a": lines(PAIR[:3]), "b": lines(PAIR[3:]), "c": lines(THIRD)}
@@ -48,97 +52,108 @@ def test_what_grows_is_judged_once_over_a_restart(spark: SparkSession, tmp_path:
     assert first.progress.window.shown == set()
     for process, rows in text.items():
         (trace / f"{process}.jsonl").write_text("\n".join(rows) + "\n")
-    second = Watcher(trace)
+    second = Watcher(trace, engine=engine)
     assert second.progress.events == 3
-    second.run(lambda _: None, lambda _: second.progress.events >= 9)
+    second.run(lambda _: None, lambda quiet: quiet > 0.3)
 
     assert second.progress.needs_batch == []
     assert ("causal-order", "c", "b:1") in [(f["kind"], f["process"], f["message"]) for f in second.findings()]
     assert second.progress.window.total == run_audit([trace]).counts == {"causal-order": 1}
 
 
-def test_a_step_that_is_repeated_changes_nothing(spark: SparkSession, tmp_path: Path) -> None:
-    """As after a crash between the end of a step and Spark's note of it."""
-    watcher = Watcher(tmp_path)
-    frame = spark.createDataFrame([(line, "a.jsonl") for line in lines([*PAIR, *THIRD])], "value string, file string")
-    watcher._step(frame, 0)
-    state = watcher.findings()
+@pytest.mark.parametrize("fault", ["killed", "version", "torn", "rows", "pickle"])
+def test_a_state_that_cannot_be_used_is_made_anew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
+    class Code:
+        def __reduce__(self) -> tuple[object, ...]:
+            return os.mkdir, (str(tmp_path / "ran"),)
 
-    again = Watcher(tmp_path)
-    again._step(frame, 0)
+    for name, rows in (("ab", PAIR), ("c", THIRD)):
+        (tmp_path / f"{name}.jsonl").write_text("\n".join(lines(rows)) + "\n")
+        first = watched(tmp_path)
+    found, saved = first.findings(), first.state / watching.SAVED
+    if fault == "version":
+        monkeypatch.setattr(watching, "version", lambda: "another")
+    elif fault in ("torn", "rows"):
+        os.truncate(saved if fault == "torn" else next(first.state.glob("*.arrow")), 100)
+    else:
+        saved.unlink()
+    if fault == "pickle":
+        (first.state / "window.pickle").write_bytes(pickle.dumps(Code()))
 
-    assert again.progress.events == 9
-    assert again.findings() == state
-    assert len(state) == 1
+    again = watched(tmp_path)
+
+    assert (again.progress.step, again.progress.events, again.discarded) == (0, 9, fault != "killed")
+    assert (again.findings(), len(found)) == (found, 1)
+    assert not (tmp_path / "ran").exists()
+    assert not Watcher(tmp_path).discarded
 
 
-def test_bad_lines_are_counted_and_leave_the_verdict_to_the_batch_audit(spark: SparkSession, tmp_path: Path) -> None:
-    watcher = Watcher(tmp_path)
+def test_bad_lines_are_counted_and_leave_the_verdict_to_the_batch_audit(tmp_path: Path) -> None:
     rows = [*lines(PAIR), "no json", json.dumps({"process": "a", "seq": 9})]
-    watcher._step(spark.createDataFrame([(line, "a.jsonl") for line in rows], "value string, file string"), 0)
+    (tmp_path / "a.jsonl").write_text("\n".join(rows) + "\n")
+    watcher = watched(tmp_path)
 
     assert watcher.progress.bad == 2
     assert watcher.progress.needs_batch[0].startswith("2 rows")
 
 
-def test_what_watch_has_not_read_leaves_the_verdict_to_the_batch_audit(spark: SparkSession, tmp_path: Path) -> None:
+def test_what_watch_has_not_read_leaves_the_verdict_to_the_batch_audit(tmp_path: Path) -> None:
     """A last line that is torn, files that became shorter or vanished, and those that watch does not follow."""
     for name, rows in (("a", PAIR[:3]), ("b", PAIR[3:]), ("c", log("c", "join")), ("d", log("d", "join"))):
         (tmp_path / f"{name}.jsonl").write_text("\n".join(lines(rows)) + "\n")
     watcher = Watcher(tmp_path)
-    other = ("e.json", ".f.jsonl", "g.parquet", "h.jsonl.gz", "clocks.import")
+    other = ("e.json", ".f.jsonl", "clocks.import")
 
     def spoil(quiet: float) -> bool:
-        if quiet < 1.5 or watcher.progress.events < 8:
+        if quiet < 0.02 or watcher.progress.events < 8:
             return False
         with (tmp_path / "a.jsonl").open("a") as file:
             file.write('{"process": "a", "se')
         (tmp_path / "c.jsonl").write_text("")
         (tmp_path / "d.jsonl").unlink()
         for name in other:
-            (tmp_path / name).write_text("{}")
+            (tmp_path / name).write_text(json.dumps(THIRD))
         return True
 
     progress = watcher.run(lambda _: None, spoil)
 
     assert not progress.window.open_questions
     spoilt = [str(tmp_path / name) for name in ("a.jsonl", "c.jsonl", "d.jsonl", *other)]
-    assert sorted(doubt.split(": ")[0] for doubt in progress.needs_batch) == sorted(spoilt)
+    assert {doubt.split()[0].rstrip(":") for doubt in progress.needs_batch} == set(spoilt)
 
 
-def test_watch_that_is_ended_before_its_first_step_has_the_verdict_of_the_batch_audit(
-    spark: SparkSession, tmp_path: Path
-) -> None:
-    progress = Watcher(tmp_path).run(lambda _: None, lambda _: True)
+def test_watch_that_is_ended_before_its_first_step_has_the_verdict_of_the_batch_audit(tmp_path: Path) -> None:
+    watcher = Watcher(tmp_path)
+    progress = watcher.run(lambda _: None, lambda _: True)
     with pytest.raises(InputUnusable, match="no trace file in this folder"):
-        _verdict(tmp_path, progress, [])
+        _verdict(watcher)
 
     (tmp_path / "abc.jsonl").write_text("\n".join(lines([*PAIR, *THIRD])) + "\n")
-    progress = Watcher(tmp_path).run(lambda _: None, lambda _: True)
-    answer = _verdict(tmp_path, progress, [])
+    watcher = Watcher(tmp_path)
+    progress = watcher.run(lambda _: None, lambda _: True)
+    answer = _verdict(watcher)
 
     assert progress.events == 0
     assert (answer["verdict"], answer["events"], answer["counts"]) == ("fail", 9, {"causal-order": 1})
 
 
-def test_what_is_read_to_its_end_is_in_no_doubt(spark: SparkSession, tmp_path: Path) -> None:
+def test_what_is_read_to_its_end_is_in_no_doubt(tmp_path: Path) -> None:
     (tmp_path / "ab.jsonl").write_text("\n".join(lines(PAIR)) + "\n")
-    (tmp_path / "empty.jsonl").touch()
     for _ in range(2):  # when it is started again nothing is new
-        progress = Watcher(tmp_path).run(lambda _: None, lambda quiet: quiet > 1.5)
+        progress = Watcher(tmp_path).run(lambda _: None, lambda quiet: quiet > 0.02)
         assert (progress.events, progress.needs_batch) == (6, [])
 
 
-def test_lines_that_are_no_utf8_are_no_rows(spark: SparkSession, tmp_path: Path) -> None:
+def test_lines_that_are_no_utf8_are_no_rows(tmp_path: Path) -> None:
     rows = "".join(f'{{"process":"{name}","seq":1,"event":"join"}}\n' for name in "éè")
     (tmp_path / "c.jsonl").write_bytes(rows.encode("latin-1"))
 
-    progress = Watcher(tmp_path).run(lambda _: None, lambda quiet: quiet > 1.5)
+    progress = Watcher(tmp_path).run(lambda _: None, lambda quiet: quiet > 0.02)
 
     assert (progress.events, progress.bad) == (0, 2)
 
 
-def test_a_folder_that_vanishes_is_one_clear_line(spark: SparkSession, tmp_path: Path) -> None:
+def test_a_folder_that_vanishes_is_one_clear_line(tmp_path: Path) -> None:
     trace = tmp_path / "trace"
     trace.mkdir()
     (trace / "ab.jsonl").write_text("\n".join(lines(PAIR)) + "\n")
@@ -149,19 +164,14 @@ def test_a_folder_that_vanishes_is_one_clear_line(spark: SparkSession, tmp_path:
             shutil.rmtree(trace)
         return quiet > 20
 
-    with pytest.raises(InputUnusable, match=f"{trace}: cannot be followed: .*No such file") as raised:
+    with pytest.raises(InputUnusable, match=f"{trace}: no such file") as raised:
         watcher.run(lambda _: None, remove)
     assert "Traceback" not in str(raised.value)
     assert "\n" not in str(raised.value)
 
 
-def test_a_state_that_is_none_or_would_be_followed_is_refused(tmp_path: Path) -> None:
-    trace, state = tmp_path / "trace", tmp_path / "state"
-    trace.mkdir()
-    state.mkdir()
-    (state / "window.pickle").write_bytes(b"\x80\x05\x95")
-    with pytest.raises(InputUnusable, match=r"window.pickle: no state of this version: remove .*state"):
-        Watcher(trace, state)
+def test_a_state_that_would_be_followed_is_refused(tmp_path: Path) -> None:
+    trace = tmp_path
     for inside in (trace, trace / "state"):
         with pytest.raises(InputUnusable, match="would be followed"):
             Watcher(trace, inside)
@@ -173,7 +183,7 @@ def test_a_step_of_watch_that_was_killed_is_no_unfinished_trace(tmp_path: Path) 
     state.mkdir()
     (state / ".findings-000000001.jsonl.tmp").write_text('{"prop')
 
-    assert find_inputs([tmp_path]).unfinished == ()
+    assert find_inputs([tmp_path]).unread == ()
 
 
 def test_no_folder_is_one_clear_line(tmp_path: Path) -> None:

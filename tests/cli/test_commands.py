@@ -137,7 +137,7 @@ def test_a_defect_that_cannot_be_told_is_no_verdict(
 
 def test_a_sound_trace_passes_with_status_0_and_one_json_object(tmp_path: Path) -> None:
     run("simulate", "--nodes", "4", "--messages", "20", "--trace", str(tmp_path))
-    done = run("audit", "--json", str(tmp_path), timeout=240)
+    done = run("audit", "--json", "--engine", "local", str(tmp_path), timeout=240)
     assert done.returncode == 0
     verdict = json.loads(done.stdout)
     assert done.stdout.count("\n") == 1

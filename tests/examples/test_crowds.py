@@ -9,10 +9,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from causalcast.audit import pipeline
-from causalcast.trace import ParquetWriter, read_jsonl
 from demo import crowd, newsroom
 from demo.processes import DemoError
-from tests.audit import unsparked
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -22,15 +20,7 @@ if TYPE_CHECKING:
 
 
 def audited(traces: Path, crashed: Sequence[str] = ()) -> AuditResult:
-    """The audit's own stages, run in this process."""
-    everything = traces.parent / "everything.parquet"
-    with ParquetWriter(everything) as out:
-        for path in sorted(traces.glob("*.jsonl")):
-            for event in read_jsonl(path):
-                out.write(event)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(pipeline, "spark_session", unsparked.session)
-        return pipeline.run_audit([everything], crashed=crashed)
+    return pipeline.run_audit(traces, engine="local", crashed=crashed)
 
 
 def test_eight_processes_of_which_some_join_leave_and_are_killed_agree(tmp_path: Path) -> None:

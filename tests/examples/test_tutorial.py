@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from causalcast.audit.engine.session import spark_session
 from causalcast.audit.pipeline import run_audit
 from causalcast.cli.audit import print_result
 
@@ -86,13 +85,10 @@ def test_each_script_prints_what_the_page_shows(folder: Path, step: int) -> None
 def test_the_audit_fails_the_first_and_passes_the_mended_one_as_the_page_shows(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One Spark session for both; `causalcast audit` exits with 1 for the verdict `fail`, with 0 for `pass`."""
+    """`causalcast audit` exits with 1 for the verdict `fail`, with 0 for `pass`."""
     monkeypatch.chdir(folder)
     assert run(folder, SHOWN[0][0])[0] == run(folder, SHOWN[-1][0])[0] == 0
-    with spark_session("local[1]") as session:
-        session.conf.set("spark.sql.shuffle.partitions", "1")
-        session.conf.set("spark.sql.adaptive.enabled", "false")
-        first, mended = (run_audit([f"build/tutorial/{name}"]) for name in ("fifo", "causal"))
+    first, mended = (run_audit([f"build/tutorial/{name}"], engine="local") for name in ("fifo", "causal"))
     assert (first.verdict, first.counts) == ("fail", {"causal-order": 6})
     assert (mended.verdict, mended.counts) == ("pass", {})
     for result, excerpt in zip((first, mended), EXCERPTS, strict=True):

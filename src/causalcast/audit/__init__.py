@@ -1,1 +1,34 @@
-"""The audit: traces checked on Spark for integrity, agreement, causal order, exact tags and stability."""
+"""The audit: traces checked for integrity, agreement, causal order, exact tags and stability."""
+
+from __future__ import annotations
+
+import importlib
+from typing import TYPE_CHECKING, Any
+
+from causalcast.audit.errors import AuditError, EnvironmentUnusable, InputUnusable
+from causalcast.audit.result import AuditResult, Finding
+from causalcast.extras import require
+
+if TYPE_CHECKING:
+    from causalcast.audit.pipeline import SessionAudit, audit_in_session, run_audit
+    from causalcast.audit.testing import assert_causal
+
+__all__ = [
+    "AuditError",
+    "AuditResult",
+    "EnvironmentUnusable",
+    "Finding",
+    "InputUnusable",
+    "SessionAudit",
+    "assert_causal",
+    "audit_in_session",
+    "run_audit",
+]
+
+
+def __getattr__(name: str) -> Any:
+    # On demand: the errors and the pictures are used where the extra is not installed.
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    require("the audit", "audit", "pyarrow", "numpy", "jinja2")
+    return getattr(importlib.import_module(f"{__name__}.{'testing' if name == 'assert_causal' else 'pipeline'}"), name)

@@ -44,27 +44,6 @@ class LogColumns:
     context_counter: Ints
 
 
-def pack(rows: LogColumns) -> Packed:
-    """Return a part in as few bytes as it needs: columns of one value as that value."""
-    small = {f.name: shrink(getattr(rows, f.name)) for f in fields(rows) if f.name not in ("names", "peers")}
-    return Packed(list(rows.names), rows.peers, small)
-
-
-@dataclass(frozen=True, slots=True)
-class Packed:
-    """A part on its way; see `pack`."""
-
-    names: list[str]
-    peers: dict[int, str]
-    columns: dict[str, Shrunk]
-
-    def unpack(self) -> LogColumns:
-        """Return the part that was packed."""
-        whole = {name: widen(value) for name, value in self.columns.items()}
-        event = whole.pop("event").astype(np.int8)
-        return LogColumns(names=self.names, peers=self.peers, event=event, **whole)
-
-
 def merge(parts: Sequence[LogColumns]) -> LogColumns:
     """Return one process's parts as one: names are numbered anew, rows follow one another."""
     if len(parts) == 1:

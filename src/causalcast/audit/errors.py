@@ -23,8 +23,8 @@ class FolderNotShared(AuditError):  # noqa: N818
     """A worker does not see, or may not write to, the folder where values wait between stages."""
 
 
-class BoxDamaged(AuditError):  # noqa: N818
-    """What an earlier run left in its state folder cannot be read any more."""
+class NothingJudged(InputUnusable):
+    """A trace has no finding, but no broadcast or no delivery either, so it cannot pass."""
 
 
 class EnvironmentUnusable(AuditError):  # noqa: N818

@@ -1,251 +1,209 @@
-"""From traces to digests: which files are read by whom, what cannot be used, and where it stands."""
+"""From files, tables or rows to the tasks that `judge` takes, with an account of the rows that cannot be used."""
 
 from __future__ import annotations
 
-from dataclasses import replace
-from functools import cached_property
+from dataclasses import dataclass, replace
+from functools import cached_property, partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+import numpy as np
 import pyarrow as pa
+from rich.filesize import decimal
 
-from causalcast.audit import files, state
-from causalcast.audit.errors import InputUnusable
-from causalcast.audit.findings.notes import MAX_NOTED, place_of_row
+from causalcast.audit import state
+from causalcast.audit.columns import widen
+from causalcast.audit.engine.base import Engine, Keep, Output, Tasks, partition_of
+from causalcast.audit.findings.notes import MAX_NOTED
+from causalcast.audit.logs import bundle_file
+from causalcast.audit.logs.bundles import Bundle, bundle, bundle_of
+from causalcast.audit.reading import reader
+from causalcast.audit.reading.quarantine import BadRows, Facts, bad_rows
+from causalcast.audit.stages import TOGETHER, Part, by_process
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-    from pyspark.sql import DataFrame, Observation, SparkSession
-
-    from causalcast.audit.engine.depot import Depot
-    from causalcast.audit.ingest import BadRows, Inputs
-    from causalcast.audit.logs.digests import Indices, LogIndex
+    from causalcast.audit.logs.digests import LogIndex
     from causalcast.audit.logs.faults import LogFinding
+    from causalcast.audit.reading.sources import File
 
-MOST_LEFT: Final = 20_000
-"""Lines, of all files together, up to which they are left to Spark by themselves."""
-_LINES: Final = pa.schema([("value", pa.string()), ("file", pa.string())])
-BYTES_PER_PARTITION: Final = 128 * 2**20
-"""Of input, for each task that digests logs."""
+BYTES_PER_TASK: Final = 8 * 2**20
+"""Of small files, after which a task of reading takes no more; opening a file counts as `_OPENING` bytes."""
+_OPENING: Final = 16 * 2**10
+BYTES_PER_PARTITION: Final = 32 * 2**20
+"""Of input, for each partition of a shuffle."""
+_LEAST_ROWS: Final = 100_000
+"""Rows below which logs are not spread over more cores."""
 
 
+@dataclass(frozen=True)
 class Intake:
-    """The first stages of one audit, in the order of their definition."""
+    """Rows that were read, as tasks of `engine`; `facts` are of each span, with its file's path."""
 
-    def __init__(
-        self,
-        session: SparkSession,
-        depot: Depot,
-        kept: state.State,
-        inputs: Inputs,
-        sources: tuple[str, ...],
-        say: Callable[[str], None],
-    ) -> None:
-        self.session = session
-        self.depot = depot
-        self.kept = kept
-        self.inputs = inputs
-        self.sources = sources
-        self.say = say
-        self._pieces: list[state.Planned] = []
-        self._by_spark = inputs
-        """What Spark reads itself."""
-        self._seen: Observation | None = None
-        self._bad = 0
-
-    @property
-    def shared(self) -> bool:
-        """Whether workers share a folder with the driver, as in local mode."""
-        return self.depot.folder is not None
-
-    def read(self) -> None:
-        """Let workers read what is new of the files that they can read; leave the others to Spark."""
-        from causalcast.audit import stages  # noqa: PLC0415
-
-        if not self.shared:
-            files.refuse_foreign_parquet(self.inputs.parquet)
-            return
-        self._pieces, others = self.kept.plan(self.inputs)
-        wanted = [planned for planned in self._pieces if planned.wanted]
-        every = len(self._pieces)
-        self.say(
-            f"Reading what is new: {len(wanted)} of {every} pieces" if len(wanted) < every else "Reading the traces"
-        )
-        odd: set[str] = set()
-        if wanted:
-            rows = [(i, p.kind, p.path, p.piece.first, p.piece.last) for i, p in enumerate(wanted)]
-            read = self.frame(rows, stages.PIECES, tasks=4).mapInArrow(
-                stages.read_pieces(self.depot), stages.FACT_SCHEMA
-            )
-            for fact in read.collect():
-                state.record(wanted[fact["number"]], fact.asDict())
-                if fact["odd"]:
-                    odd.add(wanted[fact["number"]].path)
-        if sum(len(planned.piece.odd) for planned in self._pieces) > MOST_LEFT:
-            for planned in self._pieces:
-                if planned.piece.odd:
-                    odd.add(planned.path)
-                    planned.piece.token, planned.piece.odd = "", []
-        # Where lines do not mean what they mean alone, or are many, Spark reads the whole file.
-        self._pieces = [planned for planned in self._pieces if planned.path not in odd]
-        left = {*others, *odd}
-        self._by_spark = self.inputs.only(left)
-        self._bad = sum(planned.piece.bad for planned in self._pieces)
-
-    def frame(self, rows: Sequence[tuple[Any, ...]], schema: pa.Schema, tasks: int) -> DataFrame:
-        """Return rows as a frame, cut into at most `tasks` tasks for each core."""
-        columns = list(zip(*rows, strict=True)) or [()] * len(schema)
-        arrays = [pa.array(column, kind) for column, kind in zip(columns, schema.types, strict=True)]
-        frame = self.session.createDataFrame(pa.Table.from_arrays(arrays, schema=schema))
-        return frame.repartition(max(1, min(len(rows), tasks * self.session.sparkContext.defaultParallelism)))
+    engine: Engine
+    rows: Tasks
+    facts: list[tuple[str, Facts]]
+    files: Sequence[File] = ()
 
     @cached_property
-    def _rows(self) -> DataFrame:
-        """All rows of the files that Spark reads or that hold rows that cannot be used, as Spark reads them."""
-        from causalcast.audit import ingest  # noqa: PLC0415
+    def bad(self) -> BadRows:
+        return bad_rows(self.facts)
 
-        return ingest.read(self.session, self._suspects, self._text)
-
-    @cached_property
-    def _left(self) -> list[tuple[str, str]]:
-        """The lines of other files that are left to Spark, and of which file each is."""
-        return [(line, planned.path) for planned in self._pieces for line in planned.piece.odd]
-
-    @property
-    def _text(self) -> DataFrame | None:
-        return self.frame(self._left, _LINES, tasks=1) if self._left else None
-
-    @cached_property
-    def _suspects(self) -> Inputs:
-        bad = {planned.path for planned in self._pieces if planned.piece.bad}
-        return self.inputs.only({*self._by_spark.json, *self._by_spark.parquet, *bad})
-
-    def digest(self) -> DataFrame:
-        """Return one digest per process."""
-        from pyspark import StorageLevel  # noqa: PLC0415
-
-        from causalcast.audit import stages  # noqa: PLC0415
-
-        parts = self._packed()
-        if self._pieces:
-            places: dict[str, list[int]] = {}
-            for planned in self._pieces:
-                places.setdefault(planned.piece.token, []).append(planned.piece.place)
-            rows = [(token.encode(), numbers) for token, numbers in places.items()]
-            listed = self.frame(rows, stages.BUNDLES, tasks=1).mapInArrow(
-                stages.list_parts(self.depot), stages.PART_SCHEMA
-            )
-            parts = listed if parts is None else parts.unionByName(listed)
-        if parts is None:
-            raise InputUnusable(f"{', '.join(self.sources)}: no rows")
-        partitions = int(self.session.conf.get("spark.sql.shuffle.partitions") or 8)
-        partitions = max(partitions, self.inputs.size // BYTES_PER_PARTITION)
-        stage = stages.digest_batches(self.depot)
-        digests = parts.repartition(partitions, "process").mapInArrow(stage, stages.DIGEST_SCHEMA)
-        return digests.persist(StorageLevel.DISK_ONLY)
-
-    @property
-    def _any_by_spark(self) -> bool:
-        return bool(self._by_spark.json or self._by_spark.parquet or self._left)
-
-    def _packed(self) -> DataFrame | None:
-        from pyspark.sql import Observation  # noqa: PLC0415
-        from pyspark.sql import functions as F  # noqa: N812, PLC0415
-
-        from causalcast.audit import (  # noqa: PLC0415
-            ingest,
-            stages,
-        )
-
-        if not self._any_by_spark:
-            return None
-        self._seen = Observation("ingest")
-        rows = ingest.read(self.session, self._by_spark, self._text)
-        observed = rows.observe(self._seen, F.count("reason").alias("bad"))
-        return ingest.usable(observed).mapInArrow(stages.pack_batches(self.depot), stages.PART_SCHEMA)
-
-    def collect(self, digests: DataFrame) -> dict[str, LogIndex]:
-        """Return the index of each log."""
-        logs: dict[str, LogIndex] = {}
-        for row in digests.select("log_index").collect():
-            indices: Indices = self.depot.get(bytes(row["log_index"]))
-            logs |= {process: indices.log(place) for place, process in enumerate(indices.processes)}
-        if self._seen is not None:
-            self._bad += int(self._seen.get.get("bad", 0))
-        return dict(sorted(logs.items()))
-
-    def quarantine(self) -> BadRows:
-        from causalcast.audit import ingest  # noqa: PLC0415
-
-        if self._bad == 0:
-            return ingest.NO_BAD_ROWS
-        self.say(f"Locating {self._bad} rows that cannot be used")
-        alone = {path for _, path in self._left}
-        suspects = self.inputs.only({*self._suspects.json, *self._suspects.parquet, *alone})
-        return ingest.collect_bad_rows(self.session, suspects, self._rows, self._text, alone)
-
-    def nothing_usable(self, bad: BadRows) -> str:
-        where = ", ".join(self.sources[:3]) + (" ..." if len(self.sources) > 3 else "")
-        if bad.count == 0:
-            return f"{where}: no rows"
-        first = bad.rows[0] if bad.rows else None
-        example = f"; the first: {place_of_row(first.file, first.line)}: {first.reason}" if first is not None else ""
-        return f"{where}: none of {bad.count} rows can be used{example}"
-
-    def doubtful(self, bad: BadRows, logs: dict[str, LogIndex]) -> frozenset[str]:
+    def doubtful(self, logs: Mapping[str, LogIndex]) -> set[str]:
         """Return the processes that may have lost rows to the quarantine.
 
         A bad row that names no process can be any process's in its file. Where the file's logs miss as many rows
         as it has bad ones, those are the bad ones; else the end of any of its logs may be cut.
         """
-        from causalcast.audit import ingest  # noqa: PLC0415
-
-        doubtful = set(bad.processes)
-        for file, number in bad.unnamed:
-            mine = ingest.processes_of(self._rows, [file]) | self._processes_in(file)
-            if sum(logs[process].missing_rows for process in mine if process in logs) < number:
-                doubtful |= mine
-        return frozenset(doubtful)
+        doubtful = set(self.bad.processes)
+        owners: dict[str, set[str]] = {path: set() for path, _ in self.bad.unnamed}
+        if owners:
+            for path, process in self.engine.run("Locating bad rows", partial(_owners, set(owners)), self.rows).results:
+                owners[path].add(process)
+        for path, number in self.bad.unnamed:
+            if sum(logs[process].missing_rows for process in owners[path]) < number:
+                doubtful |= owners[path]
+        return doubtful
 
     def located(self, findings: list[LogFinding]) -> list[LogFinding]:
-        """Say of incomplete logs in which file and line they begin, so that a misspelt name can be found."""
-        from causalcast.audit import ingest  # noqa: PLC0415
-
-        wanted = {f.process for f in findings if f.kind == "absent-log" and f.process is not None and f.number is None}
-        if not wanted:
+        """Add to absent and incomplete logs the file and line that first name them, so that a typo can be found."""
+        wanted = {f for f in findings if f.kind == "absent-log" and f.number is None}
+        names = sorted({f.process for f in wanted if f.process is not None})[:MAX_NOTED]
+        if not names or not self.files:
             return findings
-        names = sorted(wanted)[:MAX_NOTED]
-        found = self._files_naming(names)
-        if self._any_by_spark:
-            rows = ingest.read(self.session, self._by_spark, self._text)
-            for name, path in ingest.first_files(rows, names).items():
-                found[name] = min(path, found.get(name, path))
-        places = {name: ingest.place_in(path, name) for name, path in found.items()}
+        naming = self.engine.run("Locating incomplete logs", partial(_naming, names), self.rows).results
+        as_peer = [(name, path) for path, facts in self.facts for name in facts.peers.intersection(names)]
+        first = dict(sorted(as_peer, reverse=True) + sorted(naming, reverse=True))
+        files = {file.path: file for file in self.files}
+        at = {name: reader.place_in(files[path], name) for name, path in first.items()}
         return [
-            replace(f, detail=f"{f.detail}; first named at {places[f.process]}")
-            if f.process in places and f.kind == "absent-log" and f.number is None
-            else f
+            replace(f, detail=f"{f.detail}; first named at {at[f.process]}") if f.process in at and f in wanted else f
             for f in findings
         ]
 
-    def _processes_in(self, path: str) -> frozenset[str]:
-        """Return the processes with rows in a file that workers read."""
-        found: set[str] = set()
-        for planned in self._pieces:
-            if planned.path == path:
-                found.update(self.depot.get(planned.piece.token.encode()).processes_in(planned.piece.place))
-        return frozenset(found)
 
-    def _files_naming(self, names: Sequence[str]) -> dict[str, str]:
-        """Return the first of the files that workers read, by its name, in which each name stands."""
-        found: dict[str, str] = {}
-        bundles: dict[str, dict[int, str]] = {}
-        for planned in self._pieces:
-            bundles.setdefault(planned.piece.token, {})[planned.piece.place] = planned.path
-        for token, paths in bundles.items():
-            bundle = self.depot.get(token.encode())
-            for name in names:
-                for place in bundle.pieces_naming(name):
-                    if place in paths:
-                        found[name] = min(paths[place], found.get(name, paths[place]))
-        return found
+@dataclass(frozen=True, slots=True)
+class _Read:
+    """A batch that was read; its rows, unless they are shuffled."""
+
+    facts: list[Facts]
+    source: Bundle | Path | None
+
+
+def read_files(engine: Engine, files: Sequence[File], folder: Path | None) -> Intake:
+    """Read files; with a state `folder` that the stages see, only the pieces that it does not hold."""
+    folder = folder if engine.shared else None
+    sources = state.plan(files, folder)
+    pieces = [(source.file, piece) for source in sources for piece in source.pieces]
+    new = [(file, piece) for file, piece in pieces if not piece.bundle]
+    size = sum(file.size for file in files)
+    name = f"Reading the traces ({decimal(size)})"
+    if len(new) < len(pieces):
+        name = f"Reading what is new ({len(new)} of {len(pieces)} pieces)"
+    stage = partial(_read_spans, folder or engine.folder, _partitions(engine, size // BYTES_PER_PARTITION))
+    output: Output[_Read] = engine.run(name, stage, _tasks(reader.Span(f, p.first, p.last) for f, p in new))
+    bundles: dict[str, Bundle | Path] = {p.bundle: folder / p.bundle for _, p in pieces if folder and p.bundle}
+    waiting = iter(new)
+    for number, read in enumerate(output.results):
+        key = read.source.name if isinstance(read.source, Path) else str(number)
+        rows = sum(facts.rows for facts in read.facts)
+        for index, (facts, (_, piece)) in enumerate(zip(read.facts, waiting, strict=False)):
+            piece.facts, piece.bundle, piece.index, piece.bundled = facts, key, index, rows
+        if read.source is not None:
+            bundles[key] = read.source
+    if folder is not None:
+        state.commit(sources, folder)
+    paths: dict[str, dict[int, str]] = {}
+    for file, piece in pieces:
+        paths.setdefault(piece.bundle, {})[piece.index] = file.path
+    parts = [_part(source, paths[key]) for key, source in bundles.items()]
+    return _intake(engine, parts, output.kept, [(file.path, piece.facts) for file, piece in pieces], files)
+
+
+def read_tables(engine: Engine, tables: Tasks, name: str, partitions: int = 0) -> Intake:
+    """Read tasks that are Arrow tables or lists of rows; messages call them `name`."""
+    stage = partial(_read_table, name, engine.folder, _partitions(engine, partitions))
+    output: Output[_Read] = engine.run(f"Reading the {name}", stage, tables)
+    parts = [_part(read.source, {0: name}) for read in output.results if read.source is not None]
+    return _intake(engine, parts, output.kept, [(name, read.facts[0]) for read in output.results], ())
+
+
+def _partitions(engine: Engine, wanted: int) -> int:
+    """Return the partitions of the shuffle; 0 where there is none, since the driver sees the bundles."""
+    return 0 if engine.shared else max(2 * engine.cores, wanted)
+
+
+def _tasks(spans: Iterable[reader.Span]) -> list[list[reader.Span]]:
+    tasks: list[list[reader.Span]] = []
+    size = BYTES_PER_TASK
+    for span in spans:
+        if size >= BYTES_PER_TASK:
+            tasks.append([])
+            size = 0
+        tasks[-1].append(span)
+        size += _OPENING + (span.last - span.first if span.file.appendable else span.file.size)
+    return tasks
+
+
+def _part(source: Bundle | Path, paths: dict[int, str]) -> Part:
+    piece = (source if isinstance(source, Bundle) else bundle_file.load(source)).piece
+    return Part(source, np.flatnonzero(np.isin(piece, list(paths))), paths)
+
+
+def _intake(
+    engine: Engine, parts: list[Part], shuffled: Tasks, facts: list[tuple[str, Facts]], files: Sequence[File]
+) -> Intake:
+    share = sum(each.rows for _, each in facts) // (2 * engine.cores)
+    rows = by_process(parts, min(TOGETHER, max(_LEAST_ROWS, share))) if engine.shared else shuffled
+    return Intake(engine, rows, facts, files)
+
+
+# ------------------------------------------------------------------------------------------------- stages
+
+
+def _read_spans(folder: Path | None, partitions: int, spans: list[reader.Span]) -> Iterator[_Read | Keep]:
+    paths = (span.file.path for span in spans)
+    for batch in reader.read(spans):
+        yield from _bundled(batch, dict(zip(range(len(batch.facts)), paths, strict=False)), folder, partitions)
+
+
+def _read_table(name: str, folder: Path | None, partitions: int, rows: Any) -> Iterator[_Read | Keep]:
+    batch = reader.from_arrow(rows, name) if isinstance(rows, pa.Table) else reader.from_rows(rows, name)
+    return _bundled(batch, {0: name}, folder, partitions)
+
+
+def _bundled(
+    batch: reader.Batch, paths: dict[int, str], folder: Path | None, partitions: int
+) -> Iterator[_Read | Keep]:
+    whole = bundle(batch.table, batch.piece)
+    if not partitions:
+        yield _Read(batch.facts, whole if folder is None else bundle_file.save(whole, folder))
+        return
+    yield _Read(batch.facts, None)
+    keys = np.array([partition_of(whole.names[code], partitions) for code in whole.process.tolist()])
+    for key in np.unique(keys).tolist():
+        groups = np.flatnonzero(keys == key)
+        some = bundle_of(whole.parts(groups), whole.process[groups], np.diff(whole.starts)[groups], whole.piece[groups])
+        yield Keep(key, _part(some, paths))
+
+
+def _owners(paths: Collection[str], parts: list[Part]) -> Iterator[tuple[str, str]]:
+    """Yield each of the files `paths` with each process that has rows in it."""
+    for part in parts:
+        whole = part.bundle()
+        for group in part.groups.tolist():
+            if (path := part.paths[whole.piece[group]]) in paths:
+                yield path, whole.owner(group)
+
+
+def _naming(names: Collection[str], parts: list[Part]) -> Iterator[tuple[str, str]]:
+    """Yield each name with the first file of each part in which it stands as process or origin."""
+    for part in parts:
+        whole = part.bundle()
+        for name in set(names).intersection(whole.names):
+            code = whole.names.index(name)
+            named = np.logical_or.reduceat(widen(whole.columns["origin"]) == code, whole.starts[:-1])
+            pieces = whole.piece[part.groups[(named | (whole.process == code))[part.groups]]]
+            if pieces.size:
+                yield name, min(part.paths[piece] for piece in pieces.tolist())

@@ -1,160 +1,273 @@
-"""The audit from end to end: traces in, `AuditResult` out. The command line and the demo call `run_audit`."""
+"""The audit from end to end: sources in, `AuditResult` and the output folder out."""
 
 from __future__ import annotations
 
 import contextlib
-import re
+import os
 import tempfile
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from causalcast.audit import files, stages, state
-from causalcast.audit.carried.check import add_carried, check_carried, find_carried
-from causalcast.audit.causality.clock import build_clock
-from causalcast.audit.engine.depot import Depot
-from causalcast.audit.engine.session import spark_session
-from causalcast.audit.errors import AuditError, BoxDamaged, FolderNotShared, InputUnusable
-from causalcast.audit.findings.judged import Judged
-from causalcast.audit.findings.notes import bad_row_findings, unfinished_findings
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from causalcast.audit import state
+from causalcast.audit.carried.check import add_carried, check_carried
+from causalcast.audit.engine.base import Engine, EngineName, LocalEngine
+from causalcast.audit.engine.progress import step
+from causalcast.audit.engine.session import NO_CONNECT, is_local, spark_session
+from causalcast.audit.errors import AuditError, EnvironmentUnusable, FolderNotShared, InputUnusable
+from causalcast.audit.findings import notes
+from causalcast.audit.findings.coverage import PROPERTIES, absent_logs
+from causalcast.audit.findings.file import FindingsFile
 from causalcast.audit.findings.outputs import FINDINGS, write_outputs
-from causalcast.audit.intake import Intake
+from causalcast.audit.intake import Intake, read_files, read_tables
+from causalcast.audit.reading.quarantine import BadRows, time_notes
+from causalcast.audit.reading.sources import Inputs, find_inputs, refuse_changed
+from causalcast.audit.reading.storage import is_remote, output_folder
+from causalcast.audit.stages import judge
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator
 
-    from pyspark.sql import DataFrame
+    from pyspark.sql import DataFrame, SparkSession
 
-    from causalcast.audit.logs.digests import LogIndex
     from causalcast.audit.result import AuditResult
 
 STATE: Final = ".state"
-"""The folder in the output folder that keeps what a later run need not do again."""
+"""The folder in the output folder that keeps the parsed rows for a later run."""
+
+Traces: TypeAlias = Any
+"""A path or URI, or several; rows, as mappings or `TraceEvent`s; a table of Arrow, pandas, Polars or Spark."""
 
 
-def run_audit(
-    sources: Sequence[str | Path],
+def run_audit(  # noqa: PLR0913 - the options of the command
+    sources: Traces,
     *,
-    out: Path | None = None,
+    out: str | Path | None = None,
+    report: bool = False,
+    engine: EngineName = "spark",
     master: str | None = None,
-    crashed: Sequence[str] = (),
+    crashed: Collection[str] = (),
+    processes: int | Collection[str] | None = None,
+    properties: Collection[str] | None = None,
+    gaps: bool = False,
     progress: Callable[[str], None] | None = None,
 ) -> AuditResult:
-    """Audit the traces in `sources`.
+    """Audit traces, as `causalcast audit` does.
 
     Args:
-        sources: trace files and folders.
-        out: a folder for `audit.json` and the Parquet files with all findings, quarantined rows and processes, and for
-            what a later run with the same folder need not do again; it is not searched for traces.
-        master: a Spark master URL; `None` is local mode.
+        sources: trace files and folders, as paths or URIs; or rows, as mappings or `TraceEvent`s; or a table of
+            Arrow, pandas, Polars or Spark.
+        out: a folder or URI for `audit.json`, the Parquet files, and the parsed rows that a later run reuses.
+        report: whether `out` gets `report.html` too.
+        engine: `spark` uses the session that runs in this process, or starts one; `local` needs no Java.
+        master: the master URL of a session that has to be started; `None` is Spark's local mode.
         crashed: processes whose obligations end with their logs.
-        progress: called with a short sentence at the start of each stage.
+        processes: the names or the number of the processes that must have a log.
+        properties: the properties that count, of `P1` to `P6`; by default all. Faults of the logs always count.
+        gaps: whether imported logs with clocks hold only some of their events.
+        progress: called with a short sentence at the start of each step, and from another thread while it lasts.
 
     Raises:
-        InputUnusable: there is nothing to judge.
+        InputUnusable: the input cannot be read, or there is nothing to judge.
         EnvironmentUnusable: Spark cannot run here.
+        AuditError: the base of both; also where the output cannot be written.
     """
-    # PySpark is imported where it is needed: the command line must start without it.
-    from causalcast.audit import ingest  # noqa: PLC0415
+    if engine not in ("spark", "local"):
+        raise InputUnusable(f"there is no engine {engine!r}: choose spark or local")
+    if engine == "local" and master is not None:
+        raise InputUnusable(f"the local engine has no master: leave out {master}, or choose the engine spark")
+    audit = replace(_Audit.of(sources, out, crashed, processes, properties), gaps=gaps)
+    with _named_errors(out), contextlib.ExitStack() as stack:
+        folder = None if out is None else stack.enter_context(output_folder(out))
+        kept = stack.enter_context(_state_in(None if out is None or is_remote(out) else folder))
+        runner = stack.enter_context(_spark(master, kept, progress)) if engine == "spark" else LocalEngine(progress)
+        result = audit.run(runner, kept, folder)
+        if folder is not None:
+            if report:
+                from causalcast.audit.report import write_report  # noqa: PLC0415 - slow to import
 
-    say = progress or (lambda _: None)
-    carried = find_carried(sources)
-    inputs = ingest.find_inputs(carried.traces, without=out) if carried.traces or not carried else None
-    named = tuple(str(source) for source in sources)
-    with contextlib.ExitStack() as stack:
-        if out is None:
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="causalcast-audit-")))
-        else:
-            out.mkdir(parents=True, exist_ok=True)
-            folder = out / STATE
-        kept = stack.enter_context(state.State(folder.resolve()))
-        say("Starting Spark")
-        session = stack.enter_context(spark_session(master))
-        local = (session.sparkContext.master or "").startswith("local")
-        result = None
-        if inputs is not None:
-
-            def run(depot: Depot) -> AuditResult:
-                intake = Intake(session, depot, kept, inputs, named, say)
-                return _Audit(intake, frozenset(crashed), out).run()
-
-            # The executors of a cluster may see the output folder or not: that shows when they use it.
-            try:
-                result = run(Depot(str(kept.folder) if local or out is not None else None))
-            except FolderNotShared as error:
-                say(f"Reading everything through Spark, since executors do not share {error}")
-                result = run(Depot(None))
-        if carried:
-            say("Checking the clocks that the traces carry")
-            with _named_errors(None):
-                found = check_carried(session, carried)
-            result = add_carried(result, found, named)
-        assert result is not None
-        if out is not None:
-            write_outputs(result, out)
+                write_report(result, folder / "report.html")
+            write_outputs(result, folder)
     return result
 
 
+@dataclass(frozen=True, slots=True)
+class SessionAudit:
+    """The result of `audit_in_session`."""
+
+    result: AuditResult
+    findings: DataFrame
+    """All findings, in the columns of `findings.parquet`; `result.findings` is a sample of them."""
+
+
+def audit_in_session(
+    session: SparkSession,
+    sources: Traces,
+    *,
+    crashed: Collection[str] = (),
+    processes: int | Collection[str] | None = None,
+    properties: Collection[str] | None = None,
+    progress: Callable[[str], None] | None = None,
+) -> SessionAudit:
+    """Audit paths or a DataFrame in a running session, which keeps its settings and goes on afterwards.
+
+    The other arguments and the errors are those of `run_audit`. Spark Connect raises `EnvironmentUnusable`.
+    """
+    if type(session).__module__.startswith("pyspark.sql.connect"):
+        raise EnvironmentUnusable(NO_CONNECT)
+    audit = _Audit.of(sources, None, crashed, processes, properties)
+    with _named_errors(None), tempfile.TemporaryDirectory() as folder, _spark(None, None, progress, session) as engine:
+        result = audit.run(engine, None, Path(folder))
+        return SessionAudit(result, session.createDataFrame(pq.read_table(Path(folder, FINDINGS))))
+
+
 @contextlib.contextmanager
-def _named_errors(folder: str | None) -> Iterator[None]:
-    """Say what Spark's errors say while it runs: they are mute once it has ended."""
-    from pyspark.errors import PythonException  # noqa: PLC0415
-
-    from causalcast.audit import ingest  # noqa: PLC0415
-
+def _named_errors(out: str | Path | None) -> Iterator[None]:
     try:
         yield
-    except PythonException as error:
-        text = str(error)
-        for kind in (InputUnusable, FolderNotShared, BoxDamaged):
-            if said := files.raised(text, kind):
-                raise kind(said) from error
-        said = files.said(text)
-        if found := re.match(r"OSError: \[Errno \d+\] (.*)", said):
-            raise AuditError(f"{folder}: {found[1]}") from error
-        raise RuntimeError(said) from error
-    except ingest.UNREADABLE as error:
-        raise InputUnusable(f"the traces cannot be read: {ingest.first_line(error)}") from error
+    except OSError as error:
+        where = error.filename or out or tempfile.gettempdir()
+        raise AuditError(f"{where}: {os.strerror(error.errno) if error.errno else error}") from error
 
 
+@contextlib.contextmanager
+def _state_in(out: Path | None) -> Iterator[Path | None]:
+    if out is None:
+        yield None
+        return
+    with state.locked(out / STATE, f"{out}: another audit is writing there; wait for it, or name another --out"):
+        yield out.resolve() / STATE
+
+
+@contextlib.contextmanager
+def _spark(
+    master: str | None, kept: Path | None, say: Callable[[str], None] | None, session: SparkSession | None = None
+) -> Iterator[Engine]:
+    with contextlib.ExitStack() as stack:
+        if session is None:
+            with step(say, "Starting Spark"):
+                session = stack.enter_context(spark_session(master))
+        from causalcast.audit.engine.spark import SparkEngine  # noqa: PLC0415 - the local engine needs no PySpark
+
+        if kept is None and is_local(session.sparkContext.master):
+            kept = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="causalcast-audit-")))
+        engine = SparkEngine(session, stack.enter_context(state.scratch(kept)) if kept else None, say)
+        stack.callback(engine.close)
+        engine.wait_for_executors()
+        yield engine
+
+
+@dataclass(frozen=True, slots=True)
 class _Audit:
-    """One run: its stages in order."""
+    """The subject of one run: files in `inputs`, or else a `table`, and the user's word on processes and properties."""
 
-    def __init__(self, intake: Intake, crashed: frozenset[str], out: Path | None) -> None:
-        self.intake = intake
-        self.depot = intake.depot
-        self.kept = intake.kept
-        self.crashed = crashed
-        self.out = out
-        self.say = intake.say
+    names: tuple[str, ...]
+    inputs: Inputs
+    table: Any
+    crashed: frozenset[str]
+    processes: int | frozenset[str] | None
+    unwanted: frozenset[str]
+    gaps: bool = False
 
-    def run(self) -> AuditResult:
-        with _named_errors(self.depot.folder):
-            self.intake.read()
-            digests = self.intake.digest()
+    @classmethod
+    def of(
+        cls,
+        sources: Traces,
+        out: str | Path | None,
+        crashed: Collection[str],
+        processes: int | Collection[str] | None,
+        properties: Collection[str] | None,
+    ) -> _Audit:
+        wanted = _names(PROPERTIES if properties is None else properties)
+        if unknown := sorted(wanted.difference(PROPERTIES)):
+            raise InputUnusable(f"the audit has no property {unknown[0]!r}: choose among {', '.join(PROPERTIES)}")
+        expected = processes if processes is None or isinstance(processes, int) else _names(processes)
+        asked = (_names(crashed), expected, frozenset(PROPERTIES) - wanted)
+        if _is_frame(sources):
+            return cls(("DataFrame",), Inputs(()), sources, *asked)
+        if hasattr(sources, "__arrow_c_stream__"):
             try:
-                logs = self.intake.collect(digests)
-                return self._judge_all(logs, digests)
-            finally:
-                digests.unpersist()
+                return cls(("table",), Inputs(()), pa.table(sources), *asked)
+            except pa.ArrowException:  # a column of pandas with unlike values, as tags are
+                sources = sources.astype(object).where(sources.notna(), None).to_dict("records")
+        given = [sources] if isinstance(sources, str | os.PathLike) else list(sources)
+        if not all(isinstance(each, str | os.PathLike) for each in given):
+            return cls(("rows",), Inputs(()), given, *asked)
+        names = tuple(os.fspath(each) for each in given)
+        return cls(names, find_inputs(names, without=out), None, *asked)
 
-    def _judge_all(self, logs: dict[str, LogIndex], bodies: DataFrame) -> AuditResult:
-        bad = self.intake.quarantine()
-        if not logs:
-            raise InputUnusable(self.intake.nothing_usable(bad))
-        self.say(f"Ordering the messages of {len(logs)} processes")
-        known = build_clock(list(logs.values()), self.crashed, self.intake.doubtful(bad, logs))
-        self.say("Replaying every process")
-        stage = stages.replay_batches(self.depot, self.depot.put(known.clock))
-        rows = bodies.select("body").mapInArrow(stage, "result binary").collect()
-        judged = Judged.of(logs, known, (self.depot.get(bytes(row["result"])) for row in rows))
-        found = (
-            *bad_row_findings(bad),
-            *unfinished_findings(self.intake.inputs),
-            *self.intake.located(known.findings),
+    def run(self, engine: Engine, kept: Path | None, out: Path | None) -> AuditResult:
+        """Judge; write all findings to `out`. `kept` is the state folder."""
+        try:
+            return self._judge(self._read(engine, kept), out)
+        except FolderNotShared as error:
+            if engine.say is not None:
+                engine.say(f"Going on without a shared folder, since {error}")
+            engine.folder = None
+            return self._judge(self._read(engine, None), out)
+
+    def _read(self, engine: Engine, kept: Path | None) -> Intake:
+        table = self.table
+        if table is None:
+            return read_files(engine, self.inputs.files, kept)
+        if not _is_frame(table):
+            return read_tables(engine, [table], self.names[0])
+        if isinstance(engine, LocalEngine):
+            return read_tables(engine, [table.toArrow()], self.names[0])
+        partitions = table.sparkSession.conf.get("spark.sql.shuffle.partitions")
+        return read_tables(engine, table, self.names[0], int(partitions) if partitions.isdecimal() else 0)
+
+    def _judge(self, intake: Intake, out: Path | None) -> AuditResult:
+        engine, where = intake.engine, notes.listed(self.names)
+        carried = check_carried(engine, self.inputs.imports, gaps=self.gaps)
+        judged, dropped = judge(intake.rows, engine, crashed=self.crashed, doubtful=intake.doubtful).without(
+            self.unwanted
         )
-        collection = judged.collect(found, self.out / FINDINGS if self.out is not None else None)
-        files.refuse_changed(self.intake.inputs.sizes)
-        if self.intake.shared:
-            self.kept.commit(last=True)
-        self.say("Writing the findings")
-        return judged.result(collection, bad, self.crashed, self.intake.sources)
+        if not (judged.logs or carried.events or carried.counts):
+            raise InputUnusable(f"{where}: {_nothing_usable(intake.bad)}")
+        known, coverage = judged.known, judged.coverage
+        logged = judged.logs.keys() | carried.events.keys()
+        peers = {peer for _, facts in intake.facts for peer in facts.peers}
+        absent = list(absent_logs(logged, known.absent, peers, coverage.gone | self.crashed, self.processes))
+        named = (peers | coverage.gone | {f.process for f in absent if f.process is not None}) - logged
+        judged = replace(judged, known=replace(known, absent=tuple(sorted(named.union(known.absent)))))
+        found = [*notes.bad_row_findings(intake.bad), *notes.unread_findings(self.inputs.unread)]
+        found += intake.located([*known.findings, *absent])
+        refuse_changed(self.inputs)
+        number = len(found) + sum(len(part) for replay in judged.faulty for part in replay.violations)
+        if not (number or carried.events or carried.counts):
+            coverage.refuse_empty(where)
+        with (
+            step(engine.say if number else None, f"Collecting the findings ({number:,})"),
+            FindingsFile(out / FINDINGS) if out else contextlib.nullcontext() as file,
+        ):
+            result = judged.result(judged.collect(found, file), intake.bad, self.crashed, self.names)
+            if file is not None:
+                file.add_plain(carried.findings)
+        not_judged = coverage.not_judged()
+        if carried.events and not (coverage.broadcasts or coverage.deliveries):
+            not_judged = dict.fromkeys(PROPERTIES, "no broadcasts, so the verdict is on the clocks and causes alone")
+        not_judged = dict(sorted((not_judged | dict.fromkeys(self.unwanted, "not asked for")).items()))
+        said = [*notes.not_judged_notes(not_judged), *notes.unread_notes(self.inputs.unread), *time_notes(intake.facts)]
+        said += [f"Findings of properties that were not asked for, and do not count: {dropped}."] if dropped else []
+        return add_carried(replace(result, notes=(*result.notes, *said), not_judged=not_judged), carried)
+
+
+def _names(given: Iterable[object]) -> frozenset[str]:
+    return frozenset([given] if isinstance(given, str) else map(str, given))
+
+
+def _is_frame(sources: Traces) -> bool:
+    return type(sources).__module__.startswith("pyspark.sql.")
+
+
+def _nothing_usable(bad: BadRows) -> str:
+    if bad.count == 0:
+        return "no rows"
+    first = bad.rows[0]
+    return (
+        f"none of {bad.count} rows can be used; the first: {notes.place_of_row(first.file, first.line)}: {first.reason}"
+    )

@@ -166,3 +166,5 @@ class AuditResult:
     """`None` where the trace carries no times."""
     transport: Transport | None = None
     """`None` where the trace has no sends and receptions."""
+    not_judged: dict[str, str] = field(default_factory=dict)
+    """The properties that the verdict says nothing about, each with the reason."""

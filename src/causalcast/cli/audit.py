@@ -1,19 +1,20 @@
-"""`causalcast audit`: judge traces on Spark."""
+"""`causalcast audit`: judge traces."""
 
 from __future__ import annotations
 
 import contextlib
-import importlib.util
+import os
 import re
 import time
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import msgspec
 import typer
+from rich.text import Text
 
 from causalcast.cli.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.errors import CommandError
+from causalcast.extras import require
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -26,18 +27,27 @@ EXIT_PASS: Final = 0
 EXIT_VIOLATED: Final = 1
 EXIT_ENVIRONMENT: Final = 3
 
-NEEDED: Final = ("pyspark", "pyarrow", "numpy", "pandas", "jinja2")
-"""What the extra `audit` brings."""
+NEEDED: Final = ("pyarrow", "numpy", "jinja2")
+"""The libraries that both engines need."""
 MASTER: Final = re.compile(r"local(\[.+\]|-cluster\[.+\])?$|spark://.+|k8s://.+|yarn$")
 ROOTS_SHOWN: Final = 3
 QUARANTINED_SHOWN: Final = 5
 
+EngineOption = Annotated[
+    Literal["spark", "local"],
+    typer.Option(help="local judges in this process, without Java: quicker for traces that fit this machine's memory."),
+]
+ProcessesOption = Annotated[
+    list[str] | None,
+    typer.Option(metavar="N|NAMES", help="The number of processes, or their names with commas: each must have a log."),
+]
+
 
 def audit(
-    traces: Annotated[list[str], typer.Argument(metavar="TRACE...", help="JSON lines or Parquet files, or folders.")],
+    traces: Annotated[list[str], typer.Argument(metavar="TRACE...", help="Trace files or folders, as paths or URIs.")],
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
     out: Annotated[
-        Path | None, typer.Option(metavar="DIR", help="Write report.html, audit.json and all findings there.")
+        str | None, typer.Option(metavar="DIR", help="Write report.html, audit.json and all findings there.")
     ] = None,
     master: Annotated[
         str | None, typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077")
@@ -46,10 +56,15 @@ def audit(
         list[str] | None,
         typer.Option(metavar="PROCESS", help="This process crashed: it owes nothing after its log. Repeatable."),
     ] = None,
+    processes: ProcessesOption = None,
+    gaps: Annotated[
+        bool, typer.Option("--gaps", help="Imported logs with clocks hold only some events: judge the order of these.")
+    ] = False,
+    engine: EngineOption = "spark",
 ) -> None:
     """Check traces against the properties of causal broadcast, and measure them.
 
-    Exit status: 0 every promised property holds, 1 at least one is violated, 2 the input cannot be used,
+    Exit status: 0 pass, 1 at least one finding, 2 the input cannot be used or has nothing to judge,
     3 the environment cannot run Spark (no Java, no PySpark).
 
     Examples:
@@ -58,27 +73,29 @@ def audit(
 
     - `causalcast audit paris.jsonl london.jsonl --crashed london --out build/audit`
 
-    - `causalcast audit build/traces --json | jq .counts`
+    - `causalcast audit build/traces --engine local --processes 5 --json | jq .counts`
     """
-    missing = [name for name in NEEDED if importlib.util.find_spec(name) is None]
-    if missing:
-        raise CommandError(
-            f"the audit needs {', '.join(missing)}: run pip install 'causalcast[audit]'", EXIT_ENVIRONMENT
-        )
-
+    require("the audit", "audit", *NEEDED)
     if master is not None and not MASTER.match(master):
         raise CommandError(f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT or yarn", 2)
 
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark
     from causalcast.audit.findings.outputs import to_json  # noqa: PLC0415
     from causalcast.audit.pipeline import run_audit  # noqa: PLC0415
-    from causalcast.audit.report import write_report  # noqa: PLC0415
 
     try:
         with showing_progress(stderr_console()) as progress:
-            result = run_audit(traces, out=out, master=master, crashed=crashed or (), progress=progress)
-        if out is not None:
-            write_report(result, out / "report.html")
+            result = run_audit(
+                traces,
+                out=out,
+                master=master,
+                crashed=crashed or (),
+                processes=expected(processes),
+                engine=engine,
+                report=True,
+                gaps=gaps,
+                progress=progress,
+            )
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
     # Whoever reads the output may stop early (`| head`); the verdict is still the exit status.
@@ -90,6 +107,18 @@ def audit(
     except BrokenPipeError:
         forget_stdout()
     raise typer.Exit(EXIT_PASS if result.verdict == "pass" else EXIT_VIOLATED)
+
+
+def expected(processes: list[str] | None) -> int | list[str] | None:
+    """Return the value of `--processes`: a number if it is one, else names."""
+    if not processes:
+        return None
+    if len(processes) == 1 and re.fullmatch(r"[+-]?[0-9]{1,18}", processes[0]):
+        if int(processes[0]) > 0:
+            return int(processes[0])
+    elif names := [name.strip() for text in processes for name in text.split(",") if name.strip()]:
+        return names
+    raise CommandError(f"--processes: {processes[0]!r} names no process; write a number from 1, or paris,london", 2)
 
 
 @contextlib.contextmanager
@@ -104,10 +133,10 @@ def showing_progress(console: Console) -> Iterator[Callable[[str], None]]:
         yield tell
         return
     with console.status("Starting") as status:
-        yield lambda step: status.update(f"{step} ...")
+        yield lambda step: status.update(Text(f"{step} ..."))
 
 
-def print_result(result: AuditResult, out: Path | None, console: Console) -> None:
+def print_result(result: AuditResult, out: str | None, console: Console) -> None:
     """The table a person reads first, then the first root findings, then where the rest is."""
     from causalcast.audit.report import finding_lines, summary_table  # noqa: PLC0415 - see audit
 
@@ -129,6 +158,6 @@ def print_result(result: AuditResult, out: Path | None, console: Console) -> Non
     for note in result.notes:
         line(f"Note: {note}")
     if out is not None:
-        line(f"Report: {out / 'report.html'}")
+        line(f"Report: {os.path.join(out, 'report.html')}")
     elif result.findings:
         line("All findings and a report with pictures: repeat with --out DIR")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import importlib.util
 import signal
 import time
 from pathlib import Path
@@ -14,16 +13,26 @@ import typer
 from rich.live import Live
 from rich.table import Table
 
-from causalcast.cli.audit import EXIT_ENVIRONMENT, EXIT_PASS, EXIT_VIOLATED, NEEDED, showing_progress
+from causalcast.cli.audit import (
+    EXIT_PASS,
+    EXIT_VIOLATED,
+    NEEDED,
+    EngineOption,
+    ProcessesOption,
+    expected,
+    showing_progress,
+)
 from causalcast.cli.console import stderr_console, stdout_console
 from causalcast.cli.errors import CommandError
+from causalcast.extras import require
+from causalcast.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from rich.console import Console
 
-    from causalcast.audit.live.watcher import Progress
+    from causalcast.audit.live.watcher import Progress, Watcher
 
 
 def watch(
@@ -39,6 +48,8 @@ def watch(
         list[str] | None, typer.Option(metavar="PROCESS", help="This process crashed: it owes nothing. Repeatable.")
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="At the end print one JSON object and nothing else.")] = False,
+    processes: ProcessesOption = None,
+    engine: EngineOption = "spark",
 ) -> None:
     """Judge the traces of running members, line by line as they come.
 
@@ -53,48 +64,64 @@ def watch(
 
     - `causalcast watch build/traces --until-quiet 10 --json`
     """
-    missing = [name for name in NEEDED if importlib.util.find_spec(name) is None]
-    if missing:
-        raise CommandError(f"watch needs {', '.join(missing)}: run pip install 'causalcast[audit]'", EXIT_ENVIRONMENT)
+    require("watch", "audit", *NEEDED, *(("pyspark", "pandas") if engine == "spark" else ()))
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark
     from causalcast.audit.live.watcher import Watcher  # noqa: PLC0415
 
     screen = _Screen(stderr_console())
 
     try:
-        watcher = Watcher(folder, state, crashed or ())
+        watcher = Watcher(folder, state, crashed or (), engine=engine, processes=expected(processes))
+        if watcher.discarded:
+            text = f"{watcher.state}: is of another version or folder, or damaged: reading the traces from their start"
+            stderr_console().print(text, markup=False, highlight=False)
         with _collecting_interrupts() as stopped, screen:
-            progress = watcher.run(
-                screen.show, lambda quiet: bool(stopped) or (until_quiet is not None and quiet > until_quiet)
-            )
-        answer = _verdict(folder, progress, crashed or [])
+            watcher.run(screen.show, lambda quiet: bool(stopped) or (until_quiet is not None and quiet > until_quiet))
+        answer = _verdict(watcher)
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
     if json:
-        print(msgspec.json.encode(answer | {"findings": watcher.findings()}).decode(), flush=True)
+        print(
+            msgspec.json.encode(answer | {"findings": watcher.findings(), "version": __version__}).decode(), flush=True
+        )
     else:
         counts = ", ".join(f"{number} {kind}" for kind, number in answer["counts"].items())
         text = f"{answer['verdict']}: {answer['events']} events{', findings: ' + counts if counts else ''}"
-        stdout_console().print(text, markup=False, highlight=False)
+        for line in (text, *(f"Note: {note}" for note in answer["notes"])):
+            stdout_console().print(line, markup=False, highlight=False, soft_wrap=True)
     raise typer.Exit(EXIT_PASS if answer["verdict"] == "pass" else EXIT_VIOLATED)
 
 
-def _verdict(folder: Path, progress: Progress, crashed: list[str]) -> dict[str, Any]:
+def _verdict(watcher: Watcher) -> dict[str, Any]:
     """Return the window's verdict, or the batch audit's where the window has doubts."""
-    from causalcast.audit.errors import InputUnusable  # noqa: PLC0415 - see watch
+    from causalcast.audit.findings import notes  # noqa: PLC0415 - see watch
     from causalcast.audit.pipeline import run_audit  # noqa: PLC0415
+    from causalcast.audit.reading.sources import find_inputs  # noqa: PLC0415
 
-    if progress.events == 0 and progress.bad == 0 and not progress.unread:
-        raise InputUnusable(f"{folder}: no line of a trace came (*.jsonl, *.ndjson)")
-    doubts = progress.needs_batch
-    if not doubts:
-        counts = progress.window.total
-        return {"verdict": "fail" if counts else "pass", "events": progress.events, "counts": counts, "doubts": []}
-    console = stderr_console()
-    console.print(f"Auditing the whole trace, since: {'; '.join(doubts[:3])}", markup=False, highlight=False)
-    with showing_progress(console) as say:
-        result = run_audit([folder], crashed=crashed, progress=say)
-    return {"verdict": result.verdict, "events": result.events, "counts": result.counts, "doubts": doubts}
+    folder, progress, window = watcher.folder, watcher.progress, watcher.progress.window
+    if doubts := progress.needs_batch:
+        console = stderr_console()
+        console.print(f"Auditing the whole trace, since: {'; '.join(doubts[:3])}", markup=False, highlight=False)
+        with showing_progress(console) as say:
+            result = run_audit(
+                folder, engine=watcher.engine, crashed=window.crashed, processes=watcher.processes, progress=say
+            )
+        events, counts, not_judged, said = result.events, result.counts, result.not_judged, list(result.notes)
+    else:
+        events, counts, not_judged = progress.events, window.total, window.coverage.not_judged()
+        if not counts:
+            window.coverage.refuse_empty(str(folder))
+        said = [*notes.not_judged_notes(not_judged), *notes.unread_notes(find_inputs([folder]).unread)]
+        if absent := sorted((progress.peers | window.coverage.gone) - window.logs.keys()):
+            said.append(f"No log: {notes.listed(absent)}.")
+    return {
+        "verdict": "fail" if counts else "pass",
+        "not_judged": not_judged,
+        "events": events,
+        "counts": counts,
+        "doubts": doubts,
+        "notes": said,
+    }
 
 
 @contextlib.contextmanager

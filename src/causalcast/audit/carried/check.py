@@ -9,56 +9,57 @@ The audit derives its order from logs and never trusts a clock. Here the clocks 
   passes names exactly the events that happened before.
 
 What carries no clocks but names its causes (spans) is checked for causes that are absent, identifiers that are
-given twice, and causes that go round in a circle.
+given twice, and causes that form a cycle.
 
-Spark moves each clock once, and once more for each entry by which it grew; sorting makes it n log n. The circle is
+The engine moves each clock once, and once more for each entry by which it grew; sorting makes it n log n. The cycle is
 looked for on the driver, which holds the causes as pairs of numbers.
 """
 
 from __future__ import annotations
 
+import contextlib
+import io
 import json
 from collections import Counter
 from dataclasses import dataclass, field, replace
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, cast
 
+import msgspec
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 
 from causalcast.audit.carried import stages
-from causalcast.audit.errors import InputUnusable, NoTraceFile
-from causalcast.audit.files import all_below, literal
+from causalcast.audit.engine.base import Engine, Keep, Output, partition_of
 from causalcast.audit.graph import circle
+from causalcast.audit.reading.storage import look_of, named_errors, open_file
 from causalcast.audit.result import AuditResult, Finding, ProcessSummary, Quarantined
-from causalcast.trace.importers.items import CLOCKS_FILE, MAX_TEXT, REJECTED_FILE, unfinished
+from causalcast.trace.importers.items import CLOCKS_FILE, MAX_TEXT, REJECTED_FILE, ClockedEvent
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from pyspark.sql import DataFrame, SparkSession
-
     from causalcast.audit.result import FindingKind
 
 MAX_QUARANTINED: Final = 1000
-_SCHEMA: Final = (
-    "process string, file string, line long, clock map<string,long>, sends string, receives array<string>, "
-    "exact boolean, execution string, text string, _corrupt string"
+BYTES_PER_TASK: Final = 16 * 2**20
+"""Of the files with clocks, for each task and for each partition."""
+_EVENTS: Final = pa.schema(
+    {
+        "process": pa.string(),
+        "file": pa.string(),
+        "line": pa.int64(),
+        "clock": pa.map_(pa.string(), pa.int64()),
+        "sends": pa.string(),
+        "receives": pa.list_(pa.string()),
+        "gaps": pa.bool_(),
+        "exact": pa.bool_(),
+        "execution": pa.string(),
+    }
 )
 _PROPERTY: Final = {"absent-log": "trace", "unlogged-send": "trace", "reused-identifier": "trace"}
 _CLOCK_KINDS: Final = ("clock-malformed", "clock-gap", "clock-order")
-
-
-@dataclass(frozen=True, slots=True)
-class Files:
-    """What imports left in the folders to audit."""
-
-    clocks: tuple[Path, ...]
-    rejected: tuple[Path, ...]
-    traces: tuple[str | Path, ...]
-    """The sources without the folders that hold clocks and no trace."""
-
-    def __bool__(self) -> bool:
-        return bool(self.clocks or self.rejected)
 
 
 @dataclass(slots=True)
@@ -74,73 +75,109 @@ class Carried:
     notes: list[str] = field(default_factory=list)
 
 
-def find_carried(sources: Sequence[str | Path]) -> Files:
-    """Return the files that imports left in the folders among `sources`, at any depth.
-
-    Raises:
-        InputUnusable: a folder cannot be listed, or holds an import that was ended before it was done.
-    """
-    clocks: list[Path] = []
-    rejected: list[Path] = []
-    traces: list[str | Path] = []
-    for source in sources:
-        folder = Path(source)
-        mine: list[Path] = []
-        if "://" not in str(source) and folder.is_dir():
-            every = _below(folder)
-            if left := next(
-                (path for path in every if path.name == unfinished(path.with_name(CLOCKS_FILE)).name), None
-            ):
-                raise InputUnusable(f"{left}: an import was ended before it was done: import again")
-            mine = [path.resolve() for path in every if path.name == CLOCKS_FILE]
-            clocks.extend(mine)
-            rejected.extend(path.resolve() for path in every if path.name == REJECTED_FILE)
-        if not mine or _holds_traces(source):
-            traces.append(source)
-    return Files(tuple(dict.fromkeys(clocks)), tuple(dict.fromkeys(rejected)), tuple(traces))
-
-
-def _below(folder: Path) -> list[Path]:
-    try:
-        return all_below(folder)
-    except OSError as error:
-        raise InputUnusable(f"{error.filename}: cannot be read: {error.strerror or error}") from error
-
-
-def _holds_traces(source: str | Path) -> bool:
-    from causalcast.audit.ingest import find_inputs  # noqa: PLC0415 - imports PySpark
-
-    try:
-        find_inputs([source])
-    except NoTraceFile:
-        return False
-    return True
-
-
-def check_carried(session: SparkSession, files: Files) -> Carried:
-    """Check the clocked events of imports."""
+def check_carried(engine: Engine, imports: Sequence[str], *, gaps: bool = False) -> Carried:
+    """Check the clocked events in the files of imports, and count the lines that these rejected."""
     carried = Carried()
-    if files.clocks:
-        _check(session, files.clocks, carried)
-    for path in files.rejected:
-        _set_aside(path, carried)
+    if paths := [path for path in imports if path.endswith(CLOCKS_FILE)]:
+        _check(engine, paths, gaps, carried)
+    for path in imports:
+        if path.endswith(REJECTED_FILE):
+            _set_aside(path, carried)
     carried.findings.sort(key=lambda finding: (not finding.root, finding.kind))
     return carried
 
 
-def add_carried(result: AuditResult | None, carried: Carried, sources: tuple[str, ...]) -> AuditResult:
-    """Return the result of an audit with what the clock checks found; `None` where there was no trace to audit.
+def _check(engine: Engine, paths: Sequence[str], gaps: bool, carried: Carried) -> None:
+    spans = [(path, at) for path in paths for at in range(0, (look_of(path) or [0])[0], BYTES_PER_TASK)]
+    read: Output[int] = engine.run("Reading the carried clocks", partial(_read, gaps, len(spans)), spans)
+    if broken := sum(read.results):
+        detail = f"{broken} lines of {', '.join(paths)} are not what an import writes; import again"
+        carried.counts["absent-log"] += broken
+        carried.findings.append(Finding("trace", "absent-log", None, None, None, detail))
+    logs: Output[Any] = engine.run("Checking the clocks of each log", partial(_check_logs, len(spans)), read.kept)
+    known = [log for some, _ in logs.results for log in some]
+    for log in sorted(known, key=lambda log: log["process"]):
+        carried.events[log["process"]] = carried.events.get(log["process"], 0) + log["events"]
+    across: list[Any] = engine.run("Comparing the logs", _compare, logs.kept).results
+    described: Counter[str] = Counter()
+    for row in (row for _, rows in (*logs.results, *across) for row in rows):
+        if row["row"] == stages.COUNT:
+            carried.counts[row["kind"]] += row["number"]
+        elif described[row["kind"]] < stages.SAMPLE:
+            described[row["kind"]] += 1
+            carried.findings.append(row.get("finding") or _clock_finding(row))
+    if clocked := [log for log in known if log["clocked"]]:
+        carried.notes.extend(_clock_notes(clocked, carried))
+    if number := sum(log["events"] for log in known if not log["clocked"]):
+        _cycle([edge for edges, _ in across for edge in edges], carried)
+        carried.notes.append(
+            f"Causes: {number} events name what they follow (parents and links). Judged: each of these is logged once, "
+            "and none follows itself. Not judged: order within a process, time stamps, and whether a cause was left "
+            "out."
+        )
 
-    Raises:
-        InputUnusable: there was nothing at all.
-    """
-    if result is None:
-        if not carried.events and not carried.counts:
-            raise InputUnusable(f"{', '.join(sources)}: no rows")
-        summaries = tuple(ProcessSummary(name, count, 0, 0, 0, "member") for name, count in carried.events.items())
-        note = "No broadcasts: P1 to P6 were not judged."
-        events = sum(carried.events.values())
-        result = AuditResult("pass", events, summaries, 0, 0, 0, {}, (), notes=(note,), sources=sources)
+
+def _read(gaps: bool, partitions: int, span: tuple[str, int]) -> Iterator[int | Keep]:
+    """Keep, by log, the events whose lines begin in a span of a file; yield the number of other lines."""
+    path, at = span
+    with named_errors(path), io.BufferedReader(cast("Any", open_file(path))) as file:
+        if at:
+            file.seek(at - 1)
+            file.readline()
+        data = file.read(max(0, at + BYTES_PER_TASK - file.tell()))
+        data += file.readline() if data and not data.endswith(b"\n") else b""
+    lines, events = [line for line in data.split(b"\n") if line.strip()], []
+    for line in lines:
+        with contextlib.suppress(ValueError, msgspec.MsgspecError):
+            event = msgspec.json.decode(line, type=ClockedEvent)
+            if max(map(abs, (event.line, *(event.clock or {}).values()))) < 2**63:
+                events.append(msgspec.structs.asdict(event) | ({"gaps": True} if gaps else {}))
+    yield len(lines) - len(events)
+    yield from _kept("logs", pa.Table.from_pylist(events, _EVENTS), "process", partitions)
+
+
+def _kept(purpose: str, table: pa.Table, column: str, partitions: int) -> Iterator[Keep]:
+    """Keep rows so that those with the same value in `column` meet in one task."""
+    keys = np.array([partition_of(name, partitions) for name in table[column].to_pylist()])
+    for key in np.unique(keys).tolist():
+        yield Keep(f"{purpose} {key}", (purpose, table.filter(keys == key)))
+
+
+def _check_logs(partitions: int, task: list[tuple[str, pa.Table]]) -> Iterator[Any]:
+    """Yield the sizes of some logs with their own violations; keep what must be compared with other logs."""
+    events = pa.concat_tables(table for _, table in task)
+    clocked = events["clock"].is_valid()
+    logs = events.append_column("clocked", clocked).group_by(["execution", "process", "clocked"], use_threads=False)
+    sizes = logs.aggregate([("file", "count"), ("receives", "count")])
+    rows = pa.Table.from_batches(stages.check_logs(iter(events.filter(clocked).to_batches())), stages.ROWS)
+
+    def only(*kinds: str) -> pa.Table:
+        return rows.filter(pc.is_in(rows["row"], pa.array(kinds)))
+
+    sizes = sizes.rename_columns({"file_count": "events", "receives_count": "told"})
+    yield sizes.to_pylist(), only(stages.BREACH, stages.COUNT).to_pylist()
+    yield from _kept("answer", only(stages.LOG, stages.ASK), "target", partitions)
+    yield from _kept("pair", only(stages.SEND, stages.RECEIVE), "target", partitions)
+    if mentions := list(_mentions(events.filter(pc.invert(clocked)))):
+        yield from _kept("causes", pa.Table.from_pylist(mentions), "name", partitions)
+
+
+def _compare(task: list[tuple[str, pa.Table]]) -> Iterator[tuple[list[tuple[str, str]], list[Any]]]:
+    """Yield the edges of the graph of causes, and the violations, of one partition."""
+    purpose, rows = task[0][0], pa.concat_tables(table for _, table in task)
+    if purpose == "causes":
+        mentions = rows.to_pylist()
+        yield [(row["effect"], row["name"]) for row in mentions if row["effect"]], list(_causes(mentions))
+    else:
+        stage = stages.answer if purpose == "answer" else stages.pair
+        yield [], [row for batch in stage(iter(rows.to_batches())) for row in batch.to_pylist()]
+
+
+def add_carried(result: AuditResult, carried: Carried) -> AuditResult:
+    """Return the result of an audit with the findings of the clock checks."""
+    if not result.events:
+        summaries = (ProcessSummary(name, count, 0, 0, 0, "member") for name, count in carried.events.items())
+        result = replace(result, events=sum(carried.events.values()), processes=(*summaries, *result.processes))
     counts = Counter(result.counts) + carried.counts
     roots = [finding for finding in carried.findings if finding.root]
     others = [finding for finding in carried.findings if not finding.root]
@@ -158,60 +195,7 @@ def add_carried(result: AuditResult | None, carried: Carried, sources: tuple[str
     )
 
 
-def _check(session: SparkSession, paths: Sequence[Path], carried: Carried) -> None:
-    from pyspark import StorageLevel  # noqa: PLC0415 - the command line must start without it
-    from pyspark.sql import functions as F  # noqa: N812, PLC0415
-
-    options = {"mode": "PERMISSIVE", "columnNameOfCorruptRecord": "_corrupt"}
-    rows = session.read.schema(_SCHEMA).options(**options).json([literal(str(path)) for path in paths])
-    whole = F.col("_corrupt").isNull() & F.col("process").isNotNull() & F.col("file").isNotNull()
-    rows = rows.persist(StorageLevel.DISK_ONLY)
-    try:
-        broken = rows.where(~whole).count()
-        if broken:
-            detail = f"{broken} lines of {', '.join(map(str, paths))} are not what an import writes; import again"
-            carried.counts["absent-log"] += broken
-            carried.findings.append(Finding("trace", "absent-log", None, None, None, detail))
-        good = rows.where(whole).drop("_corrupt", "text")
-        logs = good.groupBy("execution", "process", F.col("clock").isNotNull().alias("clocked")).agg(
-            F.count("*").alias("events"), F.count("receives").alias("told")
-        )
-        known = logs.orderBy("execution", "process").collect()
-        for row in known:
-            carried.events[row["process"]] = carried.events.get(row["process"], 0) + row["events"]
-        clocked = [row for row in known if row["clocked"]]
-        if clocked:
-            _clocks(good.where(F.col("clock").isNotNull()), carried)
-            carried.notes.extend(_clock_notes(clocked, carried))
-        if len(clocked) < len(known):
-            _causes(good.where(F.col("clock").isNull()), carried)
-    finally:
-        rows.unpersist()
-
-
 # ----------------------------------------------------------------------------------- events with clocks
-
-
-def _clocks(events: DataFrame, carried: Carried) -> None:
-    from pyspark import StorageLevel  # noqa: PLC0415
-    from pyspark.sql import functions as F  # noqa: N812, PLC0415
-
-    columns = ("process", "file", "line", "clock", "sends", "receives", "exact", "execution")
-    logs = events.select(*columns).repartition("execution", "process").mapInArrow(stages.check_logs, stages.ROWS_SCHEMA)
-    logs = logs.persist(StorageLevel.DISK_ONLY)
-    try:
-        asked = logs.where(F.col("row").isin(stages.LOG, stages.ASK)).repartition("execution", "target")
-        told = logs.where(F.col("row").isin(stages.SEND, stages.RECEIVE)).repartition("execution", "target")
-        breaches = logs.where(F.col("row").isin(stages.BREACH, stages.COUNT))
-        breaches = breaches.unionByName(asked.mapInArrow(stages.answer, stages.ROWS_SCHEMA))
-        breaches = breaches.unionByName(told.mapInArrow(stages.pair, stages.ROWS_SCHEMA))
-        for row in breaches.drop("clock", "news").toLocalIterator():
-            if row["row"] == stages.COUNT:
-                carried.counts[row["kind"]] += row["number"]
-            elif sum(finding.kind == row["kind"] for finding in carried.findings) < stages.SAMPLE:
-                carried.findings.append(_clock_finding(row))
-    finally:
-        logs.unpersist()
 
 
 def _clock_finding(row: Any) -> Finding:
@@ -248,40 +232,41 @@ def _clock_notes(logs: list[Any], carried: Carried) -> Iterator[str]:
 # ------------------------------------------------------------------------- events that name their causes
 
 
-def _causes(events: DataFrame, carried: Carried) -> None:
-    from pyspark.sql import functions as F  # noqa: N812, PLC0415
-
-    number = events.count()
-    place = F.concat_ws(":", "file", "line")
-    places = (F.count("*").alias("n"), F.min("process").alias("process"), F.min("at").alias("at"))
-    named = events.where(F.col("sends").isNotNull()).select("process", place.alias("at"), F.col("sends").alias("name"))
-    identified = named.groupBy("name").agg(*places)
-    causes = events.select("process", "sends", F.explode("receives").alias("name"), place.alias("at"))
-    absent = causes.join(identified.select("name"), "name", "left_anti").groupBy("name").agg(*places)
-    _named(identified.where("n > 1"), "reused-identifier", "{n} events have the identifier {name}", carried)
-    _named(absent, "unlogged-send", "{name} is named as a cause {n} times and is not logged", carried)
-    _circle(causes.where(F.col("sends").isNotNull()), carried)
-    carried.notes.append(
-        f"Causes: {number} events name what they follow (parents and links). Judged: each of these is logged once, and "
-        "none follows itself. Not judged: order within a process, time stamps, and whether a cause was left out."
-    )
+def _mentions(events: pa.Table) -> Iterator[dict[str, Any]]:
+    """Yield a row for each event's own identifier, and for each that it names as a cause."""
+    for event in events.to_pylist():
+        where = {"process": event["process"], "at": f"{event['file']}:{event['line']}"}
+        if event["sends"] is not None:
+            yield where | {"name": event["sends"], "own": True, "effect": ""}
+        for name in event["receives"] or ():
+            yield where | {"name": name, "own": False, "effect": event["sends"] or ""}
 
 
-def _named(frame: DataFrame, kind: FindingKind, said: str, carried: Carried) -> None:
-    number = frame.count()
-    if number:
-        carried.counts[kind] += number
-    for row in frame.orderBy("at", "name").limit(stages.SAMPLE).collect():
-        detail = f"{said.format(n=row['n'], name=row['name'])} ({row['at']})"
-        carried.findings.append(Finding("trace", kind, row["process"], row["name"], None, detail))
+def _causes(mentions: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    """Yield the violations among all mentions of some identifiers."""
+    named: dict[str, list[dict[str, Any]]] = {}
+    for row in mentions:
+        named.setdefault(row["name"], []).append(row)
+    counts: Counter[FindingKind] = Counter()
+    for name, rows in named.items():
+        own = [row for row in rows if row["own"]]
+        if len(own) == 1:
+            continue
+        kind: FindingKind = "reused-identifier" if own else "unlogged-send"
+        counts[kind] += 1
+        said = f"{name} is named as a cause {len(rows)} times and is not logged"
+        said = f"{len(own)} events have the identifier {name}" if own else said
+        if counts[kind] <= stages.SAMPLE:
+            first = (own or rows)[0]
+            finding = Finding("trace", kind, first["process"], name, None, f"{said} ({first['at']})")
+            yield {"row": stages.BREACH, "kind": kind, "finding": finding}
+    yield from ({"row": stages.COUNT, "kind": kind, "number": number} for kind, number in counts.items())
 
 
-def _circle(causes: DataFrame, carried: Carried) -> None:
-    edges = causes.select("sends", "name").toArrow()
+def _cycle(edges: list[tuple[str, str]], carried: Carried) -> None:
     names: dict[str, int] = {}
     after, before = (
-        np.array([names.setdefault(name, len(names)) for name in edges.column(column).to_pylist()], dtype=np.int64)
-        for column in ("sends", "name")
+        np.array([names.setdefault(edge[end], len(names)) for edge in edges], dtype=np.int64) for end in (0, 1)
     )
     found = circle(len(names), before, after)
     if not found:
@@ -296,11 +281,11 @@ def _circle(causes: DataFrame, carried: Carried) -> None:
 # -------------------------------------------------------------------------------------- rejected rows
 
 
-def _set_aside(path: Path, carried: Carried) -> None:
+def _set_aside(path: str, carried: Carried) -> None:
     """Count what the import rejected: what it held is unknown, so an audit of it does not pass."""
     number = 0
     first = ""
-    with path.open(encoding="utf-8", errors="replace") as lines:
+    with named_errors(path), io.TextIOWrapper(open_file(path), encoding="utf-8", errors="replace") as lines:
         for line in lines:
             number += 1
             if number > MAX_QUARANTINED:

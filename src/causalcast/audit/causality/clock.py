@@ -1,6 +1,6 @@
 """The messages of a trace and what happens before what, put together from the indices of all logs.
 
-Topics that are small and have nothing odd are ordered together (`plain`), the others one by one (`building`).
+Topics that are small and have nothing odd are ordered together (`many_topics`), the others one by one (`one_topic`).
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
     from causalcast.audit.causality.topic_clock import Joiner, TopicClock
+    from causalcast.audit.engine.base import Engine
     from causalcast.audit.logs.digests import LogIndex
 
     Ints = NDArray[np.int64]
@@ -49,6 +50,8 @@ class Clock:
     grid: Grid
     messages: int
     """Of all topics."""
+    ambiguous: tuple[str, ...]
+    """Names that two logs were written under: their numbers may stand for two messages each."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +68,7 @@ def build_clock(
     logs: Sequence[LogIndex],
     crashed: Collection[str] = (),
     doubtful: Collection[str] = (),
+    engine: Engine | None = None,
 ) -> Known:
     """Order the messages of all `logs`.
 
@@ -72,6 +76,7 @@ def build_clock(
         logs: one index per process.
         crashed: processes that the user says crashed.
         doubtful: processes some of whose rows were set aside, or may have been.
+        engine: computes the blocks of large clocks.
     """
     logs = sorted(logs, key=lambda log: log.process)
     members = find_members(logs, crashed, doubtful)
@@ -93,14 +98,15 @@ def build_clock(
     plain = _with_exceptions(plain, logs, members, attendance)
     built: dict[str, TopicClock] = {}
     for topic, those in _left(logs, seen, plain):
-        builder = TopicBuilder(topic, those, members, numbers, attendance, stopped, MANY_ORIGINS)
+        builder = TopicBuilder(topic, those, members, numbers, attendance, stopped, MANY_ORIGINS, engine)
         built[topic], found = builder.build()
         findings.extend(found)
     absent = tuple(sorted({f.process for f in findings if f.process is not None and f.process not in members}))
     messages = plain.flat.seq.size + sum(clock.messages for clock in built.values())
     quick = [clock for clock in built.values() if clock.predecessors is not None and clock.messages <= QUICK]
     flat = (plain.flat, side_by_side(quick))
-    clock = Clock(TopicClocks(plain, built), flat, members, subscriptions, Grid.over(logs), messages)
+    ambiguous = tuple(log.process for log in logs if log.conflicts)
+    clock = Clock(TopicClocks(plain, built), flat, members, subscriptions, Grid.over(logs), messages, ambiguous)
     return Known(clock, findings, absent)
 
 
@@ -134,7 +140,7 @@ def _with_exceptions(
         if found := tuple(joiners_of(clock, by_name, attendance)):
             joiners[t] = found
         if not holes.isdisjoint(clock.origins):
-            in_doubt[t] = doubts_of(clock, clock.past.T, by_name, members)
+            in_doubt[t] = doubts_of(clock, by_name, members)
     return replace(plain, in_doubt=in_doubt, joiners=joiners)
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from causalcast.audit.arrays import expand, merge, spans
+from causalcast.audit.causality import blocks
 from causalcast.audit.causality.closure import close
 from causalcast.audit.causality.closure_many_origins import close_by_predecessors
 from causalcast.audit.causality.topic_clock import NEVER, Joiner, TopicClock
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
     from numpy.typing import NDArray
 
+    from causalcast.audit.engine.base import Engine
     from causalcast.audit.logs.digests import LogIndex, TopicIndex
     from causalcast.audit.logs.membership import Attendance, Member
 
@@ -45,11 +47,13 @@ class TopicBuilder:
         attendance: Callable[[str], Attendance],
         stopped: bool,
         many_origins: int,
+        engine: Engine | None,
     ) -> None:
         self.topic = topic
         self.logs = logs
         self.attendance = attendance
         self.stopped = stopped
+        self.engine = engine
         self.many_origins = many_origins
         self.index: dict[str, TopicIndex] = {log.process: log.topics[topic] for log in self.logs}
         self.by_name = {log.process: log for log in self.logs}
@@ -184,41 +188,53 @@ class TopicBuilder:
             stability_owed=not self.stopped,
             place={origin: a for a, origin in enumerate(origins)},
         )
-        past = self._direct(clock)
-        predecessors = close_by_predecessors(past, starts) if len(origins) >= self.many_origins else None
-        for later, earlier in close(past, starts) if predecessors is None else ():
+        clock, contradictions = self._with_past(clock)
+        for later, earlier in contradictions:
             detail = f"its sender delivered {clock.name(earlier)} before, which depends on it: the logs contradict"
             who = origins[owner[later]]
             number = int(clock.counters[later])
             self.findings.append(LogFinding("not-broadcast", who, who, number, self.topic, detail))
-        in_doubt = doubts_of(clock, past, self.by_name, self.members)
-        owed = self._owed(clock)
-        columns = np.ascontiguousarray(past.T)
-        clock = replace(clock, past=columns, in_doubt=in_doubt, owed=owed, predecessors=predecessors)
+        clock = replace(clock, in_doubt=doubts_of(clock, self.by_name, self.members), owed=self._owed(clock))
         return replace(clock, joiners=tuple(joiners_of(clock, self.by_name, self.attendance)))
+
+    def _with_past(self, clock: TopicClock) -> tuple[TopicClock, list[tuple[int, int]]]:
+        """Close the dependencies under transitivity; also return the contradictions, as `close` does."""
+        many = len(clock.origins) >= self.many_origins
+        if many and clock.messages * len(clock.origins) >= blocks.LARGE:
+            sorting = blocks.Sorting(clock.starts, clock.owner, self._dependencies(clock))
+            schedule = sorting.schedule()
+            clock = replace(clock, past=blocks.BlockedPast(schedule, self.engine), predecessors=schedule.predecessors())
+            return clock, list(sorting.contradictions.values())
+        past = self._direct(clock)
+        predecessors = close_by_predecessors(past, clock.starts) if many else None
+        contradictions = close(past, clock.starts) if predecessors is None else []
+        return replace(clock, past=np.ascontiguousarray(past.T), predecessors=predecessors), contradictions
+
+    def _dependencies(self, clock: TopicClock) -> Iterator[tuple[Ints, Ints]]:
+        """Yield, origin by origin, its messages and those that it delivered just before; fill in times and sizes."""
+        for origin in clock.origins:
+            own = self.index.get(origin)
+            if own is None or own.counter.size == 0:
+                continue
+            rows = clock.locate([origin], np.zeros(own.counter.size, dtype=np.int64), own.counter)
+            rows = np.where(clock.seq[rows] == own.seq, rows, -1)
+            mine = rows >= 0
+            clock.time[rows[mine]] = own.time[mine]
+            clock.payload[rows[mine]] = own.payload[mine]
+            clock.overhead[rows[mine]] = own.overhead[mine]
+            effect = np.repeat(_next_kept(rows), np.diff(own.delta_ends, prepend=0))
+            cause = clock.locate_last(self.by_name[origin].names, own.delta_origin, own.delta_first, own.delta_last)
+            use = (cause >= 0) & (effect >= 0)
+            yield effect[use], cause[use]
 
     def _direct(self, clock: TopicClock) -> NDArray[np.int32]:
         """Return what each log says directly: per message, how far into each origin its sender had delivered."""
         direct = np.zeros((clock.messages, len(clock.origins)), dtype=np.int32)
-        for a, origin in enumerate(clock.origins):
-            block = clock.block(a)
-            own = self.index.get(origin)
-            log = self.by_name.get(origin)
-            if own is not None and log is not None and own.counter.size:
-                rows = clock.locate([origin], np.zeros(own.counter.size, dtype=np.int64), own.counter)
-                rows = np.where(clock.seq[rows] == own.seq, rows, -1)
-                mine = rows >= 0
-                clock.time[rows[mine]] = own.time[mine]
-                clock.payload[rows[mine]] = own.payload[mine]
-                clock.overhead[rows[mine]] = own.overhead[mine]
-                sizes = np.diff(own.delta_ends, prepend=0)
-                target = np.repeat(_next_kept(rows), sizes)
-                source = clock.locate_last(log.names, own.delta_origin, own.delta_first, own.delta_last)
-                use = (source >= 0) & (target >= 0)
-                column = clock.owner[source[use]]
-                rank = (source[use] - clock.starts[column] + 1).astype(np.int32)
-                np.maximum.at(direct, (target[use], column), rank)
-            part = direct[block]
+        for effect, cause in self._dependencies(clock):
+            column = clock.owner[cause]
+            np.maximum.at(direct, (effect, column), (cause - clock.starts[column] + 1).astype(np.int32))
+        for a in range(len(clock.origins)):
+            part = direct[clock.block(a)]
             part[:, a] = np.arange(part.shape[0], dtype=np.int32)
             np.maximum.accumulate(part, axis=0, out=part)
         return direct
@@ -259,9 +275,7 @@ def joiners_of(
         yield Joiner(a, first, last)
 
 
-def doubts_of(
-    clock: TopicClock, past: NDArray[np.int32], logs: Mapping[str, LogIndex], members: Mapping[str, Member]
-) -> Bools:
+def doubts_of(clock: TopicClock, logs: Mapping[str, LogIndex], members: Mapping[str, Member]) -> Bools:
     """Mark messages whose past may hold more than the logs say, since rows are missing."""
     sure = np.full(len(clock.origins), NEVER, dtype=np.int64)
     for a, origin in enumerate(clock.origins):
@@ -277,7 +291,7 @@ def doubts_of(
     rank = np.arange(clock.messages) - clock.starts[clock.owner]
     doubt = rank >= sure[clock.owner]
     for a in np.flatnonzero(sure < NEVER).tolist():
-        doubt |= past[:, a] > sure[a]
+        doubt |= clock.past[a] > sure[a]
     return doubt
 
 

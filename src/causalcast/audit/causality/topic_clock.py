@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 
     from numpy.typing import NDArray
 
+    from causalcast.audit.causality.blocks import BlockedPast
     from causalcast.audit.causality.closure_many_origins import Predecessors
 
     Ints = NDArray[np.int64]
@@ -41,7 +42,7 @@ class TopicClock:
     starts: Ints
     owner: NDArray[np.int32]
     counters: Ints
-    past: NDArray[np.int32]
+    past: NDArray[np.int32] | BlockedPast
     logged: Bools
     """Whether the message's own broadcast row is there."""
     seq: Ints

@@ -36,7 +36,12 @@ def check_order(view: View, position: Ints, *, stable: bool) -> None:
         if not (stable and view.member.holes):
             _check_missing(view, position, stable=stable)
         return
-    latest = _latest_cause(view, position)
+    present = np.flatnonzero(position)
+    latest = np.zeros_like(position)
+    if 2 * present.size < position.size:
+        latest[present] = _latest_cause(view, position, present)
+    else:
+        latest = _latest_cause(view, position)
     late = np.flatnonzero((latest > position) & (position > 0))
     if late.size:
         by_position = np.argsort(position, kind="stable")

@@ -5,7 +5,7 @@ What is plainly right is found for many processes and topics at once. The rest i
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -19,7 +19,7 @@ from causalcast.audit.checks.screening import Chosen, screen
 from causalcast.audit.checks.stability import check_stability
 from causalcast.audit.checks.tags import check_tags
 from causalcast.audit.checks.view import View
-from causalcast.audit.checks.violations import Replay
+from causalcast.audit.checks.violations import KINDS, Replay, Violations
 from causalcast.audit.events import SUBSCRIBE, UNSUBSCRIBE
 from causalcast.audit.logs.membership import Attendance
 from causalcast.audit.measures.sums import Measures
@@ -131,6 +131,7 @@ class _Replaying:
 
 def _replay_topic(view: View) -> None:
     """Run the checks; each adds to the result."""
+    before = len(view.result.violations)
     if view.log is not None:
         place_deliveries(view, view.log)
     if view.position.size and int(view.position.max()) < 2**31:
@@ -143,3 +144,14 @@ def _replay_topic(view: View) -> None:
         check_tags(view, view.log)
     if view.topic.stability:
         check_stability(view)
+    if origins := [view.topic.place[name] for name in view.clock.ambiguous if name in view.topic.place]:
+        found = view.result.violations
+        found[before:] = filter(len, (_unambiguous(view, part, origins) for part in found[before:]))
+
+
+def _unambiguous(view: View, part: Violations, origins: list[int]) -> Violations:
+    """Drop the violations that are none if their message's identifier stands for two messages."""
+    if KINDS[part.kind] not in ("duplicate", "altered", "causal-order", "stable-order") or part.origin is not None:
+        return part
+    keep = ~np.isin(view.topic.owner[part.message], origins)
+    return replace(part, **{name: getattr(part, name)[keep] for name in ("message", "cause", "at", "cause_at", "root")})

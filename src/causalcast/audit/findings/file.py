@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
 import pyarrow as pa
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from causalcast.audit.findings.case import Case
+    from causalcast.audit.result import Finding
 
 SCHEMA: Final = pa.schema(
     [
@@ -79,6 +81,12 @@ class FindingsFile:
         self._unwritten += cases
         if len(self._unwritten) >= AT_ONCE:
             self._write_out()
+
+    def add_plain(self, findings: Sequence[Finding]) -> None:
+        """Add findings that have no topic and no rows, those of carried clocks."""
+        self._write_out()
+        if findings:
+            self._writer.write_table(pa.Table.from_pylist([asdict(finding) for finding in findings], SCHEMA))
 
     def _write_out(self) -> None:
         cases, self._unwritten = self._unwritten, []

@@ -5,8 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
+from causalcast.audit.checks.order import first_per_cause
+from causalcast.audit.checks.violations import KINDS, PROPERTY, STABLE_SKIPPED
 from causalcast.audit.findings.collection import Collection
-from causalcast.audit.findings.file import FindingsFile
+from causalcast.audit.findings.coverage import Coverage
 from causalcast.audit.findings.notes import notes, summaries
 from causalcast.audit.findings.witness import Witness
 from causalcast.audit.measures.sums import Measures, summary
@@ -14,16 +16,16 @@ from causalcast.audit.measures.timeline import summarise, transport
 from causalcast.audit.result import AuditResult, Finding
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from pathlib import Path
+    from collections.abc import Container, Iterable, Iterator
 
     from causalcast.audit.causality.clock import Known
     from causalcast.audit.checks.replay import Replays
     from causalcast.audit.checks.violations import Replay
     from causalcast.audit.findings.case import Case
-    from causalcast.audit.ingest import BadRows
+    from causalcast.audit.findings.file import FindingsFile
     from causalcast.audit.logs.digests import LogIndex
     from causalcast.audit.logs.faults import LogFinding
+    from causalcast.audit.reading.quarantine import BadRows
 
 PICTURES: Final = 20
 """Findings of a result that get a picture."""
@@ -31,12 +33,12 @@ PICTURES: Final = 20
 
 @dataclass(frozen=True, slots=True)
 class Judged:
-    """A trace that was judged: its logs, what is known of its messages, its measures, and who needed a closer look."""
+    """A trace that was judged: its logs, its clock, its measures, and the processes with violations."""
 
     logs: dict[str, LogIndex]
     known: Known
     measures: Measures
-    closely: list[Replay]
+    faulty: list[Replay]
 
     @classmethod
     def of(cls, logs: dict[str, LogIndex], known: Known, replays: Iterable[Replays]) -> Judged:
@@ -48,17 +50,40 @@ class Judged:
             found += some.found
         return cls(logs, known, sums, sorted(found, key=lambda replay: replay.process))
 
-    def collect(self, findings: Iterable[LogFinding] = (), path: Path | None = None) -> Collection:
-        """Collect all findings, those of the logs themselves first, and write them to `path` when there is one."""
-        if path is None:
-            return self._collected(findings, None)
-        with FindingsFile(path) as file:
-            return self._collected(findings, file)
+    @property
+    def coverage(self) -> Coverage:
+        logs = self.logs.values()
+        return Coverage(
+            broadcasts=any(log.broadcasts for log in logs),
+            deliveries=any(log.deliveries for log in logs),
+            tags=any(log.tags for log in logs),
+            stables=any(log.stables for log in logs),
+            stability_owed=self.known.clock.topics.stability_owed,
+            gone=frozenset(mark.peer for log in logs for mark in log.turns if mark.peer is not None),
+        )
 
-    def _collected(self, findings: Iterable[LogFinding], file: FindingsFile | None) -> Collection:
+    def without(self, properties: Container[str]) -> tuple[Judged, int]:
+        """Return the judgement without the findings of some properties, and how many these are."""
+        findings = [finding for finding in self.known.findings if PROPERTY[finding.kind] not in properties]
+        dropped = len(self.known.findings) - len(findings)
+        faulty = [replace(replay, violations=[]) for replay in self.faulty]
+        for replay, kept in zip(self.faulty, faulty, strict=True):
+            for part in replay.violations:
+                kind = KINDS[part.kind]
+                explained_by = "P2" if kind == "missing-cause" else "P6" if part.reason == STABLE_SKIPPED else ""
+                if PROPERTY[kind] in properties:
+                    dropped += len(part)
+                elif explained_by in properties:
+                    kept.violations.append(replace(part, root=first_per_cause(part.cause, part.at)))
+                else:
+                    kept.violations.append(part)
+        return replace(self, known=replace(self.known, findings=findings), faulty=faulty), dropped
+
+    def collect(self, findings: Iterable[LogFinding] = (), file: FindingsFile | None = None) -> Collection:
+        """Collect `findings` of the logs themselves, then all violations; write them to `file` when there is one."""
         collection = Collection(self.known.clock, file)
         collection.add_log_findings(findings)
-        for replay in self.closely:
+        for replay in self.faulty:
             collection.add(replay)
         return collection
 

@@ -8,12 +8,13 @@ from causalcast.audit.logs.faults import LogFinding
 from causalcast.audit.result import ProcessSummary
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from causalcast.audit.causality.clock import Known
-    from causalcast.audit.ingest import BadRows, Inputs
     from causalcast.audit.logs.digests import LogIndex
     from causalcast.audit.measures.histogram import Histogram
+    from causalcast.audit.reading.quarantine import BadRows
+    from causalcast.audit.reading.sources import Unread
 
 MAX_NOTED: Final = 8
 
@@ -29,11 +30,16 @@ def bad_row_findings(bad: BadRows) -> Iterator[LogFinding]:
         yield LogFinding("absent-log", None, None, None, "", f"{rows} of {file} could not be used{example}")
 
 
-def unfinished_findings(inputs: Inputs) -> Iterator[LogFinding]:
-    """What a file will hold that is still being written is unknown too."""
-    for file in inputs.unfinished:
-        detail = f"{file} is not whole yet, by its name: what it holds was not judged"
-        yield LogFinding("absent-log", None, None, None, "", detail)
+def unread_findings(unread: Sequence[Unread]) -> list[LogFinding]:
+    """Return a finding for each file that was not read and may be a log."""
+    return [LogFinding("absent-log", None, None, None, "", each.detail) for each in unread if each.suspect]
+
+
+def unread_notes(unread: Sequence[Unread]) -> list[str]:
+    """Return notes on the other files that were not read."""
+    others = [each for each in unread if not each.suspect]
+    more = [f"Not read either: {listed([each.path for each in others[MAX_NOTED:]])}."] if others[MAX_NOTED:] else []
+    return [f"{each.detail}." for each in others[:MAX_NOTED]] + more
 
 
 def place_of_row(file: str, line: int | None) -> str:
@@ -82,7 +88,7 @@ def notes(
         if fate in fates:
             yield f"{fate}: {listed(fates[fate])}; {reason}."
     if known.absent:
-        yield f"No log: {listed(known.absent)}; their messages are judged by what others say of them."
+        yield f"No log: {listed(known.absent)}; they are judged only by what others say of their messages."
     if unknown := sorted(crashed - members.keys()):
         yield f"Named as crashed, but not in the trace: {listed(unknown)}."
     if holes := [process for process, member in members.items() if member.holes]:
@@ -96,20 +102,16 @@ def notes(
         yield f"{bad.count} rows were set aside; what they held is unknown, so the verdict cannot be a pass."
     if repeated := sum(log.repeated for log in logs.values()):
         yield f"{repeated} rows stand in the traces more than once and were counted once."
-    yield from _unjudged(logs, known)
     if latency.negative:
         yield f"{latency.negative} latencies are below zero: clocks disagree. Clocks never decide order here."
 
 
-def _unjudged(logs: dict[str, LogIndex], known: Known) -> Iterator[str]:
-    """Say which properties the trace says nothing about."""
-    topics = known.clock.topics
-    if not any(log.tags for log in logs.values()):
-        yield "No broadcast carries a tag: exact tags (P4) were not judged."
-    if not any(log.stables for log in logs.values()):
-        yield "No process reports stability: P5 and P6 were not judged."
-    elif not topics.stability_owed:
-        yield "A crashed member was not evicted, so nothing need become stable: P6 was not judged."
+def not_judged_notes(not_judged: Mapping[str, str]) -> Iterator[str]:
+    """Say which properties were not judged, those with one reason together."""
+    for reason in dict.fromkeys(not_judged.values()):
+        *others, last = (name for name, why in not_judged.items() if why == reason)
+        names = f"{', '.join(others)} and {last} were" if others else f"{last} was"
+        yield f"{reason.capitalize()}: {names} not judged."
 
 
 def listed(names: Sequence[str]) -> str:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import os
 from typing import TYPE_CHECKING, Any, Final
 
 import pyarrow as pa
 import pyarrow.parquet as pq
+
+from causalcast.version import __version__
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -22,10 +25,20 @@ def unfinished(path: Path) -> Path:
     return path.with_name(f".{path.name}.tmp")
 
 
+def write_whole(path: Path, data: bytes) -> None:
+    """Write a file whole or not at all."""
+    with unfinished(path).open("wb") as file:
+        file.write(data)
+        file.flush()
+        os.fsync(file.fileno())
+    unfinished(path).replace(path)
+
+
 def to_json(result: AuditResult) -> dict[str, Any]:
     """Return the object that `causalcast audit --json` prints; its fields are in `docs/audit.md`."""
     return {
         "verdict": result.verdict,
+        "not_judged": result.not_judged,
         "events": result.events,
         "processes": len(result.processes),
         "messages": result.messages,
@@ -44,6 +57,7 @@ def to_json(result: AuditResult) -> dict[str, Any]:
         "overhead_bytes": _distribution_json(result.overhead_bytes),
         "transport": _transport_json(result.transport),
         "notes": list(result.notes),
+        "version": __version__,
     }
 
 
@@ -103,8 +117,7 @@ def write_outputs(result: AuditResult, out: Path) -> None:
     else:
         (out / "timeline.parquet").unlink(missing_ok=True)
     text = json.dumps(to_json(result), indent=2, ensure_ascii=False) + "\n"
-    unfinished(out / "audit.json").write_text(text, encoding="utf-8")
-    unfinished(out / "audit.json").replace(out / "audit.json")
+    write_whole(out / "audit.json", text.encode())
 
 
 def _write_table(table: pa.Table, path: Path) -> None:

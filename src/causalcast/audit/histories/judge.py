@@ -14,12 +14,13 @@ from __future__ import annotations
 import tempfile
 from collections import Counter
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 import pyarrow as pa
 
-from causalcast.audit.engine.depot import Depot
+from causalcast.audit.engine.depot import store
 from causalcast.audit.engine.session import spark_session
 from causalcast.audit.graph import circle
 from causalcast.audit.histories.guarantees import CC, DEMANDS_SCHEMA, GUARANTEES, MW, ROWS, demand_batches, demands
@@ -32,7 +33,6 @@ from causalcast.audit.histories.words import Words
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from pathlib import Path
 
     from numpy.typing import NDArray
 
@@ -227,9 +227,8 @@ class _Judge:
             tempfile.TemporaryDirectory(prefix="causalcast-history-") as scratch,
         ):
             local = (session.sparkContext.master or "").startswith("local")
-            depot = Depot(scratch if local else None)
-            token = depot.put(past)
-            stage = demand_batches(lambda: depot.get(token), registers=registers)
+            stored = store(past, Path(scratch) if local else None)
+            stage = demand_batches(stored.get, registers=registers)
             rows = session.createDataFrame(table).repartition("key").mapInArrow(stage, DEMANDS_SCHEMA)
             return rows.toArrow()
 

@@ -5,9 +5,9 @@ findings are certain at once, since more rows only add to the past of a message:
 repeated and altered deliveries, own messages delivered before they were broadcast. The others could still be
 explained by rows to come; they count when their message is forgotten, or at the end.
 
-A message is *settled* when its broadcast is in its sender's log and every process that owes its delivery, or its
+A message is *completed* when its broadcast is in its sender's log and every process that owes its delivery, or its
 stability report, has logged it, with nothing unexplained before. Let `forgotten[a]` be the least number of messages of
-origin `a` in the pasts of all that is not settled. These messages are before all that is to come (a process's rows
+origin `a` in the pasts of all that is not completed. These messages are before all that is to come (a process's rows
 are read in their order, so what it broadcasts later follows what it is known to have delivered). Their rows can go, but
 for the last of each origin, which shows who reached that origin. This is causal stability, read off the logs.
 
@@ -19,17 +19,16 @@ batch audit's over the whole trace, which is still there.
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from causalcast.audit.causality.clock import build_clock
-from causalcast.audit.checks.replay import replay_logs
 from causalcast.audit.columns import merge, select
 from causalcast.audit.events import BROADCAST, JOIN, LAST_MESSAGE_EVENT, SUBSCRIBE
-from causalcast.audit.findings.collection import Collection
-from causalcast.audit.logs.digesting import digest
+from causalcast.audit.findings.coverage import Coverage
+from causalcast.audit.logs.bundles import bundle_logs
+from causalcast.audit.stages import judge
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -47,7 +46,7 @@ if TYPE_CHECKING:
 MAX_ROWS: Final = 2_000_000
 """Rows that a window holds; beyond, the online judgement ends."""
 LAG: Final = 5
-"""Steps for which a settled message is kept: time for logs that begin and for reports that lag behind."""
+"""Steps for which a completed message is kept: time for logs that begin and for reports that lag behind."""
 MAX_SHOWN: Final = 100_000
 """Findings that a window remembers having shown; any more are counted only."""
 CERTAIN: Final = frozenset({"causal-order", "fifo-order", "missing-cause", "altered", "duplicate", "not-broadcast"})
@@ -56,32 +55,34 @@ CERTAIN: Final = frozenset({"causal-order", "fifo-order", "missing-cause", "alte
 
 @dataclass(slots=True)
 class Window:
-    """The rows that may still matter, and what was found so far. Pickles: it is the state of a stream."""
+    """The rows that may still matter, and what was found so far."""
 
     crashed: frozenset[str] = frozenset()
-    logs: dict[str, LogColumns] = field(default_factory=dict)
+    logs: dict[str, Any] = field(default_factory=dict)
+    """`LogColumns` by process; all other fields are plain data, which msgspec writes and checks."""
     last_seq: dict[str, int] = field(default_factory=dict)
     forgotten: dict[tuple[str, str], int] = field(default_factory=dict)
     """By topic and origin: all numbers up to this one are gone."""
-    settled: dict[tuple[str, str], int] = field(default_factory=dict)
+    completed: dict[tuple[str, str], int] = field(default_factory=dict)
     """By topic and origin: what was found about the numbers up to this one is final."""
     last_number: dict[tuple[str, str | None], int] = field(default_factory=dict)
     """By process and topic, and by process over all topics (`None`): the number of its last broadcast."""
     explicit: set[tuple[str, str]] = field(default_factory=set)
     """Processes, by topic, that log their own deliveries."""
-    counts: Counter[str] = field(default_factory=Counter)
-    """Findings on settled messages, of each kind and step at most `findings.SAMPLE`."""
+    counts: dict[str, int] = field(default_factory=dict)
+    """Findings on completed messages, of each kind and step at most `findings.SAMPLE`."""
     shown: set[tuple[str, str | None, str | None, str]] = field(default_factory=set)
     doubts: list[str] = field(default_factory=list)
     """Why the verdict needs the batch audit; empty in all ordinary runs."""
     unexplained: list[str] = field(default_factory=list)
     """What would make the logs incomplete if they ended here: origins without a log, contradictions."""
     rows_read: int = 0
+    coverage: Coverage = field(default_factory=Coverage)
     lag: int = LAG
-    _reached: list[dict[tuple[str, str], tuple[int, int]]] = field(default_factory=list)
-    """What was settled, and could be forgotten, in the last `lag` steps."""
-    _judged: Counter[str] = field(default_factory=Counter)
-    _unsure: set[str] = field(default_factory=set)
+    last_reached: list[dict[tuple[str, str], tuple[int, int]]] = field(default_factory=list)
+    """What was completed, and could be forgotten, in the last `lag` steps."""
+    last_judged: dict[str, int] = field(default_factory=dict)
+    last_unsure: set[str] = field(default_factory=set)
     """Kinds of what was found last that a later row may explain."""
 
     @property
@@ -92,7 +93,7 @@ class Window:
     @property
     def total(self) -> dict[str, int]:
         """Findings by kind, if the trace ended here."""
-        return dict(sorted((self.counts + self._judged).items()))
+        return dict(sorted((Counter(self.counts) + Counter(self.last_judged)).items()))
 
     @property
     def open_questions(self) -> list[str]:
@@ -100,7 +101,7 @@ class Window:
 
         A window can accuse wrongly where it has forgotten what excuses, so kinds that are not certain are confirmed.
         """
-        kinds = sorted(self._unsure.union(kind for kind in self.counts if kind not in CERTAIN))
+        kinds = sorted(self.last_unsure.union(kind for kind in self.counts if kind not in CERTAIN))
         confirm = [f"{', '.join(kinds)}: to be confirmed on the whole trace"] if kinds else []
         return [*self.doubts, *self.unexplained, *confirm]
 
@@ -122,7 +123,7 @@ class Window:
             self._doubt(f"{process}: its log appeared after messages that it may owe were forgotten")
         self.last_seq[process] = max(last, int(rows.seq.max()))
         self._number(process, rows)
-        gone = ~self._beyond(rows, self.settled)
+        gone = ~self._beyond(rows, self.completed)
         if gone.any():
             self._doubt(f"{process}: row {int(rows.seq[gone][0])} is about a message that was done with")
         kept = self._known(rows)
@@ -176,29 +177,23 @@ class Window:
     # ------------------------------------------------------------------------------------------- judging
 
     def _judge(self) -> list[Finding]:
-        digests = [digest(process, rows) for process, rows in self.logs.items()]
-        # What is forgotten is no hole.
-        indices = {index.process: replace(index, missing=(), missing_rows=0) for index, _ in digests}
-        known = build_clock(list(indices.values()), self.crashed)
-        clock = known.clock
-        pending = {name: _Pending(topic) for name, topic in clock.topics.items()}
-        collection = Collection(clock)
-        for _, body in digests:
-            views: list[View] = []
-            result = replay_logs(body.source, clock, views.append)
-            for view in views:
-                self._find_pending(view, pending[view.topic.topic])
-            for replay in result.found:
-                collection.add(replay)
+        pending: dict[str, _Pending] = {}
+
+        def inspect(view: View) -> None:
+            self._find_pending(view, pending.setdefault(view.topic.topic, _Pending(view.topic)))
+
+        judged = judge(bundle_logs(self.logs), crashed=self.crashed, pruned=True, inspect=inspect)
+        known, clock, collection = judged.known, judged.known.clock, judged.collect()
+        self.coverage = judged.coverage.after(self.coverage)
         frontiers = {name: topic.frontier() for name, topic in pending.items()}
         self.unexplained = [finding.detail for finding in known.findings if self._is_unexplained(finding)]
-        cases = [case for case in collection.sample() if not self._is_settled(case, clock)]
+        cases = [case for case in collection.sample() if not self._is_completed(case, clock)]
         fresh = [case.finding() for case in cases if self._is_news(case)]
-        self._settle(clock, frontiers)
-        final = Counter[str](case.kind for case in cases if self._is_settled(case, clock))
-        self.counts += final
-        self._judged = Counter[str](case.kind for case in cases) - final
-        self._unsure = {case.kind for case in cases if not _is_certain(case)}
+        self._complete(clock, frontiers)
+        final = Counter[str](case.kind for case in cases if self._is_completed(case, clock))
+        self.counts = Counter(self.counts) + final
+        self.last_judged = Counter[str](case.kind for case in cases) - final
+        self.last_unsure = {case.kind for case in cases if not _is_certain(case)}
         for process, rows in self.logs.items():
             self.logs[process] = self._known(rows)
         if self.rows > MAX_ROWS:
@@ -232,8 +227,8 @@ class Window:
             if unknown.size:
                 mark |= view.position > int(unknown.min())
 
-    def _settle(self, clock: Clock, frontiers: dict[str, NDArray[np.int64]]) -> None:
-        """Move what is settled and what is forgotten forward."""
+    def _complete(self, clock: Clock, frontiers: dict[str, NDArray[np.int64]]) -> None:
+        """Move what is completed and what is forgotten forward."""
         reached: dict[tuple[str, str], tuple[int, int]] = {}
         for name, topic in clock.topics.items():
             for a, count in enumerate(frontiers[name].tolist()):
@@ -241,20 +236,20 @@ class Window:
                     numbers = topic.counters[topic.block(a)]
                     last = int(numbers[count - 2]) if count > 1 else 0
                     reached[name, topic.origins[a]] = int(numbers[count - 1]), last
-        self._reached.append(reached)
-        if len(self._reached) <= self.lag:
+        self.last_reached.append(reached)
+        if len(self.last_reached) <= self.lag:
             return
-        for key, (settled, forgotten) in self._reached.pop(0).items():
-            self.settled[key] = max(self.settled.get(key, 0), settled)
+        for key, (completed, forgotten) in self.last_reached.pop(0).items():
+            self.completed[key] = max(self.completed.get(key, 0), completed)
             if forgotten:
                 self.forgotten[key] = max(self.forgotten.get(key, 0), forgotten)
 
-    def _is_settled(self, case: Case, clock: Clock) -> bool:
+    def _is_completed(self, case: Case, clock: Clock) -> bool:
         if case.row < 0:
             return False
         topic = clock.topics[case.topic]
         origin = topic.origins[int(topic.owner[case.row])]
-        return int(topic.counters[case.row]) <= self.settled.get((case.topic, origin), 0)
+        return int(topic.counters[case.row]) <= self.completed.get((case.topic, origin), 0)
 
     def _is_unexplained(self, finding: LogFinding) -> bool:
         """Tell what is wrong with a log from what a window has forgotten."""
@@ -273,14 +268,14 @@ def _is_certain(case: Case) -> bool:
 
 
 class _Pending:
-    """What is not settled in one topic."""
+    """What is not completed in one topic."""
 
     def __init__(self, topic: TopicClock) -> None:
         self.topic = topic
         self.open = ~topic.logged
 
     def frontier(self) -> NDArray[np.int64]:
-        """Return, per origin, how many of its messages are in the pasts of all that is not settled."""
+        """Return, per origin, how many of its messages are in the pasts of all that is not completed."""
         topic = self.topic
         waiting = np.flatnonzero(self.open)
         if waiting.size == 0:

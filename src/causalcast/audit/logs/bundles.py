@@ -15,12 +15,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from causalcast.audit.arrays import places
-from causalcast.audit.columns import LogColumns, shrink, taken, widen
+from causalcast.audit.arrays import places, starts_of
+from causalcast.audit.columns import LogColumns, merge, shrink, taken
 from causalcast.audit.events import CRASH, EVICT, NO_VALUE
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from numpy.typing import NDArray
 
@@ -56,19 +56,6 @@ class Bundle:
     def owner(self, group: int) -> str:
         """Return the process of a group."""
         return self.names[int(self.process[group])]
-
-    def pieces_naming(self, name: str) -> list[int]:
-        """Return the pieces in which a name stands as process or origin."""
-        if name not in self.names:
-            return []
-        code = self.names.index(name)
-        rows = np.flatnonzero(widen(self.columns["origin"]) == code)
-        groups = np.unique(np.searchsorted(self.starts, rows, side="right") - 1)
-        return sorted({*self.piece[groups].tolist(), *self.piece[self.process == code].tolist()})
-
-    def processes_in(self, piece: int) -> set[str]:
-        """Return the processes with rows in a piece."""
-        return {self.names[code] for code in self.process[self.piece == piece].tolist()}
 
     def parts(self, groups: Ints) -> LogColumns:
         """Return the rows of groups, one group after the other."""
@@ -113,8 +100,34 @@ class Bundle:
         return replace(rows, names=names, origin=origin, topic=topic, context_origin=context)
 
 
+def bundle_of(rows: LogColumns, process: Ints, sizes: Ints, piece: Ints) -> Bundle:
+    """Return rows that stand group after group as a bundle; the other arguments have an entry for each group."""
+    peers = sorted(rows.peers)
+    return Bundle(
+        names=list(rows.names),
+        piece=piece,
+        process=process,
+        starts=starts_of(sizes),
+        columns={name: shrink(getattr(rows, name)) for name in _COLUMNS},
+        peer_rows=np.array(peers, dtype=np.int64),
+        peers=[rows.peers[row] for row in peers],
+        tag_rows=rows.context_rows,
+        tag_ends=rows.context_ends,
+        tag_origin=rows.context_origin,
+        tag_counter=rows.context_counter,
+    )
+
+
+def bundle_logs(logs: Mapping[str, LogColumns]) -> Bundle:
+    """Return one or more logs, as `split` yields them, as a bundle."""
+    rows = merge(list(logs.values()))
+    code = {name: i for i, name in enumerate(rows.names)}
+    sizes = np.array([log.seq.size for log in logs.values()])
+    return bundle_of(rows, np.array([code[process] for process in logs]), sizes, np.zeros_like(sizes))
+
+
 def split(table: pa.Table) -> Iterator[tuple[str, LogColumns]]:
-    """Split a table of usable rows (the columns of `ingest.usable`) into the columns of each process."""
+    """Split a table of usable rows into the columns of each process."""
     whole = bundle(table)
     for group in range(whole.process.size):
         yield whole.owner(group), whole.part(group)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from causalcast.audit.arrays import heads_of, keys_of, order_of, places, runs_of, starts_of
-from causalcast.audit.events import BROADCAST, CRASH, DELIVER, FIRST_MEMBERSHIP, STABLE, SUBSCRIBE
+from causalcast.audit.events import BROADCAST, CRASH, DELIVER, FIRST_MEMBERSHIP, NO_VALUE, STABLE, SUBSCRIBE
 from causalcast.audit.logs.digests import Bodies, Indices, Marks, measured
 from causalcast.audit.logs.links import count_links, spans_of
 
@@ -24,19 +24,12 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
     from causalcast.audit.columns import LogColumns
-    from causalcast.audit.logs.digests import LogBody, LogIndex
 
     Ints = NDArray[np.int64]
     Bools = NDArray[np.bool_]
 
 MAX_RANGES: Final = 1000
 """Ranges of missing rows that are listed for one log; their total is always exact."""
-
-
-def digest(process: str, rows: LogColumns) -> tuple[LogIndex, LogBody]:
-    """Digest one process's rows."""
-    indices, bodies = digest_logs((process,), rows, np.zeros(rows.seq.size, dtype=np.int64))
-    return indices.log(0), bodies.log(0)
 
 
 def digest_logs(processes: Sequence[str], rows: LogColumns, log: Ints) -> tuple[Indices, Bodies]:
@@ -253,7 +246,9 @@ def _in_order(rows: LogColumns, log: Ints) -> Ints:
     key, seq = log[order], rows.seq[order]
     if bool(((key[1:] != key[:-1]) | (seq[1:] > seq[:-1])).all()):
         return order
-    return np.lexsort((rows.counter, rows.origin, rows.event, rows.seq, log))
+    # By names and not by their codes, which depend on how the files were cut.
+    rank = np.append(np.argsort(np.argsort(np.array(rows.names, dtype=object))), -1)
+    return np.lexsort((rows.time, rank[rows.topic], rows.counter, rank[rows.origin], rows.event, rows.seq, log))
 
 
 def _one_row_per_seq(
@@ -292,6 +287,9 @@ def _without_repeats(rows: LogColumns, order: Ints) -> tuple[Ints, int, tuple[in
     for column in (rows.event, rows.origin, rows.counter, rows.topic):
         values = column[solid]
         equal[1:] &= values[1:] == values[:-1]
+    # One broadcast at two times is two broadcasts; a copy that went through floats is still the same.
+    time = rows.time[solid].astype(np.float64)
+    equal[1:] &= (rows.event[solid[1:]] != BROADCAST) | (time[1:] == time[:-1]) | (time[:-1] == NO_VALUE)
     conflicts = np.unique(seq[same & ~equal])
     kept = np.concatenate((solid[~equal], order[crash]))
     kept = kept[np.argsort(rows.seq[kept], kind="stable")]

@@ -23,6 +23,7 @@ from causalcast.audit.report.charts import CHARTS, draw_chart
 from causalcast.audit.report.groups import Group, group_findings
 from causalcast.audit.report.picture import SVG_DARK, SVG_LIGHT, SVG_STYLE, draw_svg, draw_text, visible
 from causalcast.audit.report.words import clip, count, elapsed, percent, plural, quantity
+from causalcast.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -94,6 +95,7 @@ def _render(result: AuditResult, limits: _Limits) -> str:
         .get_template("report.html")
         .render(
             result=result,
+            version=__version__,
             sentence=_sentence(result, groups),
             first=next((root for group in groups for root in group.roots), None),
             groups=groups,
@@ -202,10 +204,14 @@ def _sentence(result: AuditResult, groups: Sequence[Group]) -> str:
     if result.verdict == "pass":
         aside = f" {plural(total, 'finding')} below did not decide against it." if total else ""
         said = f"Every property that could be checked holds for {scope}.{aside}"
+        if "P1" in result.not_judged and not result.messages:
+            said = f"The clocks and causes of {plural(result.events, 'event')} hold; there are no broadcasts."
     else:
         said = f"{plural(total, 'finding')} of {plural(len(groups), 'kind')} among {scope}."
         if 0 < roots < total:
             said += f" {plural(roots, 'root')} {'explains' if roots == 1 else 'explain'} all of them."
+    if result.not_judged:
+        said += f" Not judged: {', '.join(result.not_judged)}."
     if result.quarantined:
         said += f" {plural(result.quarantined, 'row')} could not be used and stood aside."
     return said

@@ -1,0 +1,89 @@
+"""The contract between stages and engines, and the engine that runs them in this process.
+
+A *stage* is a generator function of one task. The values that it yields go to the driver, except those wrapped in
+`Keep`: these remain with the engine, and all of one key, as a list, are one task of a later stage.
+"""
+
+from __future__ import annotations
+
+import zlib
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeAlias, TypeVar
+
+from causalcast.audit.engine.progress import step
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+    from pathlib import Path
+
+T = TypeVar("T")
+
+EngineName: TypeAlias = Literal["spark", "local"]
+Tasks: TypeAlias = Any
+"""A list of tasks, or `Output.kept` of the same engine."""
+
+
+@dataclass(frozen=True, slots=True)
+class Keep:
+    """A value for a later stage."""
+
+    key: int | str
+    value: Any
+
+
+@dataclass(frozen=True)
+class Output(Generic[T]):
+    """The values that a stage yielded, in an order that does not depend on the engine."""
+
+    results: list[T]
+    kept: Tasks
+
+
+class Engine(Protocol):
+    """Runs stages."""
+
+    say: Callable[[str], None] | None
+    folder: Path | None
+    """The folder for values between stages, where executors share one with the driver."""
+    cores: int
+
+    @property
+    def shared(self) -> bool:
+        """Whether stages see the driver's files."""
+
+    def run(self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
+        """Run a stage on each task; `name` is shown as progress."""
+
+
+@dataclass
+class LocalEngine:
+    """Runs one task after the other in this process, and holds all values in memory."""
+
+    say: Callable[[str], None] | None = None
+    folder: Path | None = None
+    cores: int = 1
+    shared: bool = True
+
+    def run(self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
+        done: list[list[T | Keep]] = []
+        with step(self.say if tasks else None, name, lambda: f"{len(done)} of {len(tasks)} tasks"):
+            for task in tasks:
+                done.append(list(stage(task)))
+        return routed(value for values in done for value in values)
+
+
+def routed(values: Iterable[T | Keep]) -> Output[T]:
+    """Separate results from kept values, and group these by key."""
+    results: list[T] = []
+    kept: dict[int | str, list[Any]] = {}
+    for value in values:
+        if isinstance(value, Keep):
+            kept.setdefault(value.key, []).append(value.value)
+        else:
+            results.append(value)
+    return Output(results, [kept[key] for key in sorted(kept)])
+
+
+def partition_of(name: str, partitions: int) -> int:
+    """Return the partition of a name, the same in every process."""
+    return zlib.crc32(name.encode("utf-8", "surrogatepass")) % partitions

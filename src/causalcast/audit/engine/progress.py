@@ -1,0 +1,36 @@
+"""Progress: the name of each step when it begins, and figures while it lasts."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+PERIOD: Final = 5.0
+"""Seconds between two reports on a step that is still running."""
+
+
+@contextlib.contextmanager
+def step(say: Callable[[str], None] | None, name: str, figures: Callable[[], str] | None = None) -> Iterator[None]:
+    """Report a step, and again each `PERIOD`, from another thread, with its `figures` or its duration."""
+    if say is None:
+        yield
+        return
+    began, over = time.monotonic(), threading.Event()
+
+    def repeat() -> None:
+        while not over.wait(PERIOD):
+            say(f"{name}: {figures()}" if figures else f"{name}: {time.monotonic() - began:.0f} s so far")
+
+    say(name)
+    thread = threading.Thread(target=repeat, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        over.set()
+        thread.join()

@@ -1,0 +1,75 @@
+"""The reach of a verdict: the properties that a trace speaks of, and the processes that should have a log."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+from causalcast.audit.errors import NothingJudged
+from causalcast.audit.logs.faults import LogFinding
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator
+
+PROPERTIES: Final = ("P1", "P2", "P3", "P4", "P5", "P6")
+
+
+@dataclass(frozen=True, slots=True)
+class Coverage:
+    """The kinds of rows that a trace has. `gone` are the processes that crashed or were evicted, with a log or not."""
+
+    broadcasts: bool = False
+    deliveries: bool = False
+    tags: bool = False
+    stables: bool = False
+    stability_owed: bool = True
+    gone: frozenset[str] = frozenset()
+
+    def after(self, earlier: Coverage) -> Coverage:
+        """Return the coverage of a window, with that of the rows that it has pruned."""
+        kinds = ("broadcasts", "deliveries", "tags", "stables")
+        return replace(self, **{kind: getattr(self, kind) or getattr(earlier, kind) for kind in kinds})
+
+    def not_judged(self) -> dict[str, str]:
+        """Return the properties that no row speaks of, each with the reason."""
+        found: dict[str, str] = {}
+        if not self.deliveries:
+            found |= dict.fromkeys(("P1", "P3") if self.broadcasts else ("P1", "P2", "P3"), "no row is a delivery")
+        if not self.tags:
+            found["P4"] = "no broadcast carries a tag"
+        if not self.stables:
+            found |= dict.fromkeys(("P5", "P6"), "no process reports stability")
+        elif not self.stability_owed:
+            found["P6"] = "a crashed member was not evicted, so nothing need become stable"
+        return found
+
+    def refuse_empty(self, where: str) -> None:
+        """Raise `NothingJudged` unless there is a broadcast and a delivery."""
+        if lacking := [name for name, has in (("broadcast", self.broadcasts), ("deliver", self.deliveries)) if not has]:
+            raise NothingJudged(
+                f"{where}: nothing was judged, since no row has the event {' or '.join(lacking)}. Are all logs there, "
+                "and are these the application's events? send and receive are those of single links"
+            )
+
+
+def absent_logs(
+    logged: Collection[str],
+    origins: Collection[str],
+    peers: Collection[str],
+    gone: Collection[str],
+    expected: int | Collection[str] | None,
+) -> Iterator[LogFinding]:
+    """Yield a finding for each process that should have a log and has none, but for `origins`, which have theirs.
+
+    These are the `expected` processes; unless the user names or counts them, the `peers` that are not `gone`.
+    """
+    if isinstance(expected, int):
+        if len(logged) < expected:
+            detail = f"{expected} processes were expected, and the trace has the logs of {len(logged)}"
+            yield LogFinding("absent-log", None, None, None, "", detail)
+        return
+    names, why = set(expected or ()), "it is one of the expected processes"
+    if expected is None:
+        names, why = set(peers).difference(gone), "others name it as a peer (if it is no member, give --processes)"
+    for name in sorted(names.difference(logged, origins)):
+        yield LogFinding("absent-log", name, None, None, "", f"{name} has no log, although {why}")
