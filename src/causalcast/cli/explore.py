@@ -202,8 +202,12 @@ def _faults(text: str) -> dict[str, int]:
 
 
 def _search(case: Case, limit: int) -> Outcome:
+    from causalcast.simulation import Broadcasts  # noqa: PLC0415
     from causalcast.simulation.explorer import explore as run  # noqa: PLC0415 - the other commands do without it
+    from causalcast.simulation.scenario import Scenario  # noqa: PLC0415
+    from causalcast.simulation.trial import try_out  # noqa: PLC0415
 
+    try_out(Scenario(case.stack.name, len(case.names), Broadcasts(3)), case.seed)
     with showing("Exploring") as tell:
 
         def show(outcome: Outcome) -> None:

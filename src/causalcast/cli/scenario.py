@@ -17,14 +17,18 @@ from causalcast.simulation import (
     draw_faults,
     parse_delay,
     process_names,
+    read_churn,
     read_matrix,
+    read_regions,
 )
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 
-def network_of(file: Path | None, delay: str | None, matrix: Path | None, reorder: bool) -> Network:
+def network_of(
+    file: Path | None, delay: str | None, matrix: Path | None, reorder: bool, regions: Path | None
+) -> Network:
     """The network of `file`, or the default one, with what the other options change."""
     network = _read(file, Network) if file is not None else Network()
     changes: dict[str, Any] = {}
@@ -32,9 +36,13 @@ def network_of(file: Path | None, delay: str | None, matrix: Path | None, reorde
         changes["delay"] = parse_delay(delay)
     if matrix is not None:
         changes["matrix"] = read_matrix(matrix)
+    if regions is not None:
+        if delay is not None:
+            raise CommandError("--regions says the delay of every link: leave out --delay", 2)
+        changes["regions"] = read_regions(regions)
     if reorder:
         changes["fifo"] = False
-    return msgspec.structs.replace(network, **changes)
+    return Network(**msgspec.structs.asdict(network) | changes)
 
 
 def workload_of(file: Path | None, messages: int, senders: int | None, interval: str | None) -> AnyWorkload:
@@ -53,6 +61,8 @@ def faults_of(text: str | None, nodes: int, seed: int) -> Sequence[Fault]:
     """The faults of a file, or those of `random:N:MS`."""
     if text is None:
         return ()
+    if text.lower().endswith(".csv"):
+        return (read_churn(text),)
     if not text.startswith("random:"):
         faults: tuple[Fault, ...] = _read(Path(text), tuple[Fault, ...])
         return faults

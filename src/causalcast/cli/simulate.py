@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
+import math
+import os
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -13,9 +15,11 @@ import msgspec
 import typer
 
 from causalcast.cli.breach import properties_of, save_schedule, show_schedule
-from causalcast.cli.console import stderr_console, stdout_console
+from causalcast.cli.console import stdout_console
 from causalcast.cli.errors import CommandError
+from causalcast.cli.progress import showing, time_left
 from causalcast.cli.replay import replay_file
+from causalcast.model import CausalcastError, ProtocolViolationError
 from causalcast.protocols import DEFAULT_STACK, stack
 from causalcast.trace import JsonLinesWriter
 
@@ -24,13 +28,24 @@ if TYPE_CHECKING:
 
     from causalcast.simulation import Simulator
     from causalcast.simulation.check import Verdict
+    from causalcast.simulation.scenario import Scenario
 
 EXIT_VIOLATED = 1
 TRACE_FILE = "trace.jsonl"
+_ENDINGS = {
+    "until": "at --until, with events still to come",
+    "idle": "the protocol never rests, but applications see nothing more; --until sets the end",
+    "endless": "applications still get events a virtual day after the workload; --until sets the end",
+}
 
 
 def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
-    stack_name: Annotated[str, typer.Option("--stack", help="One of `causalcast stacks`.")] = DEFAULT_STACK,
+    stack_name: Annotated[
+        str | None,
+        typer.Option(
+            "--stack", help="One of `causalcast stacks`, or your own: module:NAME.", show_default=DEFAULT_STACK
+        ),
+    ] = None,
     nodes: Annotated[int, typer.Option(min=1, help="How many processes.")] = 5,
     messages: Annotated[int, typer.Option(min=0, help="How many messages each sender broadcasts.")] = 100,
     senders: Annotated[
@@ -54,7 +69,10 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     faults: Annotated[
         str | None,
-        typer.Option(metavar="FILE|random:N:MS", help="Faults as JSON, or N drawn from the seed in the first MS ms."),
+        typer.Option(
+            metavar="FILE|random:N:MS",
+            help="Faults as JSON, a churn trace (.csv), or N drawn from the seed in the first MS ms.",
+        ),
     ] = None,
     seed: Annotated[int, typer.Option(help="The same seed gives the same run and the same trace, to the byte.")] = 0,
     trace: Annotated[Path | None, typer.Option(metavar="DIR", help=f"Write {TRACE_FILE} there.")] = None,
@@ -70,10 +88,24 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
         Path | None,
         typer.Option(metavar="FILE", help="Replay a schedule that --check or `causalcast explore` wrote, instead."),
     ] = None,
+    until: Annotated[
+        float | None, typer.Option(min=0, metavar="SECONDS", help="End the run at this virtual time.")
+    ] = None,
+    regions: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Milliseconds between named regions, as CSV.")
+    ] = None,
+    overlay: Annotated[
+        str | None, typer.Option(metavar="FILE|random:DEGREE", help="Begin with this overlay instead of joins.")
+    ] = None,
+    save_overlay: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Write the overlay of the end there, for --overlay.")
+    ] = None,
 ) -> None:
     """Run a stack in virtual time: the same protocol code as `causalcast node`, without sockets.
 
-    Runs to quiescence. A TIME is drawn anew each time, in milliseconds: `constant:10`, `uniform:5:15`, `normal:100:25`,
+    Runs to quiescence, to `--until`, or until applications have seen nothing for ten virtual minutes of messages.
+
+    A TIME is drawn anew each time, in milliseconds: `constant:10`, `uniform:5:15`, `normal:100:25`,
     `weibull:BASELINE`, `exponential:MEAN` (a Poisson process). The page "Simulation" shows the files.
 
     Examples:
@@ -94,36 +126,41 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
         raise CommandError("--properties says what --check checks: give --check FILE too", 2)
     if replay is not None:
         with _sink(trace) as sink:
-            code = replay_file(replay, sink)
+            code = replay_file(replay, sink, stack_name)
         raise typer.Exit(code)
     from causalcast.cli import scenario  # noqa: PLC0415 - the other commands do without the simulator
-    from causalcast.simulation import Simulator, process_names  # noqa: PLC0415
+    from causalcast.simulation.scenario import Scenario  # noqa: PLC0415
+    from causalcast.simulation.topology import overlay_of, parse_overlay  # noqa: PLC0415
 
-    chosen = stack(stack_name)
+    stack_name = stack_name or DEFAULT_STACK
     checked = properties_of(properties)
-    prepare = functools.partial(
-        Simulator,
-        chosen,
-        process_names(nodes),
+    if until is not None and not math.isfinite(until * 1e9):
+        raise CommandError(f"--until: {until} is no number of seconds", 2)
+    described = Scenario(
+        stack_name,
+        nodes,
         scenario.workload_of(workload, messages, senders, interval),
-        network=scenario.network_of(network, delay, matrix, reorder),
-        seed=seed,
-        faults=scenario.faults_of(faults, nodes, seed),
+        scenario.network_of(network, delay, matrix, reorder, regions),
+        tuple(scenario.faults_of(faults, nodes, seed)),
+        until_ns=None if until is None else round(until * 1e9),
+        overlay=None if overlay is None else parse_overlay(overlay),
     )
+    _refuse_mistakes(described, seed, save_overlay)
     started = time.perf_counter()
-    with _sink(trace) as sink, stderr_console().status("Simulating") as status:
-
-        def show(simulator: Simulator) -> None:
-            done = simulator.counters
-            status.update(f"Simulating: {done.events:,} events, {done.deliveries:,} deliveries")
-
+    with _sink(trace) as sink, showing("Simulating") as tell, _naming_failures():
+        # A schedule must name the stack so that a replay finds it.
+        chosen = dataclasses.replace(stack(stack_name), name=stack_name)
+        prepare = functools.partial(described.simulator, seed, chosen=chosen, trace=sink)
+        show = functools.partial(_progress, tell, described, time.monotonic())
         verdict: Verdict | None = None
         if check is None:
-            simulator = prepare(trace=sink)
-            simulator.run(progress=show)
+            simulator = prepare()
+            simulator.run(until_ns=described.until_ns, progress=show)
         else:
-            verdict = _judge(functools.partial(prepare, trace=sink), checked, show)
+            verdict = _judge(prepare, checked, show, described.until_ns)
             simulator = verdict.simulator
+    if save_overlay is not None:
+        overlay_of(simulator).write(save_overlay)
     wall = time.perf_counter() - started
     broken = verdict.schedule if verdict is not None else None
     if check is not None and broken is not None:
@@ -137,6 +174,7 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
             **dataclasses.asdict(counters),
             "virtual_seconds": simulator.queue.now / 1e9,
             "wall_seconds": wall,
+            "ended": simulator.ended,
             "trace": str(trace / TRACE_FILE) if trace is not None else None,
             **(_report(verdict) if verdict is not None else {}),
         }
@@ -147,12 +185,60 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
         raise typer.Exit(EXIT_VIOLATED)
 
 
+def _refuse_mistakes(scenario: Scenario, seed: int, save_overlay: Path | None) -> None:
+    from causalcast.simulation.trial import try_out  # noqa: PLC0415 - the other commands do without the simulator
+
+    chosen = stack(scenario.stack)
+    for mistake in scenario.too_late():
+        raise CommandError(f"--until: {mistake}", 2)
+    if save_overlay is not None:
+        if not chosen.session_links:
+            raise CommandError(f"--save-overlay: {scenario.stack} has no overlay; choose a stack such as flood", 2)
+        save_overlay.parent.mkdir(parents=True, exist_ok=True)
+    try_out(scenario, seed)
+
+
+@contextlib.contextmanager
+def _naming_failures() -> Iterator[None]:
+    """Report an exception of a protocol as that protocol's failure, not as a defect of this command."""
+    from causalcast.cli.app import TRACEBACK_VARIABLE  # noqa: PLC0415 - the application imports this module
+    from causalcast.simulation.failure import failure_text  # noqa: PLC0415
+
+    try:
+        yield
+    except Exception as error:
+        text = failure_text(error)
+        refused = isinstance(error, CausalcastError | OSError) and not isinstance(error, ProtocolViolationError)
+        if text is None or refused or os.environ.get(TRACEBACK_VARIABLE):
+            raise
+        raise CommandError(f"{text}; {TRACEBACK_VARIABLE}=1 shows more", EXIT_VIOLATED) from error
+
+
+def _progress(tell: Callable[[str], None], scenario: Scenario, started: float, simulator: Simulator) -> None:
+    from causalcast.simulation import Broadcasts  # noqa: PLC0415 - the other commands do without the simulator
+
+    done, now, workload, nodes = simulator.counters, simulator.queue.now, scenario.workload, scenario.nodes
+    part = now / scenario.until_ns if scenario.until_ns else 0.0
+    end = f" of {scenario.until_ns / 1e9:g}" if scenario.until_ns else ""
+    text = f"{now / 1e9:,.3f}{end} virtual s, {done.events:,} events, {len(simulator.queue):,} queued"
+    text += f", {done.deliveries:,} deliveries"
+    # Those who join later are owed less, so only a group that stands from the start has a known total.
+    if isinstance(workload, Broadcasts) and not scenario.faults and (scenario.overlay or simulator.sessions is None):
+        due = workload.messages * min(nodes, nodes if workload.senders is None else workload.senders) * (nodes - 1)
+        text += f" of {due:,}"
+        part = max(part, done.deliveries / max(due, 1))
+    tell(text + time_left(started, part))
+
+
 def _judge(
-    prepare: Callable[..., Simulator], properties: frozenset[str] | None, show: Callable[[Simulator], None]
+    prepare: Callable[..., Simulator],
+    properties: frozenset[str] | None,
+    show: Callable[[Simulator], None],
+    until_ns: int | None,
 ) -> Verdict:
     from causalcast.simulation.check import check  # noqa: PLC0415 - most runs are not judged
 
-    return check(lambda record: prepare(record=record), properties, progress=show)
+    return check(lambda record: prepare(record=record), properties, progress=show, until_ns=until_ns)
 
 
 def _report(verdict: Verdict) -> dict[str, Any]:
@@ -171,7 +257,7 @@ def _report(verdict: Verdict) -> dict[str, Any]:
 def _show(simulator: Simulator, wall: float, trace: Path | None, verdict: Verdict | None, file: Path | None) -> None:
     console = stdout_console()
     counters = simulator.counters
-    disturbed = (("held", counters.held), ("lost", counters.lost), ("duplicated", counters.duplicated))
+    disturbed = [(name, getattr(counters, name)) for name in ("held", "lost", "duplicated", "retransmitted")]
     rows = [
         ("stack", simulator.stack.name),
         ("processes", f"{len(simulator.roster):,}"),
@@ -181,6 +267,7 @@ def _show(simulator: Simulator, wall: float, trace: Path | None, verdict: Verdic
         ("sends", f"{counters.sends:,}"),
         *((label, f"{number:,}") for label, number in disturbed if number),
         ("virtual time", f"{simulator.queue.now / 1e9:.3f} s"),
+        *([("stopped", _ENDINGS[simulator.ended])] if simulator.ended in _ENDINGS else []),
         ("wall time", f"{wall:.3f} s"),
         ("trace", str(trace / TRACE_FILE) if trace is not None else "none (--trace DIR)"),
     ]

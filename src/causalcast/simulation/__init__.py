@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from causalcast.protocols import stack
+from causalcast.protocols import Stack, stack
 from causalcast.simulation.faults import (
     Churn,
+    ChurnTrace,
     Crash,
     Cut,
     Fault,
@@ -32,8 +33,10 @@ from causalcast.simulation.models import (
     Weibull,
     parse_delay,
 )
-from causalcast.simulation.network import Link, Matrix, Network, Rise, Sites, read_matrix
+from causalcast.simulation.network import Condition, Link, Matrix, Network, Regions, Rise, Sites, read_matrix
 from causalcast.simulation.simulator import Counters, Simulator, Workload
+from causalcast.simulation.tables import read_churn, read_regions
+from causalcast.simulation.topology import Graph, RandomGraph, overlay_of, read_overlay
 from causalcast.simulation.workload import AnyWorkload, Broadcasts, Publications, Replies, Stream
 from causalcast.simulation.world import World
 
@@ -49,6 +52,8 @@ __all__ = [
     "Application",
     "Broadcasts",
     "Churn",
+    "ChurnTrace",
+    "Condition",
     "Constant",
     "Counters",
     "Crash",
@@ -57,6 +62,7 @@ __all__ = [
     "Exponential",
     "Fault",
     "Flap",
+    "Graph",
     "InvalidModelError",
     "Join",
     "Leave",
@@ -67,6 +73,8 @@ __all__ = [
     "Partition",
     "Pause",
     "Publications",
+    "RandomGraph",
+    "Regions",
     "Replies",
     "Rise",
     "SimulatedHost",
@@ -81,9 +89,13 @@ __all__ = [
     "Workload",
     "World",
     "draw_faults",
+    "overlay_of",
     "parse_delay",
     "process_names",
+    "read_churn",
     "read_matrix",
+    "read_overlay",
+    "read_regions",
     "simulate",
 ]
 
@@ -95,7 +107,7 @@ def process_names(nodes: int) -> list[str]:
 
 
 def simulate(  # noqa: PLR0913 - each is a parameter of the experiment, all but the first by name
-    stack_name: str,
+    stack_name: str | Stack,
     *,
     nodes: int,
     messages: int = 100,
@@ -107,8 +119,10 @@ def simulate(  # noqa: PLR0913 - each is a parameter of the experiment, all but 
     trace: TraceSink | None = None,
     record: Callable[[Step], None] | None = None,
     progress: Callable[[Simulator], None] | None = None,
+    overlay: Graph | RandomGraph | None = None,
+    until_ns: int | None = None,
 ) -> Simulator:
-    """Run `nodes` processes to quiescence; returns the finished simulator.
+    """Run `nodes` processes to the end, as `Simulator.run` has it; returns the finished simulator.
 
     Unless a `workload` says otherwise, each process broadcasts `messages` payloads of 64 bytes, one every 5 to 15 ms.
     By default a message takes 5 to 15 ms on FIFO links.
@@ -123,6 +137,7 @@ def simulate(  # noqa: PLR0913 - each is a parameter of the experiment, all but 
         faults=faults,
         trace=trace,
         record=record,
+        overlay=overlay,
     )
-    simulator.run(progress=progress)
+    simulator.run(until_ns=until_ns, progress=progress)
     return simulator

@@ -59,6 +59,7 @@ def check(
     properties: Collection[str] | None = None,
     *,
     progress: Callable[[Simulator], None] | None = None,
+    until_ns: int | None = None,
 ) -> Verdict:
     """Run the simulator that `prepare` makes, with the `record` it is given, and judge it.
 
@@ -81,7 +82,7 @@ def check(
         )
     failure: Exception | None = None
     try:
-        simulator.run(progress=progress)
+        simulator.run(until_ns=until_ns, progress=progress)
     except UncheckableError:
         raise
     except Exception as error:

@@ -8,238 +8,25 @@ from __future__ import annotations
 import random
 from collections import deque
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from causalcast.model import Roster
 from causalcast.simulation import world
+from causalcast.simulation.disturbed_host import Copy, DisturbedHost, Journal
 from causalcast.simulation.faults import Crash, Cut, Flap, Join, Leave, Partition, Pause, Suspicion, check_faults
-from causalcast.simulation.host import SimulatedHost
-from causalcast.simulation.models import InvalidModelError
+from causalcast.simulation.loss import Losses
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from causalcast.model import ProcessId, Tag
-    from causalcast.protocols import Timer, WireMessage
+    from causalcast.model import ProcessId
+    from causalcast.protocols import WireMessage
     from causalcast.simulation.faults import Fault
     from causalcast.simulation.queue import Call
     from causalcast.simulation.simulator import Simulator
 
 Block: TypeAlias = "Callable[[ProcessId, ProcessId], bool]"
 """Whether a fault stops what goes from one process to another."""
-
-
-class Copy(NamedTuple):
-    """One message on its way to one process; numbers rise in the order in which copies were sent."""
-
-    sender: ProcessId
-    receiver: ProcessId
-    message: WireMessage
-    number: int
-
-
-class DisturbedHost(SimulatedHost):
-    """A host that comes late, crashes, recovers, pauses or leaves, and writes its steps down."""
-
-    __slots__ = ("_pauses", "_retiring", "_snapshot", "_waiting", "absent", "journal", "left")
-
-    journal: Journal
-    left: Callable[[ProcessId], None]
-    """Called once this process has left and its application has taken all."""
-
-    def __init__(self, *arguments: Any) -> None:
-        super().__init__(*arguments)
-        self.absent = False
-        """Not there yet, or no more."""
-        self._retiring = False
-        self._snapshot: bytes | None = None
-        """What it has written down, while it is down and will recover."""
-        self._pauses = 0
-        self._waiting: list[tuple[Call, Any, Any]] = []
-        """What came due while it was paused."""
-
-    def crash(self) -> None:
-        """Stop for ever."""
-        self.stop()
-        self.journal.write(world.Crash(self.name))
-
-    def stop(self) -> None:
-        """No more of it."""
-        self.absent = True
-        self._waiting.clear()
-        self.queue.clear()
-
-    def drop_waiting(self, sender: ProcessId) -> int:
-        """Lose the copies from `sender` that wait for the end of a pause; returns how many."""
-        before = self._waiting
-        self._waiting = [due for due in before if not (isinstance(due[1], Copy) and due[1].sender == sender)]
-        return len(before) - len(self._waiting)
-
-    def go_down(self) -> None:
-        """Crash, to recover: all is forgotten but what is written down, and the untaken events that go with it."""
-        self._snapshot = self.process.snapshot()
-        self._timers.clear()
-        self._pauses += 1
-
-    @property
-    def down(self) -> bool:
-        """Whether it has crashed and will recover."""
-        return self._snapshot is not None
-
-    def recover(self) -> None:
-        """Take up from what was written down."""
-        assert self._snapshot is not None
-        simulator = self._simulator
-        snapshot, self._snapshot = self._snapshot, None
-        self.journal.write(world.Restart(self.name))
-        members = simulator.members if self.name in simulator.members else Roster([self.name])
-        self.process = simulator.stack.recover(self, members, snapshot)
-        self.resume(None, None)
-
-    def retire(self) -> None:
-        self._retiring = True
-        if not self.queue:
-            self.left(self.name)
-
-    def drain(self) -> None:
-        super().drain()
-        if self._retiring and not self.queue and not self.absent:
-            self.left(self.name)
-
-    def pause(self, _: None, __: None) -> None:
-        """Stand still until as many `resume`s as there were pauses."""
-        self._pauses += 1
-
-    def resume(self, _: None, __: None) -> None:
-        """Go on, with what came due meanwhile first."""
-        self._pauses -= 1
-        if not self._pauses:
-            waiting, self._waiting = self._waiting, []
-            for call, first, second in waiting:
-                call(first, second)
-                self._simulator.drain()
-
-    def _can(self, call: Call, first: Any = None, second: Any = None) -> bool:
-        """Whether this host runs; if it is paused, `call` is kept for later."""
-        if self._pauses and not self.absent:
-            self._waiting.append((call, first, second))
-        return not (self._pauses or self.absent)
-
-    def arrive(self, copy: Copy, _: None) -> None:
-        """A message arrives."""
-        if self._can(self.arrive, copy):
-            self.journal.write_arrival(copy)
-            self.process.receive(copy.sender, copy.message)
-
-    def run(self, call: Callable[[], None], _: None) -> None:
-        if self._can(self.run, call):
-            super().run(call, None)
-
-    def fire(self, timer: Timer, due: int) -> None:
-        if self._can(self.fire, timer, due):
-            if self._timers.get(timer) == due:
-                self.journal.write(world.Fire(self.name, timer))
-            super().fire(timer, due)
-
-    def take_late(self, _: None, __: None) -> None:
-        if self._can(self.take_late):
-            super().take_late(None, None)
-            if self._retiring and not self.queue and not self.absent:
-                self.left(self.name)
-
-    def join(self, contact: ProcessId | None, _: None = None) -> None:
-        if contact is not None:
-            self.journal.write(world.Join(self.name, contact))
-        super().join(contact)
-
-    def leave(self) -> None:
-        """Ask the process to leave."""
-        self.journal.write(world.Leave(self.name))
-        self.leaving = True
-        self.process.leave()
-
-    def suspect(self, peer: ProcessId) -> None:
-        """Tell the process that `peer` seems to have crashed."""
-        self.journal.write(world.Suspect(self.name, peer))
-        self.process.suspect(peer)
-
-    def trust(self, peer: ProcessId) -> None:
-        """Tell the process that this was a mistake."""
-        self.journal.write(world.Trust(self.name, peer))
-        self.process.trust(peer)
-
-    def hear_end(self, peer: ProcessId, _: None) -> None:
-        if self._can(self.hear_end, peer):
-            super().hear_end(peer, None)
-
-    def subscribe(self, topic: str) -> None:
-        self.journal.write(world.Subscribe(self.name, topic))
-        super().subscribe(topic)
-
-    def unsubscribe(self, topic: str) -> None:
-        self.journal.write(world.Unsubscribe(self.name, topic))
-        super().unsubscribe(topic)
-
-    def preset(self, topic: str, subscribers: Sequence[ProcessId]) -> None:
-        if self.journal.records:
-            raise InvalidModelError("a run that is written down has no subscribers from the start: leave them to ask")
-        super().preset(topic, subscribers)
-
-    def take(self) -> None:
-        self.journal.write(world.Take(self.name))
-        super().take()
-
-    def broadcast(self, payload: bytes, topic: str = "") -> Tag:
-        self.journal.write(world.Broadcast(self.name, payload, topic))
-        return super().broadcast(payload, topic)
-
-
-class Journal:
-    """Writes down a run as steps that `world.World` takes as well, given the same stack, names and seed.
-
-    A world has no loss: a copy that is lost here stays in flight there.
-    """
-
-    def __init__(self, record: Callable[[world.Step], None] | None) -> None:
-        self._record = record
-        self._in_flight: dict[tuple[ProcessId, ProcessId], list[int]] = {}
-        self._repeated: list[tuple[Copy, Copy]] = []
-        """Copies and their duplicates, made during the present step: in a world, a step of their own after it."""
-
-    @property
-    def records(self) -> bool:
-        """Whether anybody wants the steps."""
-        return self._record is not None
-
-    def sent(self, copy: Copy, duplicate: Copy | None) -> None:
-        """The present step sends `copy`, and its link repeats it as `duplicate`."""
-        if self._record is not None:
-            self._in_flight.setdefault((copy.sender, copy.receiver), []).append(copy.number)
-            if duplicate is not None:
-                self._repeated.append((copy, duplicate))
-
-    def write(self, step: world.Step) -> None:
-        """The next step."""
-        if self._record is not None:
-            self._finish_step()
-            self._record(step)
-
-    def write_arrival(self, copy: Copy) -> None:
-        """The next step: `copy` arrives."""
-        if self._record is not None:
-            self._finish_step()
-            numbers = self._in_flight[copy.sender, copy.receiver]
-            place = numbers.index(copy.number)
-            del numbers[place]
-            self._record(world.Receive(copy.sender, copy.receiver, place))
-
-    def _finish_step(self) -> None:
-        assert self._record is not None
-        for copy, duplicate in self._repeated:
-            numbers = self._in_flight[copy.sender, copy.receiver]
-            self._record(world.Duplicate(copy.sender, copy.receiver, numbers.index(copy.number)))
-            numbers.append(duplicate.number)
-        self._repeated.clear()
 
 
 class Disturbances:
@@ -252,6 +39,10 @@ class Disturbances:
         self._simulator = simulator
         self._faults = faults
         self._random = random.Random(f"{simulator.seed}=loss")
+        self._losses = Losses(simulator, self._random) if simulator.network.lossy else None
+        self._drawn: dict[ProcessId, ProcessId] = {}
+        """Joiners and their contacts, where the contact was drawn and may be drawn again."""
+        self._other_contacts = random.Random(f"{simulator.seed}=other contacts")
         self._contacts = random.Random(f"{simulator.seed}=contacts of joins")
         self._journal = Journal(record)
         self._numbers = 0
@@ -272,6 +63,7 @@ class Disturbances:
         """One more host of the run."""
         host.journal = self._journal
         host.left = self._leave_at_last
+        host.link_ended = self._join_again
         host.absent = host.name not in self._simulator.members
         if host.absent and self._simulator.sessions is not None:
             self._simulator.sessions.absent([host.name])
@@ -323,15 +115,17 @@ class Disturbances:
         network = self._simulator.network
         for receiver, time in zip(destinations, times, strict=True):
             copy = self._copy(sender, receiver, message)
-            lost = network.loss > 0 and self._random.random() < network.loss
-            repeated = network.duplication > 0 and self._random.random() < network.duplication
+            arrival = (
+                time if self._losses is None or receiver == sender else self._losses.arrival(sender, receiver, time)
+            )
+            repeated = receiver != sender and network.duplication > 0 and self._random.random() < network.duplication
             duplicate = self._copy(sender, receiver, message) if repeated else None
             if not self._hosts[receiver].absent:
                 self._journal.sent(copy, duplicate)
-            if lost:
+            if arrival is None:
                 self._simulator.counters.lost += 1
             else:
-                self._launch(copy, time)
+                self._launch(copy, arrival)
             if duplicate is not None:
                 self._simulator.counters.duplicated += 1
                 self._launch(duplicate, self._simulator.links.again(sender, receiver))
@@ -447,12 +241,37 @@ class Disturbances:
             if not present:
                 return
             contact = present[int(self._contacts.random() * len(present))]
+            if not join.blind:
+                contact = self._drawn[host.name] = self._checked(contact) or contact
         host.absent = False
         roster = simulator.members if simulator.sessions is not None else Roster([host.name])
         host.process = simulator.stack.process(host, roster)
         if simulator.sessions is not None:
             simulator.sessions.arrived(host.name)
         host.join(contact)
+
+    def join_in_turn(self, name: ProcessId, contact: ProcessId | None) -> None:
+        """A member of the start joins, unless it is gone already. With no member left to ask it founds the group."""
+        if not self._hosts[name].absent:
+            if contact is not None and (contact := self._checked(contact)) is not None:
+                self._drawn[name] = contact
+            self._hosts[name].join(contact)
+
+    def _checked(self, contact: ProcessId) -> ProcessId | None:
+        """`contact` if it is there and stays, otherwise a member that does; `None` if there is none."""
+        host = self._hosts[contact]
+        # An overlay asks again until its contact is a member.
+        there = host.admitted or (host.started and self._simulator.sessions is not None)
+        if there and not (host.absent or host.leaving):
+            return contact
+        members = [name for name, each in self._hosts.items() if each.admitted and not (each.absent or each.leaving)]
+        return members[int(self._other_contacts.random() * len(members))] if members else None
+
+    def _join_again(self, name: ProcessId, peer: ProcessId) -> None:
+        """A joiner whose drawn contact has gone asks another, as one with a list of addresses does."""
+        if self._drawn.get(name) == peer and (contact := self._checked(peer)) is not None and contact != peer:
+            self._drawn[name] = contact
+            self._hosts[name].process.join(contact)
 
     def _leave(self, name: ProcessId, _: None) -> None:
         if not self._hosts[name].absent:

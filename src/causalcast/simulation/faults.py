@@ -101,6 +101,8 @@ class Join(_Fault, frozen=True, tag="join"):
     at_ns: int
     contact: str | None = None
     """Through whom; `None`: one of those that are there then, by the seed."""
+    blind: bool = False
+    """Whether a drawn contact is kept even if it is about to go, or goes before it answers."""
 
 
 class Leave(_Fault, frozen=True, tag="leave"):
@@ -132,6 +134,8 @@ class Churn(_Fault, frozen=True, tag="churn"):
     at_ns: int
     for_ns: int
     departure: Literal["leave", "crash"] = "leave"
+    blind: bool = False
+    """See `Join`."""
 
 
 class Turnover(_Fault, frozen=True, tag="turnover"):
@@ -143,9 +147,21 @@ class Turnover(_Fault, frozen=True, tag="turnover"):
     """On average; `None`: nobody joins."""
     leave_every_ns: int | None = None
     departure: Literal["leave", "crash"] = "leave"
+    blind: bool = False
+    """See `Join`."""
 
 
-Fault: TypeAlias = Crash | Pause | Partition | Cut | Flap | Join | Leave | Suspicion | Churn | Turnover
+class ChurnTrace(_Fault, frozen=True, tag="trace"):
+    """Recorded churn: a time, a process, and `join`, `leave` or `crash` for each event.
+
+    A name may come back. Where members join, its second life is a new process, `NAME+2`. Where they are fixed it is
+    down in between, and recovers.
+    """
+
+    events: tuple[tuple[int, str, str], ...]
+
+
+Fault: TypeAlias = Crash | Pause | Partition | Cut | Flap | Join | Leave | Suspicion | Churn | Turnover | ChurnTrace
 
 DRAWN: Final = ("pause", "partition", "cut", "flap")
 """What `draw_faults` draws from; all of them end."""
@@ -158,6 +174,8 @@ def plan_faults(
 
     Whoever joins by these is called `j0`, `j1`, ... Raises `UnsupportedFaultError` for what is beyond the stack.
     """
+    traced = (each for fault in faults if isinstance(fault, ChurnTrace) for each in _lives(fault, members, stack))
+    faults = [*(fault for fault in faults if not isinstance(fault, ChurnTrace)), *traced]
     for fault in faults:
         lacking = _lacking(fault, stack)
         if lacking is not None:
@@ -173,6 +191,35 @@ def plan_faults(
         else:
             planned.append(fault)
     return tuple(planned), tuple(name for name in joiners if name not in members)
+
+
+def _lives(trace: ChurnTrace, members: Roster, stack: Stack) -> list[Fault]:
+    """The single faults of a trace. Raises `InvalidModelError` for an event that cannot follow those before it."""
+    lives = Counter(members)
+    present = {name: name for name in members}
+    down: dict[ProcessId, int] = {}
+    found: list[Fault] = []
+    for time_ns, name, event in sorted(trace.events, key=lambda event: event[0]):
+        said = f"the churn trace has {event!r} of {name!r} at {time_ns / 1e9:g} s"
+        if event not in {"join", "leave", "crash"}:
+            raise InvalidModelError(f"{said}; events are join, leave and crash")
+        if (event == "join") == (name in present):
+            start = f"the run starts with {members.names[0]} to {members.names[-1]}"
+            raise InvalidModelError(f"{said}, when it is {'already' if name in present else 'not'} there; {start}")
+        if event != "join":
+            life = present.pop(name)
+            if stack.dynamic:
+                found.append(Leave(life, time_ns) if event == "leave" else Crash(life, time_ns))
+            else:
+                down[name] = time_ns
+        elif name in down:
+            present[name], since = name, down.pop(name)
+            found.append(Crash(name, since, time_ns - since))
+        else:
+            lives[name] += 1
+            present[name] = name if lives[name] == 1 else f"{name}+{lives[name]}"
+            found.append(Join(present[name], time_ns))
+    return [*found, *(Crash(name, since) for name, since in down.items())]
 
 
 class _Comings:
@@ -218,7 +265,7 @@ class _Comings:
                 name = f"{self._prefix}{len(self.joined)}"
                 self.joined.append(name)
                 self._present.append(name)
-                found.append(Join(name, time_ns))
+                found.append(Join(name, time_ns, blind=fault.blind))
 
 
 def check_faults(faults: Iterable[Fault], members: Roster, roster: Roster) -> None:
@@ -239,7 +286,7 @@ def check_faults(faults: Iterable[Fault], members: Roster, roster: Roster) -> No
                 names = tuple(name for group in groups for name in group)
             case Cut(sender=one, receiver=other) | Flap(one=one, other=other) | Suspicion(by=one, of=other):
                 names = (one, other)
-            case Churn() | Turnover():
+            case Churn() | Turnover() | ChurnTrace():
                 names = ()
         for name, times in Counter(names).items():
             if name not in roster:

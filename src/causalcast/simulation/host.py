@@ -133,20 +133,27 @@ class SimulatedHost:
 
     def call_after(self, delay_ns: int, call: Callable[[], None]) -> None:
         """Run `call` after `delay_ns` of virtual time."""
-        self._simulator.queue.push(self._simulator.time_after(delay_ns), self.run, call)
+        simulator = self._simulator
+        due = simulator.time_after(delay_ns)
+        simulator.planned_ns = max(simulator.planned_ns, due)
+        simulator.queue.push(due, self.run, call)
 
     # the event loop's side
 
     def start(self) -> None:
         """Start the process, then its application."""
         self.process.start()
+        self.begin()
+
+    def begin(self) -> None:
+        """Start the application."""
         self._application.start(self)
 
     def join(self, contact: ProcessId | None, _: None = None) -> None:
         """Start the process, which becomes a member through `contact`; without one it is the first."""
         self.process.start()
         if contact is None:
-            self._application.start(self)
+            self.begin()
         else:
             self.process.join(contact)
 

@@ -8,28 +8,31 @@ from typing import TYPE_CHECKING
 from causalcast.simulation.models import Constant
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from causalcast.model import ProcessId, Roster
     from causalcast.protocols import WireMessage
     from causalcast.simulation.models import Delay
-    from causalcast.simulation.network import Network, Rise
+    from causalcast.simulation.network import Condition, Network, Rise
     from causalcast.simulation.queue import Call, TimeQueue
 
 
 class Links:
     """All links of a run. State is made per sender and link as they are used."""
 
-    def __init__(self, network: Network, roster: Roster, queue: TimeQueue, seed: int) -> None:
-        network.check(roster)
+    def __init__(
+        self, network: Network, roster: Roster, queue: TimeQueue, seed: int, wire_types: Collection[type] = ()
+    ) -> None:
+        network.check(roster, wire_types)
         self._network = network
         self._roster = roster
         self._queue = queue
         self._random = random.Random(f"{seed}=network")
-        self._uniform = network.matrix is None and not network.links and network.sites is None
+        self._uniform = not (network.matrix or network.links or network.sites or network.regions)
         """Whether all links share one model."""
-        self._site = {name: slot % network.sites.count for slot, name in enumerate(roster)} if network.sites else {}
-        self._queued = bool(network.processing_ns or network.transmission_ns or network.bits_per_second)
+        self._site = network.placement(roster)
+        self._between = network.regions.models() if network.regions is not None else None
+        self._queued = bool(network.processing_ns or network.transmission_ns or network.has_bandwidth)
         self._unqueued = frozenset(network.unqueued)
         self._steady: int | None = None
         """Where all copies take the same time, how long they travel."""
@@ -38,6 +41,7 @@ class Links:
             and isinstance(network.delay, Constant)
             and network.rise is None
             and network.bits_per_second is None
+            and not network.conditions
             and not network.transmission_ns % network.tick_ns
         ):
             self._steady = network.delay.draw(self._random, network.tick_ns)
@@ -47,6 +51,8 @@ class Links:
         """When a sender's queue has sent what is in it."""
         self._latest: dict[ProcessId, dict[ProcessId, int]] = {}
         """Of FIFO links, sender to receiver to the latest arrival so far."""
+        self._blocked: dict[tuple[ProcessId, ProcessId], int] = {}
+        """The same with retransmissions. Kept apart, or the timeouts of copies sent together would add up."""
 
     def carry(
         self, sender: ProcessId, destinations: Sequence[ProcessId], calls: dict[ProcessId, Call], message: WireMessage
@@ -98,6 +104,13 @@ class Links:
                 else:
                     times = list(range(first, first + copies * service, service)) if service else [first] * copies
             return self._in_order(sender, destinations, times) if network.fifo else times
+        times = self._drawn_arrivals(sender, destinations, wire_bytes, message)
+        return self._in_order(sender, destinations, times) if network.fifo else times
+
+    def _drawn_arrivals(
+        self, sender: ProcessId, destinations: Sequence[ProcessId], wire_bytes: int, message: WireMessage | None
+    ) -> list[int]:
+        network, now, tick = self._network, self._queue.now, self._network.tick_ns
         if self._uniform:
             delays = network.delay.draw_many(self._random, tick, len(destinations))
         else:
@@ -105,17 +118,44 @@ class Links:
         if network.rise is not None:
             added = self._added(network.rise)
             delays = [delay + added for delay in delays]
-        if self._queued and not (self._unqueued and type(message).__name__ in self._unqueued):
-            service = network.service_ns(wire_bytes)
-            departure = max(now + network.processing_ns, self._free.get(sender, 0))
-            times = []
-            for delay in delays:
-                departure += service
-                times.append(-(-(departure + delay) // tick) * tick)
-            self._free[sender] = departure
-        else:
-            times = [now + delay for delay in delays]
-        return self._in_order(sender, destinations, times) if network.fifo else times
+        if network.conditions:
+            delays = [delay + self._slowed(sender, to) for delay, to in zip(delays, destinations, strict=True)]
+        if not self._queued or (self._unqueued and type(message).__name__ in self._unqueued):
+            return [now + delay for delay in delays]
+        service = network.service_ns(wire_bytes)
+        departure = max(now + network.processing_ns, self._free.get(sender, 0))
+        times = []
+        for delay, receiver in zip(delays, destinations, strict=True):
+            if network.conditions:
+                rates = [c.bits_per_second for c in self.conditions(sender, receiver, departure) if c.bits_per_second]
+                service = network.service_ns(wire_bytes, *rates[-1:])
+            departure += service
+            times.append(-(-(departure + delay) // tick) * tick)
+        self._free[sender] = departure
+        return times
+
+    def conditions(self, sender: ProcessId, receiver: ProcessId, time_ns: int) -> list[Condition]:
+        """The conditions that hold on a link at a time, in the network's order."""
+        return [
+            each
+            for each in self._network.conditions
+            if each.at_ns <= time_ns
+            and (each.for_ns is None or time_ns < each.at_ns + each.for_ns)
+            and each.sender in (None, sender, self._site.get(sender))
+            and each.receiver in (None, receiver, self._site.get(receiver))
+        ]
+
+    def _slowed(self, sender: ProcessId, receiver: ProcessId) -> int:
+        tick = self._network.tick_ns
+        return sum(each.added_ns for each in self.conditions(sender, receiver, self._queue.now)) // tick * tick
+
+    def behind(self, sender: ProcessId, receiver: ProcessId, time_ns: int) -> int:
+        """The first tick from `time_ns` on at which no retransmission holds up a FIFO link; later copies follow it."""
+        tick = self._network.tick_ns
+        time_ns = -(-time_ns // tick) * tick
+        if self._network.fifo:
+            time_ns = self._blocked[sender, receiver] = max(time_ns, self._blocked.get((sender, receiver), 0))
+        return time_ns
 
     def again(self, sender: ProcessId, receiver: ProcessId) -> int:
         """When a copy arrives that the link itself repeats now: propagation only."""
@@ -123,6 +163,7 @@ class Links:
         time = self._queue.now + self._model(sender, receiver).draw(self._random, network.tick_ns)
         if network.rise is not None:
             time += self._added(network.rise)
+        time += self._slowed(sender, receiver)
         return self._in_order(sender, (receiver,), [time])[0] if network.fifo else time
 
     def _model(self, sender: ProcessId, receiver: ProcessId) -> Delay:
@@ -132,6 +173,8 @@ class Links:
         model = exceptions.get(receiver)
         if model is None:
             network = self._network
+            if self._between is not None:
+                return self._between[self._site[sender], self._site[receiver]]
             if network.sites is not None and self._site[sender] != self._site[receiver]:
                 return network.sites.across
             return network.delay
@@ -144,5 +187,8 @@ class Links:
     def _in_order(self, sender: ProcessId, destinations: Sequence[ProcessId], times: list[int]) -> list[int]:
         latest = self._latest.setdefault(sender, {})
         for place, receiver in enumerate(destinations):
-            times[place] = latest[receiver] = max(times[place], latest.get(receiver, 0))
+            if times[place] < latest.get(receiver, 0):
+                times[place] = latest[receiver]
+            else:
+                latest[receiver] = times[place]
         return times

@@ -76,6 +76,16 @@ class TimeQueue:
             yield buckets[time]
             del buckets[time]
 
+    @property
+    def next_ns(self) -> int | None:
+        """The time of the next call; `None` if there is none."""
+        return self._times[0] if self._times else None
+
+    @property
+    def last_ns(self) -> int:
+        """The time of the last call, or the present. O(n)."""
+        return max(self._times, default=self.now)
+
     def __len__(self) -> int:
         """Calls pushed for times after the present and, while a list is run, those in it."""
         return sum(map(len, self._buckets.values())) // CALL_PLACES

@@ -71,7 +71,10 @@ class Sessions:
         simulator = self._simulator
         now = simulator.queue.now
         (arrival,) = simulator.links.arrivals(peer, (name,), 0)
-        simulator.queue.push(now + trips * (arrival - now), simulator.hosts[name].hear_end, peer)
+        arrival = now + trips * (arrival - now)
+        if simulator.network.lossy:
+            arrival = simulator.links.behind(peer, name, arrival)
+        simulator.queue.push(arrival, simulator.hosts[name].hear_end, peer)
 
     def heard(self, name: ProcessId, peer: ProcessId) -> bool:
         """Whether `name` still wanted to hear that its link to `peer` is down; it is forgotten with that."""

@@ -10,7 +10,8 @@ import gc
 import random
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
 
 import msgspec
 
@@ -27,13 +28,17 @@ from causalcast.model import (
 )
 from causalcast.protocols.stack import StackProcess
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
-from causalcast.simulation.disturbance import Disturbances, DisturbedHost
+from causalcast.simulation.disturbance import Disturbances
+from causalcast.simulation.disturbed_host import DisturbedHost
+from causalcast.simulation.failure import noting_failures
 from causalcast.simulation.faults import plan_faults
 from causalcast.simulation.host import SimulatedHost
 from causalcast.simulation.links import Links
+from causalcast.simulation.models import InvalidModelError
 from causalcast.simulation.network import Network
 from causalcast.simulation.queue import CALL_PLACES, TimeQueue
 from causalcast.simulation.sessions import Sessions
+from causalcast.simulation.topology import Topology, graph_for, install
 from causalcast.trace.schema import TraceEvent
 
 if TYPE_CHECKING:
@@ -51,6 +56,18 @@ ARRIVAL_NS: Final = 1_000_000
 
 PROGRESS_EVENTS = 100_000
 """About so many events happen between two reports of progress."""
+
+MINUTE_NS: Final = 60_000_000_000
+IDLE_MINUTES: Final = 10
+"""Once workload and faults are over, a run ends after so many virtual minutes in which messages are sent and no
+application sees anything. That is more than the longest back-off of any stack here.
+"""
+SILENT_MINUTES: Final = 60
+"""The same for minutes in which only timers come due, such as those that empty tables."""
+MOST_MINUTES: Final = 24 * 60
+"""The same for all minutes in which anything happens."""
+MOST_AT_ONCE: Final = 10_000_000
+"""Events that may be added to the present instant. Beyond that, time is taken to stand still."""
 
 
 @contextmanager
@@ -91,13 +108,16 @@ class Counters:
     """Messages that a fault kept from arriving for a time."""
     lost: int = 0
     duplicated: int = 0
+    retransmitted: int = 0
+    """Attempts that were lost and that the link repeated."""
 
 
 class Simulator:
     """Runs one group in virtual time.
 
     `thinking` is how long an application takes over each event, `None` no time. `record` is called with each step in
-    its order, as a `world.World` of the same stack, names and seed takes it.
+    its order, as a `world.World` of the same stack, names and seed takes it. With an `overlay` the members of the
+    start are linked as it says, instead of joining one by one.
     """
 
     def __init__(  # noqa: PLR0913 - each is a parameter of the experiment
@@ -112,8 +132,14 @@ class Simulator:
         faults: Sequence[Fault] = (),
         trace: TraceSink | None = None,
         record: Callable[[Step], None] | None = None,
+        overlay: Topology | None = None,
     ) -> None:
         self.stack = stack
+        self.ended: Literal["quiescent", "until", "idle", "endless"] | None = None
+        """Why the run ended: nothing was left to happen, `until_ns`, `IDLE_MINUTES`, or `MOST_MINUTES`."""
+        self.planned_ns = 0
+        """The latest time for which an application or a fault has something planned so far."""
+        self._report_at = PROGRESS_EVENTS
         self.members = Roster(names)
         """Those of the start."""
         faults, joiners = plan_faults(faults, self.members, stack, seed)
@@ -124,20 +150,20 @@ class Simulator:
         self.thinking = thinking
         self.counters = Counters()
         self.queue = TimeQueue()
-        self.links = Links(self.network, self.roster, self.queue, seed)
+        self.links = Links(self.network, self.roster, self.queue, seed, stack.wire_types)
         self.ready: list[SimulatedHost] = []
         """The host whose queue of events has begun to fill: it is drained once its process has returned."""
         self.wire_bytes = 0
         """Of the latest message sent, where that matters: with a trace or a bandwidth."""
         self._trace = trace
-        self._sizes_matter = trace is not None or self.network.bits_per_second is not None
+        self._sizes_matter = trace is not None or self.network.has_bandwidth
         self._tags_promised = "P4" in stack.promises
         self._encode = msgspec.msgpack.Encoder().encode
         self._disturbances: Disturbances | None = None
         self.hosts: dict[ProcessId, SimulatedHost] = {}
         self.sessions = Sessions(self) if stack.session_links else None
         applications = ((name, workload.application(name, self.members, seed)) for name in self.roster)
-        if faults or record or self.network.loss or self.network.duplication:
+        if faults or record or self.network.lossy or self.network.duplication:
             self._disturbances = Disturbances(self, faults, record)
             for name, application in applications:
                 disturbed = DisturbedHost(name, self, application)
@@ -145,45 +171,93 @@ class Simulator:
                 self.hosts[name] = disturbed
         else:
             self.hosts.update((name, SimulatedHost(name, self, application)) for name, application in applications)
-        for name in self.members:
-            self.hosts[name].process = stack.process(self.hosts[name], self.members)
+        with noting_failures(self), _cyclic_garbage_left_alone():
+            for name in self.members:
+                self.hosts[name].process = stack.process(self.hosts[name], self.members)
+        self._graph = None if overlay is None else graph_for(self, overlay)
         self._arrivals: dict[ProcessId, Callable[[ProcessId, WireMessage], None]] = {}
 
     def run(self, *, until_ns: int | None = None, progress: Callable[[Simulator], None] | None = None) -> Counters:
-        """Run until nothing is left to happen, or `until_ns`; `progress` is called now and then. Once a simulator."""
+        """Run until nothing is left to happen, or `until_ns`; `progress` is called now and then. Once a simulator.
+
+        Without `until_ns` a protocol that never rests is stopped too: see `IDLE_MINUTES` and `ended`. What a process
+        raises comes out with a note that names the process, the virtual time and the seed.
+        """
+        with noting_failures(self), _cyclic_garbage_left_alone():
+            self._start()
+            if until_ns is None:
+                self._run_out(progress)
+            else:
+                self._advance(until_ns, progress)
+                self.ended = "until"
+        if self.queue.next_ns is None:
+            self.ended = "quiescent"
+        return self.counters
+
+    def _start(self) -> None:
         if self._disturbances is not None:
             self._disturbances.schedule()
         for name in self.members:
             process = self.hosts[name].process
             self._arrivals[name] = process.receiver if isinstance(process, StackProcess) else process.receive
-        if self.sessions is None:
+        self.planned_ns = self.queue.last_ns
+        if self._graph is not None:
+            install(self, self._graph)
+        elif self.sessions is None:
             for name in self.members:
                 self.hosts[name].start()
                 self.drain()
         else:
             self._join_in_turn()
-        ready = self.ready
+
+    def _run_out(self, progress: Callable[[Simulator], None] | None) -> None:
+        """Run minute by minute. Minutes without events are skipped, so that one distant timer is still waited for."""
         counters = self.counters
-        report_at = PROGRESS_EVENTS
-        with _cyclic_garbage_left_alone():
-            for bucket in self.queue.buckets(until_ns):
-                calls = iter(bucket)
-                for call, first, second in zip(calls, calls, calls, strict=True):
-                    call(first, second)
+        idle = silent = minutes = seen = 0
+        while self.ended is None and (begin := self.queue.next_ns) is not None:
+            sends, before = counters.sends, seen
+            self._advance(begin + MINUTE_NS, progress)
+            seen = counters.deliveries + counters.stables + counters.joins + counters.leaves
+            minutes = 0 if begin <= self.planned_ns else minutes + 1
+            idle, silent = (idle + (counters.sends > sends), silent + 1) if minutes and seen == before else (0, 0)
+            if idle >= IDLE_MINUTES or silent >= SILENT_MINUTES:
+                self.ended = "idle"
+            elif minutes >= MOST_MINUTES:
+                self.ended = "endless"
+
+    def _advance(self, until_ns: int, progress: Callable[[Simulator], None] | None) -> None:
+        ready, counters = self.ready, self.counters
+        for bucket in self.queue.buckets(until_ns):
+            # With fine ticks most instants have one event, which is not worth an iterator.
+            bucket[0](bucket[1], bucket[2])
+            while ready:
+                ready.pop().drain()
+            if len(bucket) > CALL_PLACES:
+                most = len(bucket) + MOST_AT_ONCE * CALL_PLACES
+                calls = islice(bucket, CALL_PLACES, most)
+                for call in calls:
+                    call(next(calls), next(calls))
                     while ready:
                         ready.pop().drain()
-                counters.events += len(bucket) // CALL_PLACES
-                if progress is not None and counters.events >= report_at:
-                    report_at = counters.events + PROGRESS_EVENTS
-                    progress(self)
-        return counters
+                if len(bucket) > most:
+                    raise InvalidModelError(
+                        f"virtual time stands still at {self.queue.now / 1e9:.6f} s after {MOST_AT_ONCE:,} events, "
+                        f"seed {self.seed}: give timers and links a delay above 0"
+                    )
+            counters.events += len(bucket) // CALL_PLACES
+            if progress is not None and counters.events >= self._report_at:
+                self._report_at = counters.events + PROGRESS_EVENTS
+                progress(self)
 
     def _join_in_turn(self) -> None:
         """Members who know each other by session links come one by one, each through any of those before it."""
         source = random.Random(f"{self.seed}=contacts")
         for place, name in enumerate(self.members):
             contact = self.members.names[int(source.random() * place)] if place else None
-            self.queue.push(place * ARRIVAL_NS, self.hosts[name].join, contact)
+            if self._disturbances is None:
+                self.queue.push(place * ARRIVAL_NS, self.hosts[name].join, contact)
+            else:
+                self.queue.push(place * ARRIVAL_NS, self._disturbances.join_in_turn, name, contact)
 
     def drain(self) -> None:
         """Hand what was just queued to its application."""
@@ -200,6 +274,8 @@ class Simulator:
         self.counters.sends += len(destinations)
         if self._sizes_matter:
             self.wire_bytes = len(self._encode(message)) + FRAME_HEADER_BYTES
+        if sender in destinations:
+            destinations = self._loop_back(sender, destinations, message)
         if self._disturbances is None and self.links.carry(sender, destinations, self._arrivals, message):
             return
         times = self.links.arrivals(sender, destinations, self.wire_bytes, message)
@@ -209,6 +285,15 @@ class Simulator:
             self.queue.push(times[0], self._arrivals[destinations[0]], sender, message)
         else:
             self.queue.push_each(times, map(self._arrivals.__getitem__, destinations), sender, message)
+
+    def _loop_back(self, sender: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> list[ProcessId]:
+        """Hand a process its own copy in a later step of this instant, as the sockets' host does; returns the rest."""
+        for _ in range(destinations.count(sender)):
+            if self._disturbances is None:
+                self.queue.push(self.queue.now, self._arrivals[sender], sender, message)
+            else:
+                self._disturbances.send(sender, (sender,), (self.queue.now,), message)
+        return [name for name in destinations if name != sender]
 
     def log_broadcast(self, host: SimulatedHost, tag: Tag, payload: bytes, topic: str) -> None:
         """Count and trace a broadcast."""

@@ -35,14 +35,18 @@ class Broadcasts(_Workload, frozen=True, tag="broadcasts"):
     """The first so many of the members of the start; `None`: everyone, those who join later too."""
     begin_ns: int = 0
     """Nobody sends before this time, and those who join later not before they are members."""
+    burst: int = 1
+    """How many of the messages go at once after each interval."""
 
     def __post_init__(self) -> None:
+        if self.burst < 1:
+            raise InvalidModelError(f"a burst has at least one message, not {self.burst}")
         for name in ("messages", "payload_bytes", "senders", "begin_ns"):
             if (getattr(self, name) or 0) < 0:
                 raise InvalidModelError(f"a workload with {name} of {getattr(self, name)} cannot be")
 
     def application(self, name: ProcessId, roster: Roster, seed: int) -> Application:
-        if not self.messages or (self.senders is not None and name not in roster.names[: self.senders]):
+        if not self.messages or (self.senders is not None and roster.slots.get(name, self.senders) >= self.senders):
             return _Reader()
         return _Sender(self, random.Random(f"{seed}=workload/{name}"))
 
@@ -171,8 +175,9 @@ class _Sender(_Reader):
     def _broadcast(self, host: SimulatedHost) -> None:
         if host.leaving:
             return
-        self._left -= 1
-        host.broadcast(bytes(self._workload.payload_bytes))
+        for _ in range(min(self._workload.burst, self._left)):
+            self._left -= 1
+            host.broadcast(bytes(self._workload.payload_bytes))
         self._schedule(host)
 
 

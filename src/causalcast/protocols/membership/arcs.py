@@ -20,7 +20,7 @@ from causalcast.protocols.membership.overlay import Overlay
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from causalcast.model import ProcessId
     from causalcast.protocols.port import Port, Timer
@@ -166,7 +166,21 @@ class Arcs(Overlay):
 
     def start(self) -> None:
         """Rounds begin at random, so that those of a group are spread over time."""
-        self._port.set_timer(1 + int(self._port.random.random() * self.of.round_ns), ROUND_TIMER)
+        if self._awake:
+            self._port.set_timer(1 + int(self._port.random.random() * self.of.round_ns), ROUND_TIMER)
+
+    def rest(self) -> None:
+        self._awake = False
+
+    def adopt(
+        self, view: Sequence[ProcessId], incoming: Sequence[ProcessId], anybody: Callable[[int], list[ProcessId]]
+    ) -> None:
+        super().adopt(view, incoming, anybody)
+        self._theirs = dict.fromkeys(incoming)
+        for peer in view:
+            self._add(peer)
+        for peer in anybody(LOST):
+            self._hear(peer)
 
     def join(self, contact: ProcessId) -> None:
         self.member = False

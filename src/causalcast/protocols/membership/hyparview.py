@@ -22,7 +22,7 @@ Departures from the paper, each for an overlay that stays or becomes one:
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.protocols.membership.hyparview_messages import (
@@ -37,7 +37,7 @@ from causalcast.protocols.membership.hyparview_messages import (
 from causalcast.protocols.membership.overlay import DEFAULT_SIZE, Overlay
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable, Sequence
 
     from causalcast.model import ProcessId, Roster
     from causalcast.protocols.port import Port, Timer, WireMessage
@@ -106,9 +106,22 @@ class HyParView(Overlay):
     )
     timers: ClassVar[tuple[str, ...]] = (ROUND_TIMER, JOIN_TIMER)
 
-    def __init__(self, port: Port, roster: Roster, parameters: HyParViewParameters | None = None) -> None:
-        super().__init__(port, roster.group)
+    def __init__(
+        self,
+        port: Port,
+        roster: Roster,
+        parameters: HyParViewParameters | None = None,
+        *,
+        active: int = 0,
+        passive: int = 0,
+    ) -> None:
+        """`active` and `passive` are the sizes of the views; 0 leaves one to the size of the group."""
+        super().__init__(port)
         self.of = parameters or HyParViewParameters.of(len(roster) if len(roster) > 1 else DEFAULT_SIZE)
+        if active or passive:
+            self.of = replace(self.of, active=active or self.of.active, passive=passive or self.of.passive)
+            if self.of.active < 2 or self.of.passive < 1:
+                raise ValueError(f"views need at least 2 active peers and 1 passive one, not {active} and {passive}")
         self._passive: dict[ProcessId, None] = {}
         self._lost: dict[ProcessId, None] = {}
         self._asked: dict[ProcessId, None] = {}
@@ -131,7 +144,17 @@ class HyParView(Overlay):
 
     def start(self) -> None:
         """Rounds begin at random, so that those of a group are spread over time."""
-        self._port.set_timer(1 + int(self._port.random.random() * self.of.round_ns), ROUND_TIMER)
+        if self._awake:
+            self._port.set_timer(1 + int(self._port.random.random() * self.of.round_ns), ROUND_TIMER)
+
+    def rest(self) -> None:
+        self._awake = False
+
+    def adopt(
+        self, view: Sequence[ProcessId], incoming: Sequence[ProcessId], anybody: Callable[[int], list[ProcessId]]
+    ) -> None:
+        super().adopt(view, incoming, anybody)
+        self._learn(anybody(self.of.passive))
 
     def join(self, contact: ProcessId) -> None:
         self.member = False

@@ -8,7 +8,7 @@ from causalcast.model import MembershipChanged, NotAMemberError
 from causalcast.protocols.layers import Membership
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from causalcast.model import ProcessId
     from causalcast.protocols.port import Port
@@ -51,6 +51,23 @@ class Overlay(Membership):
         if not self.member:
             self.member = True
             self._port.announce(MembershipChanged(joined=(self.name,)))
+
+    def rest(self) -> None:
+        """Called before `start` where the overlay is given: no rounds are needed until a member comes or goes."""
+
+    def adopt(
+        self, view: Sequence[ProcessId], incoming: Sequence[ProcessId], anybody: Callable[[int], list[ProcessId]]
+    ) -> None:
+        """Take a place in a given overlay; called at all members after `start` and before any broadcast.
+
+        `incoming` have this process in their views. `anybody` draws so many members, for peers kept in reserve.
+        """
+        # Nothing was broadcast yet, so each link is safe at once, like that of a joiner to its contact.
+        self.member = False
+        for peer in dict.fromkeys((*view, *incoming)):
+            self._port.connect(peer)
+            self._up(peer, joining=True)
+        self.member = True
 
     def switch_neighbour(self, peer: ProcessId) -> None:
         """Part with `peer` and take another in its place (000, SWITCH_NEIGHBOUR); where there is no other, keep it."""
