@@ -223,6 +223,9 @@ def feed(
     port.steps += 1
     fed = _feed(stack, members, process, port, step, item)
     port.choose(None)
+    if stack.one_order and any(entry.topic for entry in fed.entries):
+        # Such topics are labels: all members get all messages, in one causal order.
+        fed = fed._replace(entries=tuple(entry._replace(topic="") for entry in fed.entries if entry.tag is not None))
     if port.retired and not port.gone:
         port.go(graceful=True)
     return fed

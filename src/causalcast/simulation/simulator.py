@@ -304,7 +304,7 @@ class Simulator:
                 "broadcast",
                 origin=tag.origin,
                 counter=tag.counter,
-                topic=topic or None,
+                topic=self._scope(topic),
                 payload_bytes=len(payload),
                 overhead_bytes=max(self.wire_bytes - len(payload), 0),
                 context=tag.context if self._tags_promised else None,
@@ -317,14 +317,14 @@ class Simulator:
             if self._trace is not None:
                 message = event.message
                 tag, size = message.tag, len(message.payload)
-                name = message.topic or None
+                name = self._scope(message.topic)
                 self.log(host, "deliver", origin=tag.origin, counter=tag.counter, topic=name, payload_bytes=size)
             return
         match event:
             case Stable(tag, topic):
                 self.counters.stables += 1
                 if self._trace is not None:
-                    self.log(host, "stable", origin=tag.origin, counter=tag.counter, topic=topic or None)
+                    self.log(host, "stable", origin=tag.origin, counter=tag.counter, topic=self._scope(topic))
             case MembershipChanged(joined, left, evicted):
                 if host.name in joined:
                     self.counters.joins += 1
@@ -334,10 +334,14 @@ class Simulator:
                     self.log(host, "leave")
                 for peer in evicted:
                     self.log(host, "evict", peer=peer)
-            case Subscribed(topic):
+            case Subscribed(topic) if not self.stack.one_order:
                 self.log(host, "subscribe", topic=topic)
-            case Unsubscribed(topic):
+            case Unsubscribed(topic) if not self.stack.one_order:
                 self.log(host, "unsubscribe", topic=topic)
+
+    def _scope(self, topic: str) -> str | None:
+        """The topic of a trace row. Labels within one causal order are none."""
+        return None if self.stack.one_order else topic or None
 
     def log(self, host: SimulatedHost, event: str, **fields: Any) -> None:
         """Trace an event of a process, if there is a trace."""

@@ -86,7 +86,7 @@ class Truth:
     @classmethod
     def start(cls, stack: Stack, members: Iterable[ProcessId]) -> Truth:
         """Before anything has happened; only where members or subscriptions change it is followed who is there."""
-        by_topic = stack.topics and stack.topic_message is None
+        by_topic = stack.topics and stack.topic_message is None and not stack.one_order
         if not stack.dynamic and not by_topic:
             return cls({})
         return cls({}, frozenset((name, GROUP, 1) for name in members), by_topic)
