@@ -44,7 +44,7 @@ async def members(
                     peers[peer] = await through(name, peer, address) if through else address
                 elif peer < name:
                     peers[peer] = DIALS_US
-            group = causalcast.open(name, listen="127.0.0.1:0", peers=peers, **options)
+            group = causalcast.open(name, listen="127.0.0.1:0", peers=peers, **{"stack": "tcb", **options})
             opened[name] = await stack.enter_async_context(group)
         yield [opened[name] for name in sorted(names)]
 
@@ -56,14 +56,18 @@ class Application:
         self.group = group
         self.delivered: list[Delivered] = []
         self.stable: list[Tag] = []
+        self.eviction: causalcast.EvictedError | None = None
         self._news = asyncio.Condition()
         self._task = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
-        async for event in self.group:
-            async with self._news:
-                self._note(event)
-                self._news.notify_all()
+        try:
+            async for event in self.group:
+                async with self._news:
+                    self._note(event)
+                    self._news.notify_all()
+        except causalcast.EvictedError as error:
+            self.eviction = error
 
     def _note(self, event: Event) -> None:
         match event:

@@ -84,8 +84,11 @@ class Crowd:
         """End a member as `kill -9` does."""
         host = host_of(group)
         host.retire()
+        host.leaves = False
+        host.presence.stop()
+        host.admission.stop()
         mesh = host.mesh
-        for task in mesh._dialling:
+        for task in list(mesh._dialling):
             task.cancel()
         assert mesh._server is not None
         mesh._server.close()
@@ -99,7 +102,7 @@ class Crowd:
 
         Whoever is gone and is not evicted is evicted now: who was told to do that may have gone itself.
         """
-        names = tuple(sorted(self.apps))
+        names = tuple(sorted(app.group.identity for app in self.apps.values()))
         groups = [app.group for app in self.apps.values()]
 
         def agreed() -> bool:
@@ -170,6 +173,7 @@ def forget(group: Group) -> None:
         group._flushing.cancel()
     group._closing = True
     group._end()
+    group._closed.set()
     host.arrived.set()
 
 

@@ -211,7 +211,7 @@ def test_a_member_that_misbehaves_loses_its_connection_with_the_reason_and_nothi
     data: bytes, reason: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
-        async with causalcast.open("b", listen="127.0.0.1:0", peers={"a": DIALS_US}) as b:
+        async with causalcast.open("b", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US}) as b:
             answer = await speak(b.address, hello_of("a") + data)
             assert reason.encode() in answer
             (state,) = b.links()
@@ -244,11 +244,11 @@ def test_strangers_that_say_nothing_are_few_and_soon_gone(monkeypatch: pytest.Mo
     monkeypatch.setattr("causalcast.runtime.connection.HANDSHAKE_S", 0.3)
 
     async def main() -> None:
-        async with causalcast.open("b", listen="127.0.0.1:0", peers={"a": DIALS_US}) as b:
+        async with causalcast.open("b", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US}) as b:
             answers = [asyncio.create_task(speak(b.address, b"")) for _ in range(20)]
             await asyncio.sleep(0.1)
             assert len(b._running.mesh._strangers) == 5
-            async with causalcast.open("a", listen="127.0.0.1:0", peers={"b": b.address}) as a:
+            async with causalcast.open("a", listen="127.0.0.1:0", stack="tcb", peers={"b": b.address}) as a:
                 await until(connected, a)
             texts = await asyncio.gather(*answers)
             assert sum(b"too many connections" in text for text in texts) >= 15
@@ -264,17 +264,17 @@ def test_a_member_that_was_started_again_under_its_name_is_refused_and_the_other
 
     async def main() -> None:
         async with (
-            causalcast.open("c", listen="127.0.0.1:0", peers={"a": DIALS_US, "b": DIALS_US}) as c,
-            causalcast.open("b", listen="127.0.0.1:0", peers={"a": DIALS_US, "c": c.address}) as b,
+            causalcast.open("c", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US, "b": DIALS_US}) as c,
+            causalcast.open("b", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US, "c": c.address}) as b,
         ):
             peers = {"b": b.address, "c": c.address}
-            first = causalcast.open("a", listen="127.0.0.1:0", peers=peers)
+            first = causalcast.open("a", listen="127.0.0.1:0", stack="tcb", peers=peers)
             async with first:
                 await until(connected, first)
                 for connection in list(first._running.mesh._connections.values()):
                     connection._transport.abort()  # type: ignore[union-attr] # it crashes: no last words
                 first._running.mesh.links.clear()
-            async with causalcast.open("a", listen="127.0.0.1:0", peers=peers) as again:
+            async with causalcast.open("a", listen="127.0.0.1:0", stack="tcb", peers=peers) as again:
                 await until(lambda: all(state.reason and "started again" in state.reason for state in again.links()))
                 assert not any(state.connected for state in again.links())
                 await b.broadcast(b"x")
@@ -348,7 +348,7 @@ def test_a_peer_that_stops_reading_costs_a_bounded_buffer_and_no_copy_of_it(monk
     monkeypatch.setattr("causalcast.runtime.link.RESEND_BYTES", 20 * 2**20)
 
     async def main() -> None:
-        async with causalcast.open("b", listen="127.0.0.1:0", peers={"a": DIALS_US}) as b:
+        async with causalcast.open("b", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US}) as b:
             host, _, port = b.address.rpartition(":")
             _, writer = await asyncio.open_connection(host, int(port), limit=1024)
             writer.write(hello_of("a"))
@@ -453,7 +453,7 @@ STOPPED_MEMBER = """
 import asyncio, sys, causalcast
 async def main():
     peers = dict(pair.split("=") for pair in sys.argv[2:])
-    async with causalcast.open(sys.argv[1], listen="127.0.0.1:0", peers=peers) as group:
+    async with causalcast.open(sys.argv[1], listen="127.0.0.1:0", stack="tcb", peers=peers) as group:
         print("up", flush=True)
         async for event in group:
             if isinstance(event, causalcast.Delivered):
@@ -467,8 +467,8 @@ asyncio.run(main())
 def test_a_stopped_process_does_not_slow_the_others_and_catches_up(tmp_path: Path) -> None:
     async def main() -> None:
         async with (
-            causalcast.open("c", listen="127.0.0.1:0", peers={"a": DIALS_US, "b": DIALS_US}) as c,
-            causalcast.open("b", listen="127.0.0.1:0", peers={"a": DIALS_US, "c": c.address}) as b,
+            causalcast.open("c", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US, "b": DIALS_US}) as c,
+            causalcast.open("b", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US, "c": c.address}) as b,
         ):
             command = [sys.executable, "-c", STOPPED_MEMBER, "a", f"b={b.address}", f"c={c.address}"]
             with (tmp_path / "out").open("w+") as out, subprocess.Popen(command, stdout=out) as process:

@@ -41,7 +41,7 @@ def test_a_message_is_replicated_at_as_many_members_as_have_taken_it() -> None:
             await members.leave("b")
             with pytest.raises(GroupClosedError, match="before 9 members had"):
                 await never
-        async with causalcast.open("a", listen="127.0.0.1:0") as fixed:
+        async with causalcast.open("a", listen="127.0.0.1:0", stack="tcb") as fixed:
             with pytest.raises(UnsupportedByStackError, match="wait for `Stable`"):
                 await fixed.replicated(await fixed.broadcast(b"x"), 1)
 
@@ -51,12 +51,16 @@ def test_a_message_is_replicated_at_as_many_members_as_have_taken_it() -> None:
 @pytest.mark.parametrize(
     ("options", "complaint"),
     [
-        ({"peers": {"b": "127.0.0.1:1"}}, "come and go and are not listed"),
+        ({"peers": {"b": "127.0.0.1:1"}, "join": "127.0.0.1:1"}, "give only one"),
+        ({"redeliver": True}, "give journal too"),
+        ({"observe": print}, "give apply too"),
+        ({"apply": print, "take_state": print}, "leave out take_state"),
+        ({"grace_period": 1}, "grace_period is 4 seconds at least"),
         ({"stack": "tcb", "evict_after": 9.0}, "evict_after is for `tcb-dynamic`: 'tcb' has no use for it"),
         ({"stack": "plumtree", "give_state": bytes}, "give_state is for `tcb-dynamic`"),
         ({"evict_after": 0.5}, "evict_after is 4 seconds at least"),
         ({"stack": "plumtree", "journal": "x.journal"}, "cannot recover"),
-        ({"frame_limit": 1_000}, "need a frame limit"),
+        ({"stack": "plumtree", "frame_limit": 1_000}, "need a frame limit"),
     ],
 )
 def test_options_that_do_not_fit(options: dict[str, Any], complaint: str) -> None:

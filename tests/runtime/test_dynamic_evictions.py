@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 import causalcast
-from causalcast import JoinError, MembershipChanged, NotAMemberError, UnsupportedByStackError
+from causalcast import MembershipChanged, NotAMemberError, UnsupportedByStackError
 from tests.runtime.cluster import Proxy, run
 from tests.runtime.crowd import audited, crowd, events, port
 from tests.runtime.test_sessions import until
@@ -53,9 +53,8 @@ def test_one_that_is_evicted_and_alive_learns_it_and_is_out(tmp_path: Path) -> N
                 await wrong.group.broadcast(b"too late")
             await wrong.group.close()
             await members.at_rest()
-            with pytest.raises(JoinError, match="the name 'c' is or was another member's"):
-                await members.join("c")
-            await members.join("c2")
+            assert wrong.eviction is not None
+            assert (await members.join("c")).group.identity.startswith("c+")
 
     run(main())
     logs = audited(tmp_path)
@@ -119,7 +118,7 @@ def test_what_cannot_be_evicted() -> None:
                 group.evict("x")
             with pytest.raises(NotAMemberError, match="a cannot evict itself"):
                 group.evict("a")
-        async with causalcast.open("a", listen="127.0.0.1:0") as fixed:
+        async with causalcast.open("a", listen="127.0.0.1:0", stack="tcb") as fixed:
             with pytest.raises(UnsupportedByStackError, match="'b' cannot be evicted"):
                 fixed.evict("b")
 

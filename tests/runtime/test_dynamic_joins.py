@@ -217,9 +217,9 @@ def test_who_cannot_give_or_take_a_state_is_said_so_and_the_group_goes_on(caplog
                 await members.join("c", take_state=fails)
             await members.apps["a"].until_evicted("c")
             await members.join("d", give_state=fails)
-            with pytest.raises(JoinError, match="the group does not let it in"):
+            with pytest.raises(JoinError, match="d cannot give its state: no such thing"):
                 await members.join("e", through="d")
-            with pytest.raises(JoinError, match="the group does not let it in"):
+            with pytest.raises(JoinError, match="d cannot give its state: no such thing"):
                 await members.join("f", through="d")
             await members.apps["b"].group.broadcast(b"on")
             await members.at_rest()
@@ -229,7 +229,7 @@ def test_who_cannot_give_or_take_a_state_is_said_so_and_the_group_goes_on(caplog
 
 
 def test_who_cannot_be_let_in(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    monkeypatch.setattr("causalcast.runtime.joining.JOIN_S", 0.4)
+    monkeypatch.setattr("causalcast.runtime.entrance.JOIN_S", 0.4)
     caplog.set_level(logging.ERROR)
 
     async def main() -> None:
@@ -243,7 +243,7 @@ def test_who_cannot_be_let_in(monkeypatch: pytest.MonkeyPatch, caplog: pytest.Lo
                     await members.join("x", **changes)
             with pytest.raises(JoinError, match="the name 'a' is another member's"):
                 await members.join("a")
-            with pytest.raises(JoinError, match="the name 'b' is or was another member's"):
+            with pytest.raises(JoinError, match="the name 'b' is another member's, which is running"):
                 await members.join("b", through="a")
             await members.at_rest()
 

@@ -6,12 +6,14 @@ import asyncio
 import random
 import shutil
 from collections import Counter
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 import causalcast
-from causalcast import JoinError, JournalError, MembershipChanged, NotAMemberError, UnsupportedByStackError
+from causalcast import JoinError, MembershipChanged, NotAMemberError, UnsupportedByStackError
+from causalcast.runtime.inputs import Left
 from causalcast.runtime.journal import Journal
 from causalcast.runtime.journaled_host import JournaledHost
 from tests.runtime.cluster import run
@@ -33,8 +35,9 @@ def check_replay(app: Listener, folder: Path) -> None:
     copy.parent.mkdir(exist_ok=True)
     for end in ("", "-wal", "-tail"):
         shutil.copy(f"{journal.path}{end}", f"{copy}{end}")
-    again = Journal(copy, group._owner, "interval")
-    twin = JournaledHost(group._identity(again), group._stack, group._listen, (), None, group._dynamics, again)
+    again = Journal(copy, group._launch.owner, "interval")
+    me = replace(group._launch.me, incarnation=again.incarnation)
+    twin = JournaledHost(me, group._stack, group._launch.listen, (), None, host.dynamics, again)
     try:
         twin.recover()
         assert twin._process.snapshot() == host._process.snapshot()
@@ -218,7 +221,7 @@ def test_all_of_a_group_can_be_down_at_once(tmp_path: Path) -> None:
     audited(tmp_path / "trace")
 
 
-def test_one_that_was_evicted_while_it_was_down_learns_it_and_its_journal_is_refused(tmp_path: Path) -> None:
+def test_one_that_was_evicted_while_it_was_down_learns_it_and_then_joins_afresh(tmp_path: Path) -> None:
     async def main() -> None:
         async with crowd("abc", journals=tmp_path, trace=tmp_path / "trace") as members:
             await members.apps["c"].group.broadcast(b"last words")
@@ -232,10 +235,8 @@ def test_one_that_was_evicted_while_it_was_down_learns_it_and_its_journal_is_ref
             assert late.news[-1] == MembershipChanged(evicted=("c",))
             del members.apps["c"]
             await late.group.close()
-            with pytest.raises(JournalError, match="of no use any more: c was evicted from its group, and a name"):
-                await members.join("c")
-            with pytest.raises(JoinError, match="the name 'c' is or was another member's"):
-                await members.join("c", journal=tmp_path / "another.journal")
+            assert (await members.join("c")).group.identity.startswith("c+")
+            assert (tmp_path / "c.journal.previous").exists()
             await members.join("d")
             await members.at_rest()
 
@@ -244,16 +245,14 @@ def test_one_that_was_evicted_while_it_was_down_learns_it_and_its_journal_is_ref
     assert (logs["c"][-1]["event"], logs["c"][-1]["peer"]) == ("evict", "c")
 
 
-def test_one_that_has_left_for_good_cannot_come_back(tmp_path: Path) -> None:
+def test_one_that_has_left_for_good_joins_afresh(tmp_path: Path) -> None:
     async def main() -> None:
         async with crowd("ab", journals=tmp_path) as members:
             await members.leave("b")
             await members.apps["a"].until(lambda _: members.apps["a"].news[-1].left == ("b",))
-            before = (tmp_path / "b.journal").read_bytes()
-            for _ in range(2):
-                with pytest.raises(JournalError, match="of no use any more: b has left its group"):
-                    await members.join("b")
-            assert len((tmp_path / "b.journal").read_bytes()) == len(before)
+            again = await members.join("b", join=())  # its journal knows where the group is
+            assert again.group.members.names == ("a", again.group.identity)
+            assert again.group.identity != "b"
 
     run(main())
 
@@ -263,11 +262,11 @@ def test_one_that_was_killed_while_it_left_goes_on_leaving(tmp_path: Path) -> No
         async with crowd("abc", journals=tmp_path, trace=tmp_path / "trace") as members:
             leaver = members.apps["c"]
             host = host_of(leaver.group)
-            host._leave()
+            host.perform(Left())
             host.mesh._flush()
             await members.kill("c")
             again = await members.join("c")
-            with pytest.raises(NotAMemberError, match="is leaving"):
+            with pytest.raises(NotAMemberError, match=r"is leaving|is out"):
                 await again.group.broadcast(b"too late")
             await again.finished()
             assert not again.group.evicted
@@ -282,7 +281,7 @@ def test_one_that_was_killed_while_it_left_goes_on_leaving(tmp_path: Path) -> No
 
 def test_fixed_members_cannot_leave() -> None:
     async def main() -> None:
-        async with causalcast.open("a", listen="127.0.0.1:0") as group:
+        async with causalcast.open("a", listen="127.0.0.1:0", stack="tcb") as group:
             with pytest.raises(UnsupportedByStackError, match="the members of 'tcb' are fixed: a can only close"):
                 await group.leave()
 
@@ -313,7 +312,7 @@ async def begin_to_join(members: Crowd, name: str, until: Callable[[JournaledHos
 
 
 @pytest.mark.parametrize("when", ["joining", "installed"])
-def test_one_that_was_killed_while_it_joined_goes_on_joining(tmp_path: Path, when: str) -> None:
+def test_one_that_was_killed_while_it_joined_begins_afresh(tmp_path: Path, when: str) -> None:
     states = Stubborn()
     gives = {"give_state": lambda: b"x" * 300_000, "take_state": states.take}
 
@@ -328,12 +327,12 @@ def test_one_that_was_killed_while_it_joined_goes_on_joining(tmp_path: Path, whe
             await begin_to_join(
                 members,
                 "c",
-                lambda host: host._membership.state == when and not host._journal._batch,  # type: ignore[union-attr]
+                lambda host: host.membership.state == when and not host._journal._batch,  # type: ignore[union-attr]
                 join=through,
             )
             await members.join("a", listen=here)
             late = await members.join("c")
-            assert late.group.members.names == ("a", "b", "c")
+            await until(lambda: late.group.members.names == ("a", "b", late.group.identity))
             assert states.taken[-1] == b"x" * 300_000
             count = len(states.taken)
             await members.restart("c")
@@ -343,7 +342,8 @@ def test_one_that_was_killed_while_it_joined_goes_on_joining(tmp_path: Path, whe
 
     run(main())
     logs = audited(tmp_path / "trace")
-    assert [row["event"] for row in logs["c"]][:2] == ["join", "recover"]
+    (rows,) = (rows for name, rows in logs.items() if causalcast.member_name(name) == "c")
+    assert [row["event"] for row in rows][:2] == ["join", "recover"]
 
 
 def test_one_that_was_met_before_a_snapshot_and_forgotten_is_met_again(tmp_path: Path) -> None:
@@ -352,7 +352,7 @@ def test_one_that_was_met_before_a_snapshot_and_forgotten_is_met_again(tmp_path:
             here = f"127.0.0.1:{await port()}"
             a = members.apps["a"].group
             await begin_to_join(
-                members, "b", lambda host: host._membership.state == "joining", join=a.address, listen=here
+                members, "b", lambda host: host.membership.state == "joining", join=a.address, listen=here
             )
             await until(lambda: not a.links())
             host_of(a)._checkpoint()
@@ -366,7 +366,7 @@ def test_one_that_was_met_before_a_snapshot_and_forgotten_is_met_again(tmp_path:
 
 def test_one_that_let_another_in_when_its_application_was_done_comes_back_and_waits_for_events(tmp_path: Path) -> None:
     async def main() -> None:
-        async with crowd("ab", journals=tmp_path) as members:
+        async with crowd("ab", journals=tmp_path, give_state=bytes, take_state=len) as members:
             app = members.apps["a"]
             await app.until(lambda _: bool(app.news))
             app._task.cancel()
@@ -375,7 +375,7 @@ def test_one_that_let_another_in_when_its_application_was_done_comes_back_and_wa
             await until(lambda: app.group.untaken == 2)
             await anext(app.group)  # with which it is busy now
             joining = asyncio.create_task(members.join("c", through="a"))
-            await until(lambda: bool(host_of(app.group)._membership.joins.requests))
+            await until(lambda: bool(host_of(app.group).membership.joins.requests))
             app._task = asyncio.create_task(app._run())
             await joining
             await app.until(lambda _: app.news[-1].joined == ("c",))
@@ -386,7 +386,7 @@ def test_one_that_let_another_in_when_its_application_was_done_comes_back_and_wa
     run(main())
 
 
-def test_a_join_that_failed_has_used_up_its_name_unless_nobody_was_asked(
+def test_a_join_that_failed_has_used_up_its_identity_unless_nobody_was_asked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fails(_: bytes) -> None:
@@ -394,14 +394,14 @@ def test_a_join_that_failed_has_used_up_its_name_unless_nobody_was_asked(
 
     async def main() -> None:
         async with crowd("ab", journals=tmp_path, give_state=lambda: b"x", take_state=lambda _: None) as members:
-            monkeypatch.setattr("causalcast.runtime.joining.JOIN_S", 0.3)
+            monkeypatch.setattr("causalcast.runtime.entrance.JOIN_S", 0.3)
             with pytest.raises(JoinError, match="Connection refused"):
                 await members.join("c", join=f"127.0.0.1:{await port()}")
             await members.join("c")
             with pytest.raises(JoinError, match="it cannot take the state that it was given"):
                 await members.join("d", take_state=fails)
             await members.apps["a"].until_evicted("d")
-            with pytest.raises(JournalError, match="d has given up joining its group"):
-                await members.join("d")
+            assert members.apps["c"].group.identity == "c"
+            assert (await members.join("d")).group.identity != "d"
 
     run(main())

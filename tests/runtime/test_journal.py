@@ -209,7 +209,7 @@ def test_a_member_that_closes_comes_back_and_untaken_events_with_it(tmp_path: Pa
     run(main())
 
 
-def test_who_lost_its_journal_is_refused_by_one_that_came_back(tmp_path: Path) -> None:
+def test_who_lost_its_journal_joins_afresh_through_one_that_came_back(tmp_path: Path) -> None:
     async def main() -> None:
         async with opened(tmp_path, "bob", DIALS_US, "127.0.0.1:0") as bob:
             address = bob.address
@@ -218,8 +218,8 @@ def test_who_lost_its_journal_is_refused_by_one_that_came_back(tmp_path: Path) -
                 assert isinstance(await anext(bob), Delivered)
         (tmp_path / "ann.journal").unlink()
         async with opened(tmp_path, "bob", DIALS_US, address), opened(tmp_path, "ann", address, "127.0.0.1:0") as ann:
-            while "has lost its state" not in (ann.links()[0].reason or ""):
-                await asyncio.sleep(0.02)
+            assert ann.identity != "ann"
+            assert ann.members.names == (ann.identity, "bob")
 
     run(main())
 

@@ -17,6 +17,7 @@ from causalcast.protocols.ordering.tcb_dynamic_messages import DottedMessage, Ev
 from causalcast.runtime.connection import Connection
 from causalcast.runtime.limits import WRITE_CHUNK
 from causalcast.runtime.link import Link
+from causalcast.runtime.visits import Visit
 from tests.runtime.cluster import Proxy, run
 from tests.runtime.crowd import crowd, port
 from tests.runtime.test_sessions import until
@@ -49,7 +50,7 @@ class Wire:
         def received(link: Link, data: bytes) -> list[bytes]:
             self.bytes += len(data)
             bodies = receive(link, data)
-            self.came += [(link.peer, link._me.name, decode(body)) for body in bodies]
+            self.came += [(link.peer, link._me.name, decode(body)) for body in bodies if not isinstance(link, Visit)]
             return bodies
 
         def written(link: Link, limit: int) -> bytes | memoryview:

@@ -223,7 +223,7 @@ def test_a_name_that_has_left_is_not_taken_again() -> None:
 
 def test_members_of_a_durable_group_and_of_an_overlay_refuse_each_other() -> None:
     async def main() -> None:
-        async with causalcast.open("b", listen="127.0.0.1:0", peers={"a": "127.0.0.1:1"}) as b:
+        async with causalcast.open("b", listen="127.0.0.1:0", stack="tcb", peers={"a": "127.0.0.1:1"}) as b:
             with pytest.raises(JoinError, match="a runs the stack 'cptcast', b 'tcb'"):
                 await causalcast.open("a", listen=":0", join=b.address, stack="cptcast").__aenter__()
 
@@ -234,7 +234,7 @@ def test_what_a_stack_cannot_do_is_refused_before_anything_is_opened() -> None:
     with pytest.raises(UnsupportedByStackError, match="members of 'flood' come and go"):
         causalcast.open("a", listen=":0", peers={"b": "localhost:1"}, stack="flood")
     with pytest.raises(UnsupportedByStackError, match="the members of 'tcb' are fixed"):
-        causalcast.open("a", listen=":0", join="localhost:1")
+        causalcast.open("a", listen=":0", join="localhost:1", stack="tcb")
     with pytest.raises(UnsupportedByStackError, match="cannot recover"):
         causalcast.open("a", listen=":0", stack="flood", journal="x")
     with pytest.raises(ValueError, match="need a frame limit of 65536"):

@@ -26,7 +26,7 @@ class EvictedError(NotAMemberError):
     def __init__(self, reason: str, unconfirmed: tuple[Lost, ...] = ()) -> None:
         super().__init__(reason)
         self.unconfirmed = unconfirmed
-        """Own messages that no other member is known to have."""
+        """Own messages that were not stable: the group may lack them."""
 
 
 class NoRoomError(CausalcastError, RuntimeError):

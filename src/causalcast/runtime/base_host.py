@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import logging
 import random
 import time
 from collections import deque
 from typing import TYPE_CHECKING
 
-from causalcast.model import Delivered, Stable
+from causalcast.model import Delivered, EvictedError, Stable
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
 from causalcast.runtime.limits import QUEUED_EVENTS
 from causalcast.runtime.recovery import Sent
@@ -16,9 +18,11 @@ from causalcast.runtime.recovery import Sent
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from causalcast.model import Event, Message, ProcessId, Tag
-    from causalcast.protocols import Process, Timer
+    from causalcast.model import CausalcastError, Event, Message, ProcessId, Tag
+    from causalcast.protocols import Process, Timer, WireMessage
     from causalcast.runtime.endpoint import LinkState
+
+logger = logging.getLogger("causalcast")
 
 
 class BaseHost:
@@ -26,8 +30,9 @@ class BaseHost:
 
     _process: Process
 
-    def __init__(self, name: ProcessId) -> None:
+    def __init__(self, name: ProcessId, group: str = "default") -> None:
         self.name = name
+        self.group = group
         self.random = random.Random()
         self.queue: deque[Event] = deque()
         """What the application has not taken."""
@@ -41,6 +46,16 @@ class BaseHost:
         """This process was evicted: nothing comes after the events in the queue."""
         self.left = False
         """It has left: likewise."""
+        self.ending = ""
+        """Why it is over, if not by an eviction."""
+        self.failure: CausalcastError | None = None
+        """Why it has stopped as if it was killed."""
+        self.on_arrival: Callable[[], object] = self.arrived.set
+        """Called when the queue is not empty."""
+        self.flush_application: Callable[[], object] = int
+        """Has the application complete what it has begun, before its state is written down or cut."""
+        self._echoes: deque[WireMessage] = deque()
+        """What the process has sent to itself."""
         self._waiting = 0
         self._choked = False
         """Nothing is read because the queue is full."""
@@ -96,7 +111,38 @@ class BaseHost:
         """Wait until something may have changed that a broadcast or `close` waits for, or `notify` is called."""
         watcher = asyncio.get_running_loop().create_future()
         self._watchers.append(watcher)
-        await watcher
+        try:
+            await watcher
+        except asyncio.CancelledError:
+            if watcher in self._watchers:
+                self._watchers.remove(watcher)
+            raise
+
+    async def until(self, condition: Callable[[], bool], seconds: float) -> bool:
+        """Wait for `condition`, at most so long; returns whether it holds."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while not condition():
+                    await self.change()
+        return condition()
+
+    def log(self, level: int, text: str, error: BaseException | None = None) -> None:
+        """Write one line that names the member and its group."""
+        logger.log(level, "%s: %s (group %s)", self.name, text, self.group, exc_info=error)
+
+    def eviction(self) -> EvictedError:
+        """What the application is told once it is `over`."""
+        return EvictedError(
+            f"{self.ending}; a static group cannot take it back: start it with its latest journal, or restart all "
+            "members without journals, on the default stack if members are to come back by themselves"
+        )
+
+    def fail(self, failure: CausalcastError) -> None:
+        """Stop: nothing is written down or sent any more."""
+        self.failure = failure
+        self.log(logging.ERROR, str(failure), failure.__cause__)
+        self._cancel_timers()
+        self.notify()
 
     def notify(self) -> None:
         """Wake everyone in `change`."""
@@ -106,8 +152,17 @@ class BaseHost:
         self._watchers.clear()
 
     def _wake_application(self) -> None:
-        if not self.arrived.is_set():
-            self.arrived.set()
+        self.on_arrival()
+
+    def _send_to_self(self, message: WireMessage) -> None:
+        """The process receives `message` in a later turn, in order."""
+        self._echoes.append(message)
+        asyncio.get_running_loop().call_soon(self._echo)
+
+    def _echo(self) -> None:
+        if self._echoes:
+            self._process.receive(self.name, self._echoes.popleft())
+            self._wake_application()
 
     # ------------------------------------------------------------------ `Port`
 
@@ -136,6 +191,7 @@ class BaseHost:
         for handle in self._timers.values():
             handle.cancel()
         self._timers.clear()
+        self._echoes.clear()
 
     def _fire(self, timer: Timer) -> None:
         """The timer is due."""

@@ -69,7 +69,7 @@ class Book:
     def meet(self, name: ProcessId, incarnation: int) -> None:
         """Somebody calls itself `name`; raises `LinkError` if that is, or was, the name of another."""
         known = self._known.get(name)
-        if known is not None and known.entry.incarnation != incarnation:
+        if known is not None and incarnation and known.entry.incarnation not in (0, incarnation):
             raise LinkError(f"the name {name!r} is or was another member's: take one that is new to the group", REFUSED)
 
     def hear(self, hello: Hello, remote_host: str) -> Address:
@@ -95,6 +95,11 @@ class Book:
         """Where `name` listens, if that is known."""
         known = self._known.get(name)
         return None if known is None else Address(known.entry.host, known.entry.port)
+
+    def incarnation(self, name: ProcessId) -> int:
+        """Of `name`; 0 if it is unknown, or a founder that was never met."""
+        known = self._known.get(name)
+        return 0 if known is None else known.entry.incarnation
 
     def all(self) -> list[Entry]:
         """Everything that is known, the least recently used first."""

@@ -1,9 +1,8 @@
 """The host of members that come and go over durable links: a `Host` whose links begin and end with them.
 
-What it adds: it joins; it keeps links to those who are, or may become, members; it carries messages that are longer
-than a frame, for what a joiner takes over has no bound of its own; and it may suspect who is silent. Every link is
-read, however many messages of its peer wait for causes: these may come with an eviction, over any link. What a member
-can have waiting elsewhere is bounded by `UNSTABLE_MESSAGES`.
+It keeps links to those who are, or may become, members, and carries messages that are longer than a frame. Every link
+is read, however many messages of its peer wait for causes: these may come over any link. Three parts decide what it
+does, and tell it through `perform`, so that a journal can repeat it: `entrance`, `admission` and `presence`.
 """
 
 from __future__ import annotations
@@ -13,38 +12,45 @@ import logging
 from operator import length_hint
 from typing import TYPE_CHECKING, cast
 
+from msgspec.structs import replace
+
 from causalcast.model import (
+    EvictedError,
+    Lost,
     MembershipChanged,
     NotAMemberError,
     ProtocolViolationError,
     Roster,
-    StateTransferError,
 )
 from causalcast.protocols.wire import UNDECODABLE
+from causalcast.runtime import inputs
+from causalcast.runtime.address import Address
+from causalcast.runtime.admission import Admission
 from causalcast.runtime.dynamic_mesh import DynamicMesh
 from causalcast.runtime.dynamics import NO_DYNAMICS
+from causalcast.runtime.entrance import Entrance
 from causalcast.runtime.frames import EARLY, EVICTED, LEAVING, LinkError, data_frame
 from causalcast.runtime.host import Host
-from causalcast.runtime.joining import join_through
-from causalcast.runtime.limits import DETECTIONS, LET_GO_S, LONG_MESSAGE_BYTES
-from causalcast.runtime.pieces import is_piece, join, split
+from causalcast.runtime.identity import member_name
+from causalcast.runtime.life import HAS_LEFT, WAS_EVICTED, Life, Will
+from causalcast.runtime.limits import ASK_S, FAREWELL_S, LET_GO_S, LINGER_S
+from causalcast.runtime.pieces import join, split
+from causalcast.runtime.presence import Presence
+from causalcast.runtime.state import Table
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
-    from causalcast.model import Event, ProcessId, Tag
+    from causalcast.model import CausalcastError, Event, ProcessId, Tag
     from causalcast.protocols import Stack, WireMessage
     from causalcast.protocols.membership.dots import DotMembership
-    from causalcast.runtime.address import Address
-    from causalcast.runtime.dynamic_mesh import MemberLink
     from causalcast.runtime.dynamics import Dynamics
-    from causalcast.runtime.endpoint import LinkState
     from causalcast.runtime.journal import Journal
     from causalcast.runtime.link import Identity, Link
+    from causalcast.runtime.member_link import MemberLink
     from causalcast.runtime.mesh import BaseMesh
     from causalcast.runtime.tls import Tls
-
-logger = logging.getLogger("causalcast")
+    from causalcast.runtime.visits import Visit
 
 
 class DynamicHost(Host):
@@ -59,177 +65,307 @@ class DynamicHost(Host):
         tls: Tls | None = None,
         dynamics: Dynamics = NO_DYNAMICS,
         journal: Journal | None = None,
+        peers: Mapping[ProcessId, Address] | None = None,
     ) -> None:
-        """`contacts` are tried in turn to become a member through; without them this process is the first."""
-        self._dynamics = dynamics
+        """`contacts` and `peers` are where the group is looked for, see `entrance`."""
+        self.dynamics = dynamics
+        self.peers = peers or {}
+        self.life = Life()
+        self.table = Table()
+        """The application's state, with `apply`."""
+        self.busy = False
+        """The application has not asked for an event since it took the last one."""
+        self.unwritable = ""
+        """With `apply`: what the journal needs before anything more is sent."""
+        self.violation = ""
+        """What was wrong with the last thing that its contact sent."""
         self._frame_limit = me.frame_limit
-        self._pieces_received = 0
-        super().__init__(me, Roster((me.name,)), stack, listen, {}, tls, journal)
+        super().__init__(me, Roster((me.name,), group=me.group), stack, listen, {}, tls, journal)
         self._contacts = contacts
         self._adopt()
-        self._joined: asyncio.Future[None] | None = None
-        """Done once this process, which joins, is a member."""
         self._retired = False
         self._spoke = False
         """A message was sent since the trace was last brought to where it is kept."""
         self._loose: dict[ProcessId, tuple[int, asyncio.TimerHandle]] = {}
         """Whose links will be let go of, and the code that tells them."""
-        self._since: dict[ProcessId, float] = {}
-        """Loop time since which the silence of a member counts."""
-        self._detecting: asyncio.TimerHandle | None = None
-        self._last_look = 0.0
+        self._live = False
+        """It has started: what happens is no replay."""
+        self.entrance = Entrance(self)
+        self.admission = Admission(self)
+        self.presence = Presence(self)
 
     def _make_mesh(
         self, me: Identity, listen: Address, peers: Mapping[ProcessId, Address], tls: Tls | None
     ) -> BaseMesh[MemberLink]:
-        self._dynamic = DynamicMesh(self, me, listen, tls, self._dynamics.advertise)
+        self._dynamic = DynamicMesh(self, me, listen, tls, self.dynamics.advertise)
+        self._dynamic.listed = self.peers
+        self._dynamic.door = LinkError(f"{me.name} is not a member yet", EARLY)
+        return self._dynamic
+
+    @property
+    def mesh(self) -> DynamicMesh:
         return self._dynamic
 
     @property
     def members(self) -> tuple[ProcessId, ...]:
         """Who is a member as far as this process knows, itself included."""
         own = () if self._retired else (self.name,)
-        return tuple(sorted((*own, *self._membership.present())))
+        return tuple(sorted((*own, *self.membership.present())))
+
+    @property
+    def is_member(self) -> bool:
+        """Whether it has entered its group, with the state, and is not on its way out."""
+        return self.life.entered and self.membership.speaks and not self._retired
+
+    @property
+    def seeds(self) -> list[Address]:
+        """Where its group is looked for."""
+        given = (*self.peers.values(), *self._contacts)
+        return list(dict.fromkeys(given or (Address(*each) for each in self.life.will.contacts)))
+
+    def former_members(self) -> dict[ProcessId, int]:
+        """Identities that are used up, with the code that tells them so."""
+        return {**dict.fromkeys(self.membership.gone, EVICTED), **self._dynamic.gone}
 
     def _adopt(self) -> None:
-        """The process is there, with what its application can do for it."""
-        self._membership: DotMembership = self._process.membership  # type: ignore[attr-defined] # so is the stack made
-        self.joins = joins = self._membership.joins
-        joins.directory = self._dynamic
-        joins.give_state = self._state_to_give if self._dynamics.give_state is not None else None
-        joins.take_state = self._state_to_take if self._dynamics.take_state is not None else None
-        self._routed = self._membership.neighbours
+        """The process is new, or restored."""
+        self.membership: DotMembership = self._process.membership  # type: ignore[attr-defined] # so is the stack made
+        self.joins = self.membership.joins
+        self.joins.directory = self._dynamic
+        # The state itself comes by a visit; the protocol only needs to know that there is one.
+        self.joins.take_state = (lambda _: None) if self.life.takes_state else None
+        self._routed = self.membership.neighbours
 
     async def start(self) -> None:
-        """Listen, and join; raises `OSError` if the address cannot be had, and `JoinError`."""
-        await self._become_member()
-        if self._dynamics.evict_after is not None:
-            self._look(self._dynamics.evict_after)
+        """Listen, and become a member or come back; raises `OSError` if the address cannot be had, and `JoinError`."""
+        self._live = True
+        await self._dynamic.start()
+        if not self.life.entered:
+            await self.entrance.enter()
+        elif not self.over:
+            self._dynamic.door = None
+            for name in self.membership.present():
+                # It may be elsewhere now, where they would not find it.
+                self._dynamic.link_to(name)
+            if searches := self.presence.search():
+                await asyncio.wait(searches, timeout=ASK_S)
 
-    async def _become_member(self) -> None:
-        mesh = self._dynamic
-        if self._contacts:
-            mesh.door = LinkError(f"{self.name} is not a member yet", EARLY)
-        await mesh.start()
-        if self._journal is None:
-            self._process.start()
-        if self._contacts:
-            await join_through(self.name, self._contacts, mesh.introduce, self._ask, self._progress)
+    def begin(self) -> None:
+        super().begin()
+        self.presence.start()
 
-    def _ask(self, contact: ProcessId) -> asyncio.Future[None]:
-        """Ask `contact` to be let in."""
-        self._joined = joined = asyncio.get_running_loop().create_future()
-        self._dynamic.door = None
-        self._process.join(contact)
+    def tick(self) -> None:
+        """Do what waits for time to pass."""
+        self.admission.tick()
+        will = self.life.will
+        if will != Will() and not (will.unconfirmed and will.unconfirmed[0].dot.origin in self.membership.present()):
+            self.perform(inputs.Noticed(None, self._lost(will.unconfirmed)))
+            self.perform(inputs.Inherited(Will()))
         self._settle(None)
-        return joined
 
-    def _progress(self) -> int:
-        return self._pieces_received
+    def _lost(self, unconfirmed: Sequence[Lost]) -> tuple[Lost, ...]:
+        """Those messages of an earlier life that the group has not delivered, or may not have."""
+        counts = self.membership.evictions.final_counts
+        lost = tuple(
+            replace(each, certain=each.dot.counter > counts.get(each.dot.origin, each.dot.counter))
+            for each in unconfirmed
+            if not each.certain or each.dot.counter > counts.get(each.dot.origin, 0)
+        )
+        if lost:
+            self.log(logging.WARNING, f"{len(lost):,} messages that {lost[0].dot.origin} had sent are lost")
+        return lost
+
+    def _act(self, entry: inputs.AnyInput) -> None:  # noqa: PLR0912 - a case for each input
+        life, joins = self.life, self.joins
+        match entry:
+            case inputs.Assumed():
+                self._assume(entry)
+            case inputs.Founded():
+                life.begun = life.entered = True
+                self._dynamic.door = None
+            case inputs.Asked(contact, takes_state):
+                life.begun, life.takes_state = True, takes_state
+                self._dynamic.door = None
+                self._adopt()
+                self._process.join(contact)
+            case inputs.Inherited(will):
+                life.will = will
+            case inputs.Admitted(with_state):
+                joins.give_state, joins.busy = bytes if with_state else None, False
+                self.membership.ordering.settle()
+                joins.busy = True
+            case inputs.Refused(peer, reason):
+                joins.refuse(peer, reason)
+            case inputs.Withdrawn(peer):
+                joins.withdraw(peer)
+            case inputs.WentAhead():
+                joins.go_ahead()
+            case inputs.Voted(peers):
+                self.membership.votes.cast(peers)
+            case inputs.Suspected(peer):
+                self._process.suspect(peer)
+            case inputs.Expelled(peer) if not self._retired:
+                self.membership.expelled(peer)
+            case inputs.Ousted(outdated):
+                self.ending, life.outdated = outdated, bool(outdated)
+                self.membership.put_out()
+            case inputs.Noticed(event, lost):
+                self.queue.extend(lost if event is None else (event,))
+            case inputs.Left():
+                self._process.leave()
+            case inputs.LetGo(peer, code):
+                self._loose.pop(peer)[1].cancel()
+                self._dynamic.let_go(peer, code)
+            case _:
+                super()._act(entry)
+
+    def _assume(self, entry: inputs.Assumed) -> None:
+        self.name = self.life.identity = entry.identity
+        self.life.group_id, self.life.applies = entry.group_id, entry.applies
+        self._dynamic.gone = dict(entry.gone)
+        self._dynamic.assume(entry.identity, entry.group_id, entry.founders)
+        self._members = Roster((self.name, *(each.name for each in entry.founders)), group=self.group)
+        self._process = self._stack.process(self, self._members)
+        self._process.start()
+        self._adopt()
+        # The protocol admits nobody until `Admitted` says so.
+        self.joins.busy = True
 
     # ------------------------------------------------------------------ towards the application
 
+    @property
+    def is_out_of_room(self) -> bool:
+        """Whether what is kept for other members has reached its bound."""
+        return not super().has_room
+
+    @property
+    def has_room(self) -> bool:
+        return (
+            not self._full and (self._allowed > 0 or self._allows()) and not (self.admission.pausing or self.unwritable)
+        )
+
+    @property
+    def obstacle(self) -> str:
+        if not self.is_out_of_room:
+            return self.unwritable or "a joiner to be given the state"
+        if self._full:
+            return f"{self._describe(link.peer for link in self._full)} to acknowledge"
+        slot = sorted((self.name, *self.membership.others)).index(self.name)
+        taken = {name: self.membership.ordering.heard(name)[slot] for name in self.membership.present()}
+        last = [name for name, count in taken.items() if count == min(taken.values())]
+        return f"{super().obstacle}: {self._describe(last)} must take them"
+
+    def _describe(self, names: Iterable[ProcessId]) -> str:
+        silent = self.presence.silent
+        return ", ".join(
+            f"{name} (silent for {silent[name]:.0f} s)" if name in silent else name for name in sorted(names)
+        )
+
     def take(self) -> Event:
-        membership = self._membership
+        membership = self.membership
         calm = membership.is_calm
-        if not calm and self.joins.requests:
-            # Somebody who joins waits for the application to have done with what it took last.
-            self.between_events()
         if self._journal is not None:
             self._note_take(self._journal)
         event = self.queue.popleft()
-        self.joins.busy = True
-        # Not by way of the process: there are no topics here.
+        self.busy = True
         membership.ordering.take(event)
         if self._watchers or not calm:
+            if self.joins.requests:
+                self.admission.took()
             self._settle(None)
         return event
 
     def between_events(self) -> None:
         super().between_events()
-        joins = self.joins
-        joins.busy = False
-        if joins.requests:
-            self._membership.ordering.settle()
-            self._settle(None)
+        self.busy = False
+        if self.joins.requests:
+            self.admission.consider()
+
+    def load_rows(self, rows: Sequence[tuple[str, bytes]]) -> None:
+        """Rows of the contact's state have come."""
+        self.table.load(rows)
+
+    async def save(self) -> None:
+        """Bring these rows to the disk, if there is a journal. Raises `JournalError`."""
 
     def evict(self, name: ProcessId) -> None:
-        """Take `name` for crashed, and have all others do so. Raises `NotAMemberError`."""
+        """Take a member for crashed, and have all others do so. Raises `NotAMemberError`."""
         if name == self.name:
             raise NotAMemberError(f"{name} cannot evict itself: have it leave")
-        if name not in self._membership.present():
+        present = self.membership.present()
+        meant = [name] if name in present else [each for each in present if member_name(each) == name]
+        if not meant:
             raise NotAMemberError(f"{name!r} is no member; {self.name} knows {', '.join(self.members)}")
-        self._suspect(name)
-        self._settle(None)
-
-    def _suspect(self, name: ProcessId) -> None:
-        self._process.suspect(name)
+        for each in meant:
+            self.perform(inputs.Suspected(each))
 
     def holders(self, tag: Tag) -> int:
         """How many members are known to have taken the message of `tag`."""
-        return self._membership.ordering.holders(tag.dot)
+        return self.membership.ordering.holders(tag.dot)
+
+    def unconfirmed(self, *, certain: bool) -> tuple[Lost, ...]:
+        """Own messages that are not stable."""
+        own = self.membership.ordering.own_messages()
+        return tuple(Lost(each.tag.dot, each.payload, each.topic, certain) for each in own)
+
+    def eviction(self) -> EvictedError:
+        return EvictedError(
+            f"{self.name!r} is out of group {self.group!r}: {self.ending or 'it was evicted'}; close it and open it "
+            "again, and it joins with the group's state",
+            self.unconfirmed(certain=False),
+        )
+
+    def fail(self, failure: CausalcastError) -> None:
+        super().fail(failure)
+        self._retired, self.leaves = True, False
+        self._dynamic.update_reading()
 
     async def finish(self) -> None:
-        """Leave the group, and wait until the others have let go and acknowledged all that was sent."""
-        if self.over or not self.leaves:
+        """Leave the group, and wait until the others have what was sent."""
+        if self.over or not self.leaves or not self.life.entered:
             return
-        if not self._retired and not self._membership.leaving:
-            self._leave()
-            self._settle(None)
-        while not self._retired or any(link.unacknowledged for link in self._dynamic.links.values() if link.connected):
+        if not self._retired and not self.membership.leaving:
+            self.perform(inputs.Left())
+        links = self._dynamic.links.values()
+        await self.until(lambda: self._retired or not any(link.incarnation for link in links), FAREWELL_S)
+        while any(link.unacknowledged and (link.connected or self._is_owed(link)) for link in links):
             await self.change()
 
-    def _leave(self) -> None:
-        self._process.leave()
-
-    def unfinished(self, links: Sequence[LinkState]) -> str:
-        if self._retired:
-            return super().unfinished(links)
-        return f"not all have taken its leave: {', '.join(self._membership.holding())}"
+    def _is_owed(self, link: Link) -> bool:
+        """Whether a leaver waits for a peer without a connection. One that was there gets the rest from the others."""
+        if self._retired or not self._process.unstable or link.peer not in self._routed:
+            return False
+        return link.peer not in self.presence.silent and not (
+            link.incarnation and any(other.connected for other in self._links.values())
+        )
 
     def first_event(self) -> MembershipChanged | None:
         """That this process has joined, taken off the queue: its application knows."""
         event = self.queue[0] if self.queue else None
         if isinstance(event, MembershipChanged) and self.name in event.joined:
             self.take()
+            self.life.entered = True
             self.between_events()
             return event
         return None
 
     def last_event(self) -> MembershipChanged | None:
         """That this process has left, if nobody has taken that; also if not all have let go of it in time."""
-        if self._membership.leaving:
+        if self.membership.leaving:
             return MembershipChanged(left=(self.name,))
         event = self.queue[-1] if self.queue else None
         return event if isinstance(event, MembershipChanged) and self._retired else None
 
-    async def close(self) -> None:
-        if self.leaves:
-            self._retired = True
-        for handle in (*(handle for _, handle in self._loose.values()), *filter(None, (self._detecting,))):
-            handle.cancel()
-        await super().close()
-
-    def _state_to_give(self) -> bytes:
-        assert self._dynamics.give_state is not None
+    async def close(self, timeout: float = LINGER_S) -> None:
+        self._retired = self._retired or self.leaves
+        self.presence.stop()
+        self.admission.stop()
         try:
-            state = self._dynamics.give_state()
-            if not isinstance(state, bytes):
-                raise TypeError(f"give_state must return bytes, not {type(state).__name__}")
-            if len(state) > LONG_MESSAGE_BYTES // 2:
-                raise ValueError(f"a state of {len(state):,} bytes is too large to be transferred")
-        except Exception as error:
-            logger.exception("%s: cannot give its state to a new member, which is refused", self.name)
-            raise StateTransferError(f"{self.name} cannot give its state: {error}") from error
-        return state
-
-    def _state_to_take(self, state: bytes) -> None:
-        assert self._dynamics.take_state is not None
-        try:
-            self._dynamics.take_state(state)
-        except Exception as error:
-            logger.exception("%s: cannot take the state that it was given", self.name)
-            self._not_joined(f"it cannot take the state that it was given: {error}")
+            await super().close(timeout)
+        finally:
+            self._cancel_timers()
+            for _, handle in self._loose.values():
+                handle.cancel()
 
     # ------------------------------------------------------------------ `Port`
 
@@ -259,30 +395,23 @@ class DynamicHost(Host):
         super().announce(event)
         if not isinstance(event, MembershipChanged):
             return
-        if self.name in event.joined and self._joined is not None and not self._joined.done():
-            self._joined.set_result(None)
         if self.name in event.evicted:
-            self._not_joined("the group does not let it in: its name is in use, or its contact has left or failed")
-            self.over = True
+            self.over, self.life.over = True, WAS_EVICTED
         if self.name in event.left:
-            self.left = True
+            self.left, self.life.over = True, HAS_LEFT
         for code, names in ((LEAVING, event.left), (EVICTED, event.evicted)):
             for name in names:
                 self._let_go_soon(name, code)
-
-    def _not_joined(self, why: str) -> None:
-        if self._joined is not None and not self._joined.done():
-            self._joined.set_exception(LinkError(why))
+        if self._live and self.life.entered:
+            for name in event.evicted:
+                self.log(logging.WARNING, self.ending or f"{name} was evicted")
+            for name in (*event.joined, *event.left):
+                self.log(logging.INFO, f"{name} has {'joined' if name in event.joined else 'left'}")
 
     def _let_go_soon(self, name: ProcessId, code: int) -> None:
         if name != self.name and name not in self._loose:
-            handle = asyncio.get_running_loop().call_later(LET_GO_S, self._let_go, name, code)
+            handle = asyncio.get_running_loop().call_later(LET_GO_S, self.perform, inputs.LetGo(name, code))
             self._loose[name] = (code, handle)
-
-    def _let_go(self, name: ProcessId, code: int) -> None:
-        del self._loose[name]
-        self._dynamic.let_go(name, code)
-        self._settle(None)
 
     def retire(self) -> None:
         self._retired = True
@@ -296,7 +425,7 @@ class DynamicHost(Host):
         done = len(bodies) if self._retired else 0
         rest = iter(bodies[done:])
         messages = map(self._decode, rest)
-        receive, follow = self._process.receive, self._membership.ordering.follow
+        receive, follow = self._process.receive, self.membership.ordering.follow
         try:
             while done < len(bodies):
                 try:
@@ -310,23 +439,19 @@ class DynamicHost(Host):
         except (*UNDECODABLE, ProtocolViolationError) as error:
             why = f"{peer} sent what no correct member sends: {error}"
             if peer == self.joins.contact:
-                self._not_joined(why)
+                self.violation = why
             raise LinkError(why) from None
         finally:
             if done < len(bodies):
                 # The one in hand was not taken.
                 done = max(done, len(bodies) - length_hint(rest) - 1)
             if done and self._journal is not None:
-                self._done_with(peer, bodies[:done])
+                self._note(inputs.Received(peer, bodies[:done]))
             if done < len(bodies):
                 link.unprocessed(len(bodies) - done)
             self._settle(None)
 
-    def _done_with(self, peer: ProcessId, bodies: Sequence[bytes]) -> None:
-        """These have come from `peer`, and the process has taken them."""
-
     def _receive(self, link: MemberLink, body: bytes) -> None:
-        self._pieces_received += is_piece(body)
         whole = join(link.pieces, body)
         if whole is not None:
             self._process.receive(link.peer, self._decode(whole))
@@ -345,37 +470,42 @@ class DynamicHost(Host):
     def expelled(self, link: MemberLink) -> None:
         """See `DynamicMeshHost`."""
         if not self._retired:
-            self._membership.expelled(link.peer)
-            self._settle(None)
+            self.perform(inputs.Expelled(link.peer))
+
+    def outdated(self, peer: ProcessId, reason: str) -> None:
+        if self.is_member and self.membership.accepts(peer):
+            self.perform(inputs.Ousted(reason))
+
+    async def serve(self, visit: Visit) -> None:
+        """See `DynamicMeshHost`."""
+        await self.admission.serve(visit)
+
+    def may_read(self, link: Link) -> bool:
+        if self.failure is not None:
+            return False
+        # The request of a joiner is read even while the queue is full.
+        return not (self._choked or self.admission.draining) or link.peer not in self.membership.others
 
     def is_wanted(self, name: ProcessId) -> bool:
         """See `DynamicMeshHost`."""
-        membership = self._membership
-        return not membership.speaks or name in membership.others or membership.joins.waits(name)
+        membership = self.membership
+        return (
+            not membership.speaks
+            or name in membership.others
+            or membership.joins.waits(name)
+            or membership.repair.fetches_from(name)
+        )
 
     # ------------------------------------------------------------------ inside
 
     def _settle(self, link: Link | None) -> None:
-        routed = self._membership.neighbours
+        routed = self.membership.neighbours
         if routed is not self._routed:
             self._routed = routed
+            if self._choked:
+                self._dynamic.update_reading()
             # Nobody waits for one that is sent nothing any more.
             self._full = {full for full in self._full if full.peer in routed}
+        if self._live and (self.joins.requests or self.admission.draining):
+            self.admission.consider()
         super()._settle(link)
-
-    def _look(self, patience: float) -> None:
-        """Suspect whom nothing was heard of for too long."""
-        loop = asyncio.get_running_loop()
-        now, step = loop.time(), patience / DETECTIONS
-        self._detecting = loop.call_later(step, self._look, patience)
-        present = self._membership.present()
-        # Whoever was stopped or busy itself has no ground to call others silent.
-        was_away = now - self._last_look > 2 * step
-        self._last_look = now
-        self._since = {name: now if was_away else self._since.get(name, now) for name in present}
-        for name in present:
-            silence = now - max(self._since[name], self._dynamic.heard(name))
-            if silence > patience and not self._retired and not self._membership.evictions.closed_to(name):
-                logger.warning("%s: nothing was heard of %s for %.1f s: it is evicted", self.name, name, silence)
-                self._suspect(name)
-        self._settle(None)

@@ -6,8 +6,9 @@ once, the one whose name is smaller dials from then on, and the other only liste
 everybody: whoever waits between two attempts to reach it takes its connection, and others learn where it is now.
 
 A link ends when its peer says that it has left, or when the host lets go of a peer that is a member no more. The name
-is remembered, so that a peer which has not noticed is told what it is: evicted, or gone as it wished. A name is one
-life.
+is remembered, so that a peer which has not noticed is told what it is: evicted, or gone as it wished.
+
+Of two founders the smaller name dials, as fixed members do. Beside the links there are `visits`.
 """
 
 from __future__ import annotations
@@ -15,20 +16,32 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from typing import TYPE_CHECKING, ClassVar, Final, Protocol
-
-import msgspec
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Protocol
 
 from causalcast.model import InvalidNameError, Roster
 from causalcast.runtime.address import Address, InvalidAddressError
-from causalcast.runtime.book import Book, Entry
-from causalcast.runtime.frames import CROSSED, EVICTED, LEAVING, REFUSED, LinkError, PeerClosedError
+from causalcast.runtime.book import EVERYWHERE, MAX_PORT, Book, Entry
+from causalcast.runtime.frames import (
+    CROSSED,
+    EARLY,
+    EVICTED,
+    LEAVING,
+    OUTDATED,
+    PARTED,
+    REFUSED,
+    LinkError,
+    PeerClosedError,
+)
+from causalcast.runtime.identity import member_name
 from causalcast.runtime.limits import BOOK_ENTRIES, REDIAL_FIRST_S, REDIAL_MOST_S, SESSIONS
-from causalcast.runtime.link import Link
+from causalcast.runtime.member_link import MemberLink
 from causalcast.runtime.mesh import BaseMesh, MeshHost
+from causalcast.runtime.visits import ANSWER, Answer, Fetch, Question, Visit
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import AsyncIterator, Coroutine, Mapping, Sequence
 
     from causalcast.model import ProcessId
     from causalcast.runtime.connection import Connection
@@ -38,9 +51,6 @@ if TYPE_CHECKING:
     from causalcast.runtime.tls import Tls
 
 logger = logging.getLogger("causalcast")
-
-_UNUSED: Final = 2
-"""What the next numbers of both directions make together on a link that has carried nothing."""
 
 
 def farewell(name: ProcessId, code: int) -> LinkError:
@@ -54,65 +64,11 @@ class DynamicMeshHost(MeshHost, Protocol):
     def expelled(self, link: MemberLink) -> None:
         """The peer says that this process is evicted."""
 
+    async def serve(self, visit: Visit) -> None:
+        """Reply to a visitor; raises `LinkError` and `TimeoutError`."""
+
     def is_wanted(self, name: ProcessId) -> bool:
         """Whether a link to `name` whose connection is gone is kept."""
-
-
-class MemberLink(Link):
-    """A link to a member, the peer of which may be known by its address only until it answers."""
-
-    __slots__ = ("_meet", "dialling", "heard", "hello", "noted", "pieces", "said", "where")
-
-    way_back: ClassVar[str] = "it can join under a name that is new to the group"
-
-    def __init__(self, me: Identity, peer: ProcessId, meet: Callable[[Hello], None]) -> None:
-        """`meet` raises `LinkError` for a peer that is not what it says."""
-        super().__init__(me, peer)
-        self._meet = meet
-        self.said = Address("", 0)
-        """Where this process is reached, as the peer is told."""
-        self.where: Address | None = None
-        """Where the peer is."""
-        self.dialling: asyncio.Task[None] | None = None
-        """If this side dials."""
-        self.hello: Hello | None = None
-        """Of the peer, the latest."""
-        self.noted: Hello | None = None
-        """The latest from which was learnt where the peer is."""
-        self.heard = 0.0
-        """Loop time of the last bytes, on connections that are over."""
-        self.pieces: list[bytes] = []
-        """What has come of a message that is longer than a frame."""
-
-    @property
-    def used(self) -> bool:
-        """Whether it has carried anything, or is to."""
-        return self._expected + self.next_number > _UNUSED
-
-    def begin_life(self, number: int) -> None:
-        """Before this side dials; what has come from the peer stays later than what came before."""
-        self._attempt = max(self._attempt, number << 32)
-
-    def is_later(self, hello: Hello) -> bool:
-        """Whether the connection that `hello` begins is later than any that this side knows of."""
-        return hello.attempt > self._attempt
-
-    def yield_dialling(self) -> None:
-        """From now on the peer dials."""
-        if self.dialling is not None:
-            self.dialling.cancel()
-            self.dialling = None
-        self._attempt = 0
-
-    def _hello(self) -> Hello:
-        host, port = self.said
-        return msgspec.structs.replace(super()._hello(), host=host, port=port)
-
-    def _check(self, hello: Hello) -> None:
-        self._meet(hello)
-        super()._check(hello)
-        self.hello = hello
-        self.peer = hello.sender
 
 
 class DynamicMesh(BaseMesh[MemberLink]):
@@ -128,6 +84,9 @@ class DynamicMesh(BaseMesh[MemberLink]):
         """Why nobody is let in now."""
         self._dynamic_host = host
         self._advertise = advertise
+        self.listed: Mapping[str, Address] = {}
+        """By name, addresses from the configuration: they count more than what members say of themselves."""
+        self._dial_us: set[ProcessId] = set()
         self.life = 0
         """1, 2, 3, ... for each start of this process; 0 without a journal."""
         self.gone: dict[ProcessId, int] = {}
@@ -145,6 +104,74 @@ class DynamicMesh(BaseMesh[MemberLink]):
             if link.where is not None:
                 self._begin_dialling(link)
 
+    def assume(self, identity: ProcessId, group_id: str, founders: Sequence[Entry] = ()) -> None:
+        """Speak under this identity, as a member of this group; before there is any link."""
+        self._me = replace(self._me, name=identity, roster=group_id)
+        self._name = identity
+        self.book = Book(identity)
+        self._dial_us = {each.name for each in founders if each.name < identity and self._server is not None}
+        for entry in founders:
+            self.book.write(entry)
+            self.link_to(entry.name)
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run `work` until it ends or the mesh closes."""
+        task = asyncio.create_task(work, name=f"causalcast {self._name}")
+        self._dialling.add(task)
+        task.add_done_callback(self._dialling.discard)
+        if self._closed:
+            task.cancel()
+        return task
+
+    @asynccontextmanager
+    async def visit(self, address: Address, request: Question | Fetch) -> AsyncIterator[Visit]:
+        """Send `request` to whoever listens there; raises `LinkError`."""
+        visit = Visit(self._me, self._advertise or self.address, self.flush_soon)
+        try:
+            await self._open_connection(visit, address)
+            await visit.write(request)
+            yield visit
+        finally:
+            self._end_visit(visit)
+
+    async def ask(self, address: Address, question: Question) -> Answer | LinkError:
+        """The answer of whoever listens there, or why there is none."""
+        try:
+            async with self.visit(address, question) as visit:
+                return await visit.read(ANSWER)
+        except LinkError as error:
+            return error
+
+    def visited_by(self, visit: Visit) -> None:
+        """The visitor is running, perhaps at a new address."""
+        hello = visit.hello
+        host = visit.remote_host if hello.host in EVERYWHERE else hello.host
+        if 0 < hello.port <= MAX_PORT:
+            self.found_at(hello.sender, hello.incarnation, Address(host, hello.port))
+
+    def found_at(self, name: ProcessId, incarnation: int, address: Address) -> None:
+        """`name` is there now: dial at once, if the link to it is down."""
+        link = self.links.get(name)
+        if link is None or link.connected or self.book.incarnation(name) not in (0, incarnation):
+            return
+        link.where = address
+        if link.dialling is not None and link not in self._connections:
+            link.dialling.cancel()
+            self._begin_dialling(link)
+
+    def address_of(self, name: ProcessId) -> Address | None:
+        """Where `name` is dialled."""
+        link = self.links.get(name)
+        return self.listed.get(member_name(name)) or (link.where if link is not None else self.book.address(name))
+
+    def is_connected(self, name: ProcessId) -> bool:
+        """Whether the link to `name` has a connection."""
+        return name in self.links and self.links[name].connected
+
+    def is_refused(self, name: ProcessId) -> bool:
+        """Whether the last connection to `name` was refused by either side."""
+        return name in self.links and self.links[name].refused
+
     async def introduce(self, address: Address) -> ProcessId:
         """Make a link to who listens there, and find out its name; raises `LinkError`."""
         link = self._new("")
@@ -155,7 +182,7 @@ class DynamicMesh(BaseMesh[MemberLink]):
             await self._open_connection(link, address)
             error = await greeting
         except asyncio.CancelledError:
-            del self._greetings[link]
+            self._greetings.pop(link, None)
             connection = self._connections.pop(link, None)
             if connection is not None:
                 connection.drop(LinkError("it is not wanted any more"))
@@ -174,7 +201,7 @@ class DynamicMesh(BaseMesh[MemberLink]):
                 return None
             link = self.links[name] = self._new(name)
             link.where = where
-            if self._server is not None:
+            if self._server is not None and name not in self._dial_us:
                 self._begin_dialling(link)
         return link
 
@@ -184,6 +211,7 @@ class DynamicMesh(BaseMesh[MemberLink]):
         link = self.links.pop(name, None)
         if link is not None:
             link.yield_dialling()
+            self._reasons.pop(link, None)
             connection = self._connections.get(link)
             if connection is not None:
                 connection.end(farewell(name, code))
@@ -252,12 +280,9 @@ class DynamicMesh(BaseMesh[MemberLink]):
 
     def introduced(self, connection: Connection[MemberLink], hello: Hello) -> MemberLink:
         name = hello.sender
-        self._meet(hello)
-        if self.door is not None:
-            raise self.door
-        gone = self.gone.get(name)
-        if gone is not None:
-            raise farewell(name, gone)
+        if hello.once:
+            return self._receive_visit(connection, hello)
+        self._check_caller(hello)
         link = self.links.get(name)
         if link is None:
             if len(self.links) >= SESSIONS:
@@ -277,6 +302,9 @@ class DynamicMesh(BaseMesh[MemberLink]):
         return link
 
     def received(self, link: MemberLink, bodies: Sequence[bytes]) -> None:
+        if type(link) is Visit:
+            self._received_on_visit(link, bodies)
+            return
         if link in self._greetings and link.connected:
             self._connections[link].require_name(link.peer)
             greeting = self._greetings.pop(link)
@@ -288,10 +316,21 @@ class DynamicMesh(BaseMesh[MemberLink]):
             self._met(link, self._connections[link])
         super().received(link, bodies)
 
+    def opened(self, link: MemberLink) -> None:
+        if isinstance(link, Visit):
+            self._connections[link].flush()
+        else:
+            super().opened(link)
+
     def ended(self, connection: Connection[MemberLink], error: LinkError) -> None:
         link = connection.link
-        if link is None:
-            if error.code == REFUSED:
+        self._notice_outdated(link, error)
+        if isinstance(link, Visit):
+            self._connections.pop(link, None)
+            link.error = error
+            link.changed.set()
+        elif link is None:
+            if error.code in (REFUSED, OUTDATED):
                 self._stranger_ended(connection, error)
             else:
                 # Such is life: it left before it was known, or it is told that it is gone.
@@ -304,7 +343,8 @@ class DynamicMesh(BaseMesh[MemberLink]):
         """The connection of `link` has ended."""
         code = error.code if isinstance(error, PeerClosedError) else 0
         greeting = self._greetings.pop(link, None)
-        if link.connected:
+        was_up, link.refused = link.connected, error.code == REFUSED
+        if was_up:
             link.heard = connection.heard
         link.lost()
         if greeting is not None:
@@ -318,16 +358,68 @@ class DynamicMesh(BaseMesh[MemberLink]):
             del self.links[link.peer]
             link.yield_dialling()
             self._depart(link, error.reason)
+            del self._reasons[link]
         elif code == EVICTED:
             self._dynamic_host.expelled(link)
         elif code == CROSSED:
             link.yield_dialling()
         else:
-            self._report(link, error.reason)
+            self._report(link, error, was_up=was_up)
             self._drop_unused(link)
         self._host.links_changed()
 
     # ------------------------------------------------------------------ inside
+
+    def _check_caller(self, hello: Hello) -> None:
+        """Raise `LinkError` unless the sender of `hello` may have a link."""
+        name, me = hello.sender, self._me
+        if self.door is not None:
+            raise LinkError(self.door.reason, self.door.code)
+        if hello.addressee not in ("", me.name) and member_name(hello.addressee) == member_name(me.name):
+            raise LinkError(f"{me.name} has taken the place of {hello.addressee}", EARLY)
+        if (hello.group, hello.roster) != (me.group, me.roster):
+            if name in self.links:
+                self.links[name].refused = True
+            # What is known of that name here is about somebody else; a new link says what differs.
+            self._new(name).accept(hello)
+        self._meet(hello)
+        if name in self.gone:
+            raise farewell(name, self.gone[name] if hello.knows else EVICTED)
+
+    def _receive_visit(self, connection: Connection[MemberLink], hello: Hello) -> Visit:
+        if len(self._connections) >= 2 * SESSIONS:
+            raise LinkError(f"{self._name} has {2 * SESSIONS} connections and takes no more", EARLY)
+        visit = Visit(self._me, self._advertise or self.address, self.flush_soon, connection.remote_host)
+        visit.accept(hello)
+        del self._strangers[connection]
+        self._connections[visit] = connection
+        self.spawn(self._serve(visit))
+        return visit
+
+    def _received_on_visit(self, visit: Visit, bodies: Sequence[bytes]) -> None:
+        if bodies:
+            self._connections[visit].require_name(visit.peer)
+            visit.inbox.extend(bodies)
+            if visit.remote_host and len(visit.inbox) > 1:
+                raise LinkError("a visit has one request")
+            self.flush_soon()
+        visit.changed.set()
+
+    async def _serve(self, visit: Visit) -> None:
+        try:
+            await self._dynamic_host.serve(visit)
+        except (LinkError, TimeoutError) as error:
+            self._end_visit(visit, str(error) or "no request came")
+        finally:
+            self._end_visit(visit)
+
+    def _end_visit(self, visit: Visit, reason: str = "") -> None:
+        connection = self._connections.get(visit)
+        if connection is not None:
+            connection.end(LinkError(reason or f"{self._name} has ended the visit", PARTED))
+
+    def _may_read(self, link: MemberLink) -> bool:
+        return isinstance(link, Visit) or super()._may_read(link)
 
     def _new(self, name: ProcessId) -> MemberLink:
         link = MemberLink(self._me, name, self._meet)
@@ -345,7 +437,8 @@ class DynamicMesh(BaseMesh[MemberLink]):
             if hello.incarnation == self._me.incarnation:
                 raise LinkError(f"{name} listens there itself", REFUSED)
             raise LinkError(f"the name {name!r} is another member's: take one that is new to the group", REFUSED)
-        self.book.meet(name, hello.incarnation)
+        if self.book.incarnation(name) not in (0, hello.incarnation):
+            raise LinkError(f"the name {name!r} is or was another member's, whose state this one lacks", OUTDATED)
 
     def _met(self, link: MemberLink, connection: Connection[MemberLink]) -> None:
         assert link.hello is not None
@@ -365,9 +458,7 @@ class DynamicMesh(BaseMesh[MemberLink]):
 
     def _begin_dialling(self, link: MemberLink) -> None:
         link.begin_life(self.life)
-        link.dialling = task = asyncio.create_task(self._dial(link), name=f"causalcast dials {link.peer}")
-        self._dialling.add(task)
-        task.add_done_callback(self._dialling.discard)
+        link.dialling = self.spawn(self._dial(link))
 
     async def _dial(self, link: MemberLink) -> None:
         """Keep a connection to the peer of `link`, until it is let go of or dials itself."""
@@ -377,8 +468,9 @@ class DynamicMesh(BaseMesh[MemberLink]):
             # The one over which it was introduced may be there.
             connection = self._connections.get(link)
             if connection is None:
-                assert link.where is not None
-                connection = await self._open_connection(link, link.where)
+                address = self.address_of(link.peer) or link.where
+                assert address is not None
+                connection = await self._open_connection(link, address)
             if connection is not None:
                 await asyncio.wait([connection.closed])
                 if link.progress > progress:

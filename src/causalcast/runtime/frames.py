@@ -13,7 +13,7 @@ A frame is a header of `FRAME_HEADER_BYTES` (body length, kind, number) and a bo
 On a session, which is one connection, DATA and ACK have the number 0 (an ACK is the heartbeat), and there are more
 reasons to CLOSE: `PARTED`, its end behind all that was sent, `CROSSED`, for one in the other direction goes on, and
 `EARLY`, for one who is not a member yet. The latter two, and `EVICTED`, for one who is no member any more, also end
-connections of links between members that come and go.
+connections of links between members that come and go. `OUTDATED` tells a process that it has lost its state.
 
 The first frame each way is a HELLO, or a CLOSE that refuses. HELLO and CLOSE keep this form in every version, so that
 versions can tell each other that they differ.
@@ -36,7 +36,7 @@ MAGIC: Final = int.from_bytes(b"causal", "big")
 HELLO, DATA, ACK, CLOSE, BOOK = 1, 2, 3, 4, 5
 KINDS: Final = frozenset({HELLO, DATA, ACK, CLOSE})
 
-LEAVING, REFUSED, VIOLATION, AWAY, PARTED, CROSSED, EARLY, EVICTED = 1, 2, 3, 4, 5, 6, 7, 8
+LEAVING, REFUSED, VIOLATION, AWAY, PARTED, CROSSED, EARLY, EVICTED, OUTDATED = 1, 2, 3, 4, 5, 6, 7, 8, 9
 
 HEADER: Final = struct.Struct("!IBQ")
 
@@ -54,6 +54,14 @@ class PeerClosedError(LinkError):
     """The peer ended the connection, with this reason and code."""
 
 
+class OutdatedError(LinkError):
+    """The hello of `peer` shows that this process has lost state that it once had."""
+
+    def __init__(self, reason: str, peer: str) -> None:
+        super().__init__(reason, REFUSED)
+        self.peer = peer
+
+
 class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Who speaks, to whom, about what, and where the link goes on."""
 
@@ -61,7 +69,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False):
     sender: str
     addressee: str
     roster: str
-    """Digest of the names of all members."""
+    """Digest of the names of all members; on `tcb-dynamic`, the id of the group."""
     stack: str
     frame_limit: int
     incarnation: int
@@ -78,7 +86,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Where the sender, if members come and go, is reached; empty: on every address, so on the one it connects from."""
     port: int = 0
     once: bool = False
-    """Whether the session is for what its dialler sends now and no more."""
+    """Whether the session is for what its dialler sends now and no more; on `tcb-dynamic`, a visit."""
 
 
 _encode_hello: Final = msgspec.msgpack.Encoder().encode

@@ -4,46 +4,43 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import secrets
 import time
 from collections import deque
-from dataclasses import replace
-from pathlib import Path
-from typing import TYPE_CHECKING, Final, get_args
+from threading import get_ident
+from typing import TYPE_CHECKING, get_args
 
 from causalcast.model import (
     Delivered,
     Event,
     GroupClosedError,
-    InvalidNameError,
-    NotAMemberError,
+    Message,
+    NoRoomError,
     PayloadTooLargeError,
     Roster,
     Stable,
     Tag,
     UnsupportedByStackError,
 )
-from causalcast.model.roster import MAX_NAME_BYTES, is_name
-from causalcast.protocols import stack
-from causalcast.protocols.topics import MAX_TOPIC_BYTES
-from causalcast.runtime.address import Address
+from causalcast.runtime.applier import Applier
 from causalcast.runtime.dynamic_host import DynamicHost
 from causalcast.runtime.dynamics import NO_DYNAMICS, Dynamics
+from causalcast.runtime.handover import Idleness, Redelivery
 from causalcast.runtime.host import Host
-from causalcast.runtime.journal import DURABILITIES, Journal, Owner
-from causalcast.runtime.journaled_host import JournaledHost
+from causalcast.runtime.launch import Launch
 from causalcast.runtime.limits import (
     EVENTS_AT_ONCE,
+    GOODBYE_S,
     LINGER_S,
+    QUEUED_EVENTS,
     STALL_WARNING_S,
     TRACE_FLUSH_S,
     TURN_S,
 )
-from causalcast.runtime.link import Identity, roster_digest
-from causalcast.runtime.session_host import SessionHost
-from causalcast.runtime.status import Status
+from causalcast.runtime.state import State
+from causalcast.runtime.status import Phase, Status
 from causalcast.runtime.topic import Topic
 from causalcast.runtime.tracing import Tracer, open_sink
+from causalcast.version import __version__
 
 if TYPE_CHECKING:
     import os
@@ -56,13 +53,9 @@ if TYPE_CHECKING:
     from causalcast.runtime.endpoint import LinkState
     from causalcast.runtime.journal import Durability
     from causalcast.runtime.recovery import Past
+    from causalcast.runtime.session_host import SessionHost
     from causalcast.runtime.tls import Tls
     from causalcast.trace import TraceSink
-
-logger = logging.getLogger("causalcast")
-
-LEAST_FRAME_LIMIT: Final = 65_536
-"""Where members come and go, what they tell each other of the group must fit into a frame too."""
 
 
 class Group:
@@ -70,6 +63,8 @@ class Group:
 
     Iterating gives what happens, in causal order. Iterate in a task of its own if you broadcast long bursts: messages
     become stable only as every member takes them, and `broadcast` waits when too many are not.
+
+    A group belongs to the event loop that entered it: calls from another loop or thread raise `RuntimeError`.
     """
 
     def __init__(  # noqa: PLR0913, PLR0917 - called by `open` only
@@ -77,7 +72,7 @@ class Group:
         name: ProcessId,
         listen: str,
         peers: Mapping[ProcessId, str],
-        stack_name: str,
+        stack_name: str | Stack | None,
         group: str,
         trace: str | os.PathLike[str] | TraceSink | None,
         frame_limit: int,
@@ -89,29 +84,21 @@ class Group:
     ) -> None:
         self.name = name
         """The name of this member."""
-        self._roster = Roster((name, *peers))
-        self.payload_limit = frame_limit - _metadata_bound(self._roster)
+        self._launch = Launch(
+            name, listen, peers, stack_name, group, frame_limit, tls, journal, durability, contacts, dynamics
+        )
+        self.payload_limit = self._launch.payload_limit
         """The largest payload in bytes that `broadcast` takes."""
-        if self.payload_limit < 1:
-            raise ValueError(f"a frame limit of {frame_limit} bytes leaves no room for a payload")
-        if not is_name(group):
-            raise InvalidNameError(f"{group!r} cannot name a group: use 1 to {MAX_NAME_BYTES} bytes of UTF-8")
-        self._stack = stack(stack_name)
-        dynamics.check(self._stack)
-        _check_for(self._stack, peers, contacts, frame_limit)
-        if durability not in DURABILITIES:
-            raise ValueError(f"durability is one of {', '.join(DURABILITIES)}, not {durability!r}")
-        self._journal = Path(journal) if journal is not None and durability != "none" else None
-        self._durability = durability
-        if self._journal is not None and not self._stack.recovers:
-            raise UnsupportedByStackError(f"members of {stack_name!r} cannot recover: {journal} would be of no use")
-        fixed = "" if self._stack.dynamic else roster_digest(self._roster)
-        self._me = Identity(group, name, fixed, stack_name, frame_limit, secrets.randbits(63) | 1)
-        self._listen = Address.parse(listen)
-        self._peers = {peer: Address.parse(text) for peer, text in peers.items()}
-        self._contacts = tuple(each._replace(host=each.host or "localhost") for each in map(Address.parse, contacts))
-        self._dynamics = dynamics
-        self._tls = tls
+        self._stack = self._launch.stack
+        self._apply = dynamics.apply
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._thread = 0
+        self._entering: asyncio.Timeout | None = None
+        self._entered = False
+        self._state: State | None = None
+        self._applier: Applier | None = None
+        self._redelivery: Redelivery | None = None
+        self._idleness: Idleness | None = None
         self._trace = trace
         self._tracer: Tracer | None = None
         self._flushing: asyncio.TimerHandle | None = None
@@ -142,16 +129,38 @@ class Group:
         return str(self._running.mesh.address)
 
     @property
+    def identity(self) -> ProcessId:
+        """The origin of this member's messages: its name, with a suffix if the group had seen that name before."""
+        return self._running.name
+
+    @property
+    def id(self) -> str:
+        """The same text at all members of this group: random, or a digest of the names where `peers` founded it."""
+        host = self._running
+        return host.mesh.me.roster if isinstance(host, Host) else ""
+
+    @property
+    def state(self) -> State:
+        """What `apply` has made of the messages. Raises `ApplyError`, and `RuntimeError` without `apply`."""
+        if (failure := self._running.failure) is not None:
+            raise failure.with_traceback(None)
+        if self._state is None:
+            raise RuntimeError(f"{self.name} has no state: open the group with apply=, and enter it")
+        return self._state
+
+    @property
     def members(self) -> Roster:
-        """The names of all members. On `tcb-dynamic` those of now, this one among them until it has left; on other
-        stacks where they come and go, this one's alone.
-        """
+        """The identities of all members, this one among them until it has left; over session links, only its own."""
         host = self._host
-        return Roster(host.members or (self.name,)) if isinstance(host, DynamicHost) else self._roster
+        return (
+            Roster(host.members or (host.name,), group=host.group)
+            if isinstance(host, DynamicHost)
+            else self._launch.roster
+        )
 
     @property
     def evicted(self) -> bool:
-        """Whether the others have taken this member for crashed: iteration ends behind what it has received."""
+        """Whether the others have taken this member for crashed: iteration raises `EvictedError` at its end."""
         return self._running.over
 
     def evict(self, name: ProcessId) -> None:
@@ -167,11 +176,22 @@ class Group:
             )
         host.evict(name)
 
+    def found(self) -> None:
+        """While entering waits for a whole `join` list: found the group without those that do not answer.
+
+        Call it at one member, and only if the missing ones belong to no group. Raises `RuntimeError` at other times.
+        """
+        host = self._host
+        if self._entering is None or not isinstance(host, DynamicHost):
+            raise RuntimeError(f"{self.name} is not waiting for a group: there is nothing to found")
+        host.entrance.forced = True
+
     async def replicated(self, tag: Tag, members: int) -> None:
         """Wait until the message of `tag` is stable at so many members (k-stability): until the applications of so
         many, this one's included, are known to have taken it. What is concurrent with it may still come.
+        With a journal it is on this member's disk by then.
 
-        Who has left or was evicted does not count. Raises `GroupClosedError` and `NotAMemberError` if this member
+        Who has left or was evicted does not count. Raises `GroupClosedError` and `EvictedError` if this member
         closes or is evicted meanwhile, `ValueError` for less than one, `UnsupportedByStackError` on all stacks but
         `tcb-dynamic`.
         """
@@ -180,11 +200,11 @@ class Group:
             raise UnsupportedByStackError(f"{self._stack.name!r} does not tell how many have {tag}: wait for `Stable`")
         if members < 1:
             raise ValueError(f"a message is replicated at 1 member or more, not at {members}")
+        await host.durable()
         while host.holders(tag) < members:
             if self._closing:
                 raise GroupClosedError(f"{self.name} has closed its group before {members} members had {tag}")
-            if host.over:
-                raise NotAMemberError(f"{self.name} was evicted before {members} members had {tag}")
+            self._check_alive(host)
             await host.change()
 
     @property
@@ -198,26 +218,47 @@ class Group:
 
     def status(self) -> Status:
         """How this member is doing now."""
+        host, launch = self._host, self._launch
+        if host is None and self._entering is not None:
+            return Status(
+                self.name, launch.me.group, self._stack.name, str(launch.listen), (), 0, 0, 0, 0, 0, 0, "", {}, (),
+                phase="joining", waiting="its journal is being read",
+            )  # fmt: skip
         host = self._running
+        dynamic = host if isinstance(host, DynamicHost) else None
         links = self.links()
-        others = [link.peer for link in links] if self._stack.session_links else self.members.others(self.name)
-        own = () if isinstance(host, DynamicHost) and self.name not in host.members else (self.name,)
+        members = dynamic.members if dynamic else {*launch.roster, *(link.peer for link in links)}
         return Status(
             name=self.name,
-            group=self._me.group,
+            group=host.group,
             stack=self._stack.name,
             address=self.address,
-            members=tuple(sorted((*own, *others))),
+            members=tuple(sorted(members)),
             broadcasts=self._counts[Tag],
             deliveries=self._counts[Delivered],
             stable=self._counts[Stable],
             untaken=self.untaken,
-            pending=sum(map(host.process.pending, others)),
+            pending=sum(host.process.pending(name) for name in members if name != host.name),
             unstable=host.process.unstable,
             obstacle="" if host.has_room else host.obstacle,
             tables=host.process.tables(),
             links=links,
+            version=__version__,
+            identity=host.name,
+            phase=self._phase(host),
+            waiting=dynamic.entrance.waiting if dynamic else "",
+            silent=dict(dynamic.presence.silent) if dynamic else {},
+            conflict=dynamic.presence.conflict if dynamic else "",
         )
+
+    def _phase(self, host: Host | SessionHost) -> Phase:
+        if host.failure is not None:
+            return "failed"
+        if host.over and self._entered:
+            return "evicted"
+        if self._closing or host.left:
+            return "closed" if self._over else "leaving"
+        return "member" if self._entered else "joining"
 
     def topic(self, name: str) -> Topic:
         """The topic called `name`; nothing happens before it is used."""
@@ -236,102 +277,200 @@ class Group:
 
         The tag is made at the moment of sending, from what the application has taken by then. While a bounded buffer
         is full this waits, in order of the calls; if it is cancelled while it waits, nothing is sent.
-        Raises `PayloadTooLargeError`, `GroupClosedError`, and `TypeError` for what are not bytes; with a topic
-        `UnsupportedByStackError` and `TopicError`, with a journal `JournalError` while it cannot be written.
+        Raises `PayloadTooLargeError`, `GroupClosedError`, `EvictedError`, `ApplyError`, and `TypeError` for what are
+        not bytes; with a topic `UnsupportedByStackError` and `TopicError`, with a journal `JournalError` while it
+        cannot be written.
         """
+        host = self._check_payload(payload)
+        if self._queued or (self._in_turn >= EVENTS_AT_ONCE and self._ends_turn()) or not host.has_room:
+            await self._wait_for_room(host)
+        self._in_turn += 1
+        return self._send(host, payload, topic, self._apply)
+
+    def send(self, payload: bytes, topic: str = "", *, applied: bool = False) -> Tag:
+        """`broadcast` that never waits: it returns the tag at once, or raises `NoRoomError` and sends nothing.
+
+        `apply` has been called with the message by then, unless it is `applied` already. Inside `apply`, `observe`
+        and `flush` there is always room. Raises what `broadcast` raises.
+        """
+        host = self._check_payload(payload)
+        if not host.has_room and not self._is_stopped(host) and not (self._applier and self._applier.depth):
+            raise NoRoomError(f"{self.name} has no room to send: it waits for {host.obstacle}")
+        return self._send(host, payload, topic, None if applied else self._apply)
+
+    @property
+    def has_room(self) -> bool:
+        """Whether `send` would send now; `status().obstacle` says why not."""
+        host = self._running
+        return self._entered and host.has_room and not self._is_stopped(host)
+
+    async def wait_for_room(self) -> None:
+        """Wait until the next `send` has room. Raises `GroupClosedError`, `EvictedError` and `ApplyError`."""
+        await self._wait_for_room(self._open)
+        self._check_alive(self._open)
+
+    def _check_payload(self, payload: bytes) -> Host | SessionHost:
         if not isinstance(payload, bytes):
             raise TypeError(f"a payload is bytes, not {type(payload).__name__}; encode it first")
         if len(payload) > self.payload_limit:
             raise PayloadTooLargeError(len(payload), self.payload_limit)
-        host = self._host or self._running
-        if self._queued or (self._in_turn >= EVENTS_AT_ONCE and self._ends_turn()) or not host.has_room:
-            await self._wait_for_room(host)
-        if self._closing:
-            raise GroupClosedError(f"{self.name} has closed its group; nothing was sent")
-        self._in_turn += 1
+        host = self._host
+        return host if host and self._entered and asyncio._get_running_loop() is self._loop else self._open
+
+    def _send(
+        self, host: Host | SessionHost, payload: bytes, topic: str, apply: Callable[[Message], object] | None
+    ) -> Tag:
+        if self._closing or host.over or host.failure:
+            self._check_alive(host)
+        if self._redelivery is not None:
+            self._redelivery.check_room()
         tag = host.broadcast(payload, topic)
-        self._counts[Tag] += 1
+        self._counts[Tag] = sent = self._counts[Tag] + 1
         if self._tracer is not None:
             self._tracer.broadcast(*host.sent(tag, topic, payload))
+        if apply is not None and self._applier is not None:
+            self._applier.call(apply, Message(payload, tag, topic))
+        elif self._redelivery is not None:
+            self._redelivery.keep(Delivered(Message(payload, tag, topic)))
+        elif not sent % (QUEUED_EVENTS // 4) and self._idleness is not None:
+            self._idleness.fold()
         return tag
 
+    def done(self, event: Event | None = None) -> None:
+        """With `redeliver`: the effects of all that was handed over and sent so far, or up to `event`, are kept.
+
+        Everything else comes again, in order and marked `again`: after a restart, and in the next `async for`.
+        Raises `RuntimeError` without `redeliver`. Once the group is closed it changes nothing.
+        """
+        if self._redelivery is None:
+            raise RuntimeError(f"{self.name} hands each event over once: open the group with redeliver=True")
+        if not self._over:
+            self._check_loop()
+            self._redelivery.done(event)
+
     def __aiter__(self) -> Self:
+        if self._redelivery is not None:
+            self._check_loop()
+            self._redelivery.rewind()
+            self._leave_fast_path()
         return self
 
     async def __anext__(self) -> Event:
-        if not self._queue or (self._in_turn >= EVENTS_AT_ONCE and self._ends_turn()):
-            if self._first is not None:
-                event, self._first = self._first, None
-                return event
-            await self._wait_for_event(self._running)
+        if not self._queue or (self._in_turn >= EVENTS_AT_ONCE and self._ends_turn()) or get_ident() != self._thread:
+            other = await self._wait_for_event(self._running)
+            if other is not None:
+                return other
         self._in_turn += 1
+        # `_take_one`, without a call more for each event.
         event = self._take()
         self._counts[type(event)] += 1
         if self._tracer is not None:
             self._tracer.take(event)
         return event
 
-    async def _wait_for_event(self, host: Host | SessionHost) -> None:
-        """Give the event loop its turn, if it is due, and wait until there is something to take.
+    def _take_one(self) -> Event:
+        event = self._take()
+        self._counts[type(event)] += 1
+        if self._tracer is not None:
+            self._tracer.take(event)
+        return event
 
-        Raises `StopAsyncIteration` if nothing comes any more.
+    def _leave_fast_path(self) -> None:
+        self._queue = deque()
+
+    async def _wait_for_event(self, host: Host | SessionHost) -> Event | None:
+        """Give the event loop its turn, if it is due, and wait for an event; `None` if it is in the host's queue.
+
+        Raises `StopAsyncIteration`, `EvictedError` or `ApplyError` if nothing comes any more.
         """
-        queue = host.queue
-        while not self._over and (not queue or self._in_turn >= EVENTS_AT_ONCE):
-            host.between_events()
-            if queue:
-                await asyncio.sleep(0)
-            elif host.over or host.left:
-                raise StopAsyncIteration
+        if self._first is not None:
+            event, self._first = self._first, None
+            return event
+        if not self._over:
+            self._check_loop()
+        applier, idleness, redelivery = self._applier, self._idleness, self._redelivery
+        queue, arrived = (host.queue, host.arrived) if applier is None else (applier.news, applier.changed)
+        while not self._over:
+            if self._in_turn < EVENTS_AT_ONCE:
+                self._in_turn += 1
+                if redelivery is not None and redelivery.due:
+                    return redelivery.next()
+                if idleness is not None and idleness.runs and (stable := idleness.unfold()) is not None:
+                    if self._tracer is not None:
+                        self._tracer.take(stable)
+                    return stable
+                if queue:
+                    if applier is None and not (idleness and idleness.runs):
+                        self._queue = queue
+                    return None if applier is None else queue.popleft()
+                if host.failure or ((host.over or host.left) and not host.queue):
+                    self._check_alive(host, closing=False)
+                    break
+                host.between_events()
+                arrived.clear()
+                await arrived.wait()
             else:
-                host.arrived.clear()
-                await host.arrived.wait()
+                host.between_events()
+                await asyncio.sleep(0)
             self._begin_turn()
-        if self._over:
-            raise StopAsyncIteration
-        self._queue, self._take = queue, host.take
+        raise StopAsyncIteration
 
-    async def close(self) -> None:
-        """Leave: wait until the peers have acknowledged everything, at most `LINGER_S`, then close the links.
+    async def close(self, timeout: float | None = None) -> None:
+        """Wait until the others have all that was sent, at most `timeout` seconds (default 5), then close the links.
 
-        Where members come and go the others are told, and have read all that was sent by then.
-
-        Without a journal this is for good. With one it does not wait: the others expect this member back.
+        Without a journal the member leaves for good. With one it does not wait: the others expect it back.
 
         Broadcasting ends at once, iteration when the links are closed. Raises the `OSError` that ended the trace, if
         one did.
         """
         host = self._host
-        if host is None:
+        if self._loop is None:
             self._closing = True
             self._end()
+            self._closed.set()
+        elif not self._over:
+            self._check_loop(entered=False)
+        if self._entering is not None and not self._closing:
+            self._closing = True
+            self._entering.reschedule(0)
         if host is None or self._closing:
             await self._closed.wait()
             return
+        if self._applier is not None:
+            self._applier.stop()
         self._closing = True
         host.add_waiting(1)
         host.notify()
+        end = time.monotonic() + (LINGER_S if timeout is None else timeout)
         try:
-            async with asyncio.timeout(LINGER_S):
+            async with asyncio.timeout(end - time.monotonic()):
                 await host.finish()
         except TimeoutError:
-            logger.warning("%s: closes although %s", self.name, host.unfinished(self.links()))
+            host.log(logging.WARNING, f"closes although {host.unfinished(self.links())}")
         finally:
-            self._end()
-            host.arrived.set()
-            if self._flushing is not None:
-                self._flushing.cancel()
-            try:
-                await host.close()
-            finally:
-                if self._tracer is not None:
-                    last = host.last_event()
-                    if last is not None:
-                        self._tracer.take(last)
-                    self._tracer.close()
+            await self._shut(host, LINGER_S if timeout is None else end - time.monotonic())
 
-    async def leave(self) -> None:
-        """Leave for good, then close: what `close` does without a journal. The journal is of no use after that.
+    async def _shut(self, host: Host | SessionHost, seconds: float) -> None:
+        self._end()
+        host.arrived.set()
+        if self._applier is not None:
+            self._applier.stop()
+        if self._idleness is not None:
+            self._idleness.stop()
+        if self._flushing is not None:
+            self._flushing.cancel()
+        try:
+            await host.close(max(seconds, GOODBYE_S))
+        finally:
+            self._closed.set()
+            if self._tracer is not None:
+                last = host.last_event()
+                if last is not None:
+                    self._tracer.take(last)
+                self._tracer.close()
+
+    async def leave(self, timeout: float | None = None) -> None:
+        """Leave for good, then close: what `close` does without a journal. With that journal it would join afresh.
 
         Raises `GroupClosedError`, and `UnsupportedByStackError` where members are fixed.
         """
@@ -339,51 +478,63 @@ class Group:
         if not self._stack.dynamic:
             raise UnsupportedByStackError(f"the members of {self._stack.name!r} are fixed: {self.name} can only close")
         if isinstance(host, DynamicHost):
-            host.leaves = True
-        await self.close()
+            host.leaves = host.failure is None
+        await self.close(timeout)
 
     async def __aenter__(self) -> Self:
-        if self._host is not None:
+        if self._loop is not None:
             raise RuntimeError("a group can be entered once; open another")
         if self._closing:
             raise GroupClosedError(f"{self.name} has closed its group; open another")
-        self._host = host = self._make_host()
+        self._loop, self._thread = asyncio.get_running_loop(), get_ident()
         try:
-            past = host.recover()
-            await host.start()
-            # Only now: who cannot have the address must not touch the trace of the one that has it.
-            if self._trace is not None:
-                self._begin_trace(past)
-            host.begin()
-            self._first = host.first_event()
-            if self._first is not None and self._tracer is not None:
-                self._tracer.take(self._first)
-        except BaseException:
-            self._closing = True
+            # `close` ends the wait through this time limit.
+            async with asyncio.timeout(None) as self._entering:
+                past = await self._launch.start(self._use)
+            self._entering = None
+            if self._closing:
+                raise TimeoutError
+            self._begin(self._running, past)
+        except BaseException as error:
+            closed, self._closing, self._entering = self._closing, True, None
+            if self._host is not None:
+                await self._shut(self._host, LINGER_S)
             self._end()
-            await host.close()
+            self._closed.set()
+            if closed and isinstance(error, TimeoutError):
+                raise GroupClosedError(f"{self.name} was closed before it had entered its group") from None
             raise
         return self
 
+    def _use(self, host: Host | SessionHost) -> None:
+        self._host, self._take = host, host.take
+
+    def _begin(self, host: Host | SessionHost, past: Past | None) -> None:
+        dynamics = self._launch.dynamics
+        self._entered = True
+        # Only now: who cannot have the address must not touch the trace of the one that has it.
+        if self._trace is not None:
+            self._begin_trace(host, self._trace, past)
+        first = host.first_event()
+        host.begin()
+        if first is not None and self._tracer is not None:
+            self._tracer.take(first)
+        if dynamics.apply is not None or dynamics.send_only:
+            if dynamics.apply is not None and isinstance(host, DynamicHost):
+                self._state = State(host.table)
+            self._applier = Applier(host, dynamics, self._take_one)
+            self._applier.start(first)
+            return
+        self._first = first
+        if dynamics.redeliver and isinstance(host, Host):
+            self._redelivery = Redelivery(host, first)
+            self._take, self._first = self._redelivery.take, None
+        folds = not dynamics.redeliver and dynamics.give_state is None
+        self._idleness = Idleness(host, self._counts, self._leave_fast_path if folds else None)
+
     def _end(self) -> None:
         self._over = True
-        self._queue = deque()
-        self._closed.set()
-
-    def _make_host(self) -> Host | SessionHost:
-        if self._stack.dynamic and not self._stack.session_links:
-            journal = self._open_journal()
-            kind = DynamicHost if journal is None else JournaledHost
-            me = self._identity(journal)
-            return kind(me, self._stack, self._listen, self._contacts, self._tls, self._dynamics, journal)
-        if self._stack.session_links:
-            return SessionHost(self._me, self._stack, self._listen, self._contacts, self._tls)
-        journal = self._open_journal()
-        me = self._identity(journal)
-        return Host(me, self._roster, self._stack, self._listen, self._peers, self._tls, journal)
-
-    def _identity(self, journal: Journal | None) -> Identity:
-        return self._me if journal is None else replace(self._me, incarnation=journal.incarnation)
+        self._leave_fast_path()
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, where: TracebackType | None
@@ -401,7 +552,28 @@ class Group:
         host = self._running
         if self._closing:
             raise GroupClosedError(f"{self.name} has closed its group")
+        self._check_loop()
         return host
+
+    def _check_loop(self, *, entered: bool = True) -> None:
+        if asyncio._get_running_loop() is not self._loop:
+            raise RuntimeError(
+                f"{self.name} belongs to the event loop that entered it, and this call comes from elsewhere; use "
+                "asyncio.run_coroutine_threadsafe with that loop, or causalcast.sync in a threaded program"
+            )
+        if entered and not self._entered:
+            raise RuntimeError(f"{self.name} has not entered its group yet: wait until `async with` has")
+
+    def _is_stopped(self, host: Host | SessionHost) -> bool:
+        return self._closing or host.over or host.failure is not None
+
+    def _check_alive(self, host: Host | SessionHost, *, closing: bool = True) -> None:
+        if closing and self._closing:
+            raise GroupClosedError(f"{self.name} has closed its group; nothing was sent")
+        if host.failure is not None:
+            raise host.failure.with_traceback(None)
+        if host.over:
+            raise host.eviction()
 
     def _begin_turn(self) -> None:
         self._in_turn = 0
@@ -421,64 +593,38 @@ class Group:
                 if self._in_turn >= EVENTS_AT_ONCE:
                     await asyncio.sleep(0)
                     self._begin_turn()
-                if not host.has_room and not self._closing:
+                if not host.has_room and not self._is_stopped(host):
                     await self._wait_for_change(host)
         finally:
             self._queued -= 1
 
     async def _wait_for_change(self, host: Host | SessionHost) -> None:
         def complain() -> None:
-            logger.warning("%s: a broadcast has waited %g s for %s", self.name, STALL_WARNING_S, host.obstacle)
+            host.log(logging.WARNING, f"a broadcast has waited {STALL_WARNING_S:g} s for {host.obstacle}")
 
         stalled = asyncio.get_running_loop().call_later(STALL_WARNING_S, complain)
         host.add_waiting(1)
         try:
-            while not host.has_room and not self._closing:
+            while not host.has_room and not self._is_stopped(host):
                 await host.change()
         finally:
             host.add_waiting(-1)
             stalled.cancel()
 
-    def _open_journal(self) -> Journal | None:
-        if self._journal is None:
-            return None
-        return Journal(self._journal, self._owner, self._durability)
-
-    @property
-    def _owner(self) -> Owner:
-        me = self._me
-        return Owner(me.group, me.name, self._roster.names, me.stack, me.frame_limit)
-
-    def _begin_trace(self, past: Past | None) -> None:
-        assert self._host is not None
-        assert self._trace is not None
-        sink, known = open_sink(self._trace, self.name, goes_on=past is not None)
-        self._tracer = Tracer(sink, self.name, with_context="P4" in self._stack.promises)
-        self._host.rows = self._tracer.rows
+    def _begin_trace(
+        self, host: Host | SessionHost, trace: str | os.PathLike[str] | TraceSink, past: Past | None
+    ) -> None:
+        sink, known = open_sink(trace, host.name, goes_on=past is not None)
+        stack = self._stack
+        self._tracer = Tracer(sink, host.name, with_context="P4" in stack.promises, with_topics=not stack.one_order)
+        host.rows = self._tracer.rows
         if past is not None:
             self._tracer.recover(past, known)
+        if self._apply is not None and isinstance(host, Host):
+            self._tracer.hold(host.commit)
         self._flush_trace()
 
     def _flush_trace(self) -> None:
         assert self._tracer is not None
         self._tracer.flush()
         self._flushing = asyncio.get_running_loop().call_later(TRACE_FLUSH_S, self._flush_trace)
-
-
-def _check_for(stack: Stack, peers: Mapping[ProcessId, str], contacts: Sequence[str], frame_limit: int) -> None:
-    """Raises `UnsupportedByStackError` and `ValueError` if that is no group of this stack."""
-    name = stack.name
-    if peers and stack.dynamic:
-        raise UnsupportedByStackError(
-            f"members of {name!r} come and go and are not listed: give the address of one that is there, to join "
-            "through, instead of peers"
-        )
-    if contacts and not stack.dynamic:
-        raise UnsupportedByStackError(f"the members of {name!r} are fixed: list them as peers, none can join")
-    if stack.dynamic and frame_limit < LEAST_FRAME_LIMIT:
-        raise ValueError(f"members of {name!r} need a frame limit of {LEAST_FRAME_LIMIT} bytes at least")
-
-
-def _metadata_bound(members: Roster) -> int:
-    """Bytes that are enough for what a stack adds to a payload in its message: a dot, a topic, a count per member."""
-    return 64 + MAX_TOPIC_BYTES + sum(len(name.encode()) + 24 for name in members)

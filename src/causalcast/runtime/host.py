@@ -15,11 +15,20 @@ import asyncio
 import contextlib
 import logging
 import time
+from collections import deque
 from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 
-from causalcast.model import CausalcastError, ProtocolViolationError, UnsupportedByStackError
+from causalcast.model import (
+    CausalcastError,
+    Delivered,
+    Message,
+    ProtocolViolationError,
+    Stable,
+    Tag,
+    UnsupportedByStackError,
+)
 from causalcast.protocols.wire import UNDECODABLE
 from causalcast.runtime.base_host import BaseHost
 from causalcast.runtime.frames import AWAY, LEAVING, LinkError, data_frame
@@ -27,26 +36,31 @@ from causalcast.runtime.inputs import (
     Began,
     Broadcast,
     Departed,
+    Done,
+    Echoed,
     Fired,
+    Folded,
     Met,
     Received,
     Recovered,
+    Redelivers,
     Subscribe,
     Taken,
+    Unfolded,
     Unsubscribe,
+    one_by_one,
 )
 from causalcast.runtime.journal import JournalError
-from causalcast.runtime.limits import PENDING_MESSAGES, UNSTABLE_MESSAGES
+from causalcast.runtime.limits import LINGER_S, PENDING_MESSAGES, UNSTABLE_MESSAGES
 from causalcast.runtime.mesh import BaseMesh, Mesh
-from causalcast.runtime.recovery import Past, decode_state, encode_state, events
+from causalcast.runtime.recovery import WRITER, Past, decode_state, encode_state, events
 from causalcast.runtime.replay import DivergenceError, Replay
 from causalcast.runtime.suspicion import Detector
-from causalcast.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from causalcast.model import Event, MembershipChanged, ProcessId, Roster, Tag
+    from causalcast.model import Event, MembershipChanged, ProcessId, Roster
     from causalcast.protocols import Process, Stack, Timer, WireMessage
     from causalcast.runtime.address import Address
     from causalcast.runtime.inputs import AnyInput
@@ -71,7 +85,7 @@ class Host(BaseHost):
         tls: Tls | None = None,
         journal: Journal | None = None,
     ) -> None:
-        super().__init__(me.name)
+        super().__init__(me.name, me.group)
         self._mesh: BaseMesh[Any] = self._make_mesh(me, listen, peers, tls)
         self._links: Mapping[ProcessId, Link] = self._mesh.links
         self._full: set[Link] = set()
@@ -85,6 +99,8 @@ class Host(BaseHost):
             self._mesh.barrier = journal.barrier
         self.leaves = journal is None
         """Closing is for good."""
+        self.undone: deque[Event] | None = None
+        """With `redeliver`: the events and own messages whose effects the application has not kept yet."""
         self._journal_fails = False
         self._met: dict[Link, int] = {}
         """The incarnations of peers that are in the journal, as far as this life has met them."""
@@ -132,7 +148,7 @@ class Host(BaseHost):
         self._begin_life(journal.life)
         try:
             rows = self._restore(journal.state)
-            log = self._replay.checked(journal.log)
+            log = self._replay.checked(one_by_one(journal.log))
             steps = [step for entry in log if (step := self._repeat(entry)) is not None]
         except (
             *UNDECODABLE,
@@ -146,13 +162,15 @@ class Host(BaseHost):
                 f"the journal {journal.path} cannot be taken up: {error}; it is left as it is: {self._replay.advice}"
             ) from error
         journal.log.clear()
-        journal.append(Began(__version__))
+        journal.append(Began(WRITER))
         journal.tally = self._replay.tally
         self._full = {link for link in self._links.values() if link.full}
         if journal.life == 1:
             return None
+        for link in self._links.values():
+            link.recovered()
         now = time.time_ns()
-        self._note(self._recovered(now))
+        self._note(Recovered(now))
         return Past(rows, [*steps, (now, None)])
 
     def begin(self) -> None:
@@ -167,9 +185,6 @@ class Host(BaseHost):
             if self.name < link.peer:
                 link.begin_life(number)
 
-    def _recovered(self, now_ns: int) -> Recovered:
-        return Recovered(now_ns)
-
     def _restore(self, snapshot: bytes) -> int:
         if not snapshot:
             self._process.start()
@@ -178,6 +193,8 @@ class Host(BaseHost):
         self._replay.writer = state.version
         self._restore_links(state)
         self.queue.extend(events(state, self._members))
+        if state.undone is not None:
+            self.undone = deque(self.queue.popleft() for _ in range(state.undone))
         self._process = self._stack.recover(self, self._members, state.process)
         self._take = self._process.take
         return state.rows
@@ -188,38 +205,70 @@ class Host(BaseHost):
 
     def _repeat(self, entry: AnyInput) -> tuple[int, Sent | Event | None] | None:
         """Go through an input of the last life again; returns what the trace tells of it, with the time."""
-        process = self._process
         try:
             match entry:
-                case Received(peer, bodies):
-                    for body in bodies:
-                        process.receive(peer, self._decode(body))
-                    self._links[peer].recall(frames=len(bodies))
                 case Broadcast(payload, topic, time_ns):
-                    tag = process.broadcast(payload, topic)
+                    tag = self._process.broadcast(payload, topic)
+                    if self.undone is not None:
+                        self.undone.append(Delivered(Message(payload, tag, topic)))
                     return time_ns, self.sent(tag, topic, payload)
                 case Taken(time_ns):
                     event = self.queue.popleft()
-                    process.take(event)
+                    self._process.take(event)
+                    if self.undone is not None:
+                        self.undone.append(event)
                     return time_ns, event
-                case Fired(timer):
-                    self.cancel_timer(timer)
-                    process.timer(timer)
-                case Subscribe(topic):
-                    process.subscribe(topic)
-                case Unsubscribe(topic):
-                    process.unsubscribe(topic)
-                case Met(peer, incarnation):
-                    self._links[peer].recall(incarnation=incarnation)
-                case Departed(peer):
-                    self._links[peer].depart()
+                case Unfolded(counter, topic, time_ns):
+                    return time_ns, Stable(Tag(self.name, counter, (), (), self._members), topic)
                 case Recovered(time_ns):
                     return time_ns, None
+                case _:
+                    self._act(entry)
         except CausalcastError:
             # What the process refused then, it refuses now.
             if not isinstance(entry, Broadcast | Subscribe | Unsubscribe):
                 raise
         return None
+
+    def _act(self, entry: AnyInput) -> None:
+        """Act on an input that the trace does not tell of, the first time or again."""
+        process = self._process
+        match entry:
+            case Done(count):
+                assert self.undone is not None
+                for _ in range(count):
+                    self.undone.popleft()
+            case Received(peer, bodies):
+                for body in bodies:
+                    process.receive(peer, self._decode(body))
+                self._links[peer].recall(frames=len(bodies))
+            case Fired(timer):
+                self.cancel_timer(timer)
+                process.timer(timer)
+            case Subscribe(topic):
+                process.subscribe(topic)
+            case Unsubscribe(topic):
+                process.unsubscribe(topic)
+            case Met(peer, incarnation):
+                self._links[peer].recall(incarnation=incarnation)
+            case Departed(peer):
+                self._links[peer].depart()
+            case Redelivers(on):
+                self.undone = deque() if on else None
+            case Echoed():
+                super()._echo()
+            case Folded():
+                self._fold()
+
+    def _fold(self) -> None:
+        queue = self.queue
+        events = list(queue)
+        queue.clear()
+        own: list[Event] = []
+        for event in events:
+            (own if type(event) is Stable and event.tag.origin == self.name else queue).append(event)
+        for event in own:
+            self._process.take(event)
 
     # ------------------------------------------------------------------ towards the application
 
@@ -258,6 +307,32 @@ class Host(BaseHost):
             self._settle(None)
         return tag
 
+    def perform(self, entry: AnyInput) -> None:
+        """Act on an input now, and write it down."""
+        self._act(entry)
+        if self._choked:
+            self._update_reading()
+        if self._journal is not None:
+            self._note(entry)
+        self._settle(None)
+
+    def done(self, count: int) -> None:
+        """So many more of `undone` are done."""
+        assert self._journal is not None
+        assert self.undone is not None
+        for _ in range(count):
+            self.undone.popleft()
+        self._journal.append(Done(count))
+        self._written(self._journal.commit())
+
+    def commit(self) -> bool:
+        """Store the inputs so far, so that they survive this process; returns whether that worked."""
+        journal = self._journal
+        if journal is None:
+            return self.failure is None
+        self._before_commit()
+        return self.failure is None and (journal.closed or self._written(journal.commit()))
+
     def subscribe(self, topic: str) -> None:
         """Ask for a topic."""
         if self._journal is not None:
@@ -292,7 +367,7 @@ class Host(BaseHost):
 
     async def finish(self) -> None:
         """Wait until there is nothing left to do. Whoever comes back with a journal goes on then instead."""
-        while self.leaves and not self.settled:
+        while self.leaves and not self.over and not self.settled:
             await self.change()
 
     def first_event(self) -> MembershipChanged | None:
@@ -303,17 +378,16 @@ class Host(BaseHost):
         """Members are fixed: nothing comes after the last event that was taken."""
         return None
 
-    async def close(self) -> None:
+    async def close(self, timeout: float = LINGER_S) -> None:
         """Close every link; the process is not called again."""
         self._cancel_timers()
         if self._detector is not None:
             self._detector.stop()
         try:
-            await self._mesh.close(LEAVING if self.leaves else AWAY)
+            await self._mesh.close(LEAVING if self.leaves else AWAY, timeout)
         finally:
             if self._journal is not None:
-                self._before_commit()
-                self._written(self._journal.commit())
+                self.commit()
                 if self._begun and not self.leaves:
                     self._checkpoint()
                 await self._journal.aclose()
@@ -327,7 +401,13 @@ class Host(BaseHost):
         number = 0
         frame = b""
         for destination in destinations:
-            link = links[destination]
+            try:
+                link = links[destination]
+            except KeyError:
+                if destination != self.name:
+                    raise
+                self._send_to_self(message)
+                continue
             # Links that have carried the same number of frames share one; with direct dissemination, all do.
             if link.next_number != number:
                 number = link.next_number
@@ -377,9 +457,16 @@ class Host(BaseHost):
         with contextlib.suppress(UnsupportedByStackError):
             self._process.suspect(link.peer)
 
+    def outdated(self, peer: ProcessId, reason: str) -> None:
+        if not self.over:
+            self.over, self.ending = True, reason
+            self.log(logging.ERROR, str(self.eviction()))
+            self._wake_application()
+            self.notify()
+
     def may_write(self) -> bool:
         if self._journal is None:
-            return True
+            return self.failure is None
         self._before_commit()
         return not self._journal.closed and self._written(self._journal.secure())
 
@@ -408,6 +495,10 @@ class Host(BaseHost):
             self._note(Fired(timer))  # type: ignore[arg-type] # such are the timers of stacks that recover
         self._process.timer(timer)
         self._settle(None)
+
+    def _echo(self) -> None:
+        if self._echoes:
+            self.perform(Echoed())
 
     def _before_commit(self) -> None:
         """Complete the record that the journal is about to store."""
@@ -455,11 +546,14 @@ class Host(BaseHost):
         self._checkpointing = False
         journal = self._journal
         assert journal is not None
-        if not journal.closed:
-            self._before_commit()
+        if not journal.closed and not self._echoes and self.commit():
+            rows = self.rows()
             process = self._process.snapshot()
-            state = encode_state(process, self._links, self.queue, self.rows(), self._moving_state())
-            self._written(journal.replace(state))
+            state = encode_state(process, self._links, self.queue, rows, self._moving_state(), self.undone)
+            self._written(self._replace(journal, state))
+
+    def _replace(self, journal: Journal, snapshot: bytes) -> bool:
+        return journal.replace(snapshot)
 
     def _moving_state(self) -> MovingState | None:
         """What a host of fixed members does not have."""

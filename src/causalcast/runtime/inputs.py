@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import repeat
 from typing import TypeAlias
 
 import msgspec
+
+from causalcast.model import Lost, MembershipChanged
+from causalcast.runtime.book import Entry
+from causalcast.runtime.life import Will
 
 
 class Input(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -90,11 +95,11 @@ class Asked(Input, frozen=True, array_like=True, gc=False, tag=11):
 
 
 class Rested(Input, frozen=True, array_like=True, gc=False, tag=12):
-    """The application has done with the event that it took last."""
+    """Written by 0.1.0 only: the application has done with the event that it took last."""
 
 
 class Given(Input, frozen=True, array_like=True, gc=False, tag=13):
-    """During the next input but those that are `Given` too, the application was asked for its state."""
+    """Written by 0.1.0 only: during the next input that is not `Given`, the application was asked for its state."""
 
     state: bytes | None
     """`None`: it could not give it."""
@@ -126,6 +131,106 @@ class Left(Input, frozen=True, array_like=True, gc=False, tag=17):
 
 class Ended(Input, frozen=True, array_like=True, gc=False, tag=18):
     """This member was closed for good."""
+
+
+class Assumed(Input, frozen=True, array_like=True, gc=False, tag=30):
+    """It has chosen its identity and its group."""
+
+    identity: str
+    group_id: str
+    founders: list[Entry]
+    gone: dict[str, int]
+    applies: bool
+
+
+class Inherited(Input, frozen=True, array_like=True, gc=False, tag=31):
+    """It follows an earlier life of its name, or has dealt with what that one left."""
+
+    will: Will
+
+
+class Admitted(Input, frozen=True, array_like=True, gc=False, tag=32):
+    """Those who wait to join are let in."""
+
+    with_state: bool
+
+
+class Refused(Input, frozen=True, array_like=True, gc=False, tag=33):
+    """One who waits to join is not let in."""
+
+    peer: str
+    reason: str
+
+
+class Withdrawn(Input, frozen=True, array_like=True, gc=False, tag=34):
+    """One who waits to join is silent."""
+
+    peer: str
+
+
+class WentAhead(Input, frozen=True, array_like=True, gc=False, tag=35):
+    """It completes its join without the welcome of a majority."""
+
+
+class Voted(Input, frozen=True, array_like=True, gc=False, tag=36):
+    """These are all the members that it wants evicted now."""
+
+    peers: list[str]
+
+
+class Ousted(Input, frozen=True, array_like=True, gc=False, tag=37):
+    """It learns beside the protocol that it is no member any more."""
+
+    outdated: str
+    """The state that it has lost; empty if it was evicted."""
+
+
+class Noticed(Input, frozen=True, array_like=True, gc=False, tag=38):
+    """The host has an event of its own for the application."""
+
+    event: MembershipChanged | None
+    lost: tuple[Lost, ...] = ()
+
+
+class Changed(Input, frozen=True, array_like=True, gc=False, tag=39):
+    """Rows of the application's state; `None` deletes. The record is complete with it."""
+
+    rows: dict[str, bytes | None]
+
+
+class Redelivers(Input, frozen=True, array_like=True, gc=False, tag=40):
+    """From now on events are kept until they are done, or no longer."""
+
+    on: bool
+
+
+class Done(Input, frozen=True, array_like=True, gc=False, tag=41):
+    """The application has kept the effects of so many more events and own messages."""
+
+    count: int
+
+
+class Folded(Input, frozen=True, array_like=True, gc=False, tag=42):
+    """The `Stable` events of own messages leave the queue, see `handover`."""
+
+
+class Unfolded(Input, frozen=True, array_like=True, gc=False, tag=43):
+    """The application receives one of them after all."""
+
+    counter: int
+    topic: str
+    time_ns: int
+
+
+class Echoed(Input, frozen=True, array_like=True, gc=False, tag=44):
+    """The process receives the next message that it has sent to itself."""
+
+
+class Applied(Input, frozen=True, array_like=True, gc=False, tag=45):
+    """So many events are taken at once."""
+
+    count: int
+    time_ns: int
 
 
 # The rest checks a replay, see `replay`.
@@ -174,7 +279,32 @@ AnyInput: TypeAlias = (
     | LetGo
     | Left
     | Ended
+    | Assumed
+    | Inherited
+    | Admitted
+    | Refused
+    | Withdrawn
+    | WentAhead
+    | Voted
+    | Ousted
+    | Noticed
+    | Changed
+    | Redelivers
+    | Done
+    | Folded
+    | Unfolded
+    | Echoed
+    | Applied
     | Began
     | Tally
     | Renumbered
 )
+
+
+def one_by_one(log: Iterable[AnyInput]) -> Iterator[AnyInput]:
+    """The inputs, with a `Taken` for each event of an `Applied`."""
+    for entry in log:
+        if type(entry) is Applied:
+            yield from repeat(Taken(entry.time_ns), entry.count)
+        else:
+            yield entry

@@ -1,4 +1,4 @@
-"""How a process that knows addresses only becomes a member, whatever its links are."""
+"""How a process that knows addresses only becomes a member, over session links."""
 
 from __future__ import annotations
 
@@ -25,12 +25,11 @@ async def join_through(
     contacts: Sequence[Address],
     introduce: Callable[[Address], Awaitable[ProcessId]],
     begin: Callable[[ProcessId], asyncio.Future[None]],
-    progress: Callable[[], int] = int,
 ) -> None:
     """Have the process `name` let in through the first of `contacts` that answers; raises `JoinError`.
 
     `introduce` finds out who listens at an address, `begin` asks that one, and its future is done once it is granted.
-    It is waited for as long as `progress` grows within `JOIN_S` seconds. Both raise `LinkError`.
+    It is waited for `JOIN_S` seconds. Both raise `LinkError`.
     """
     through = ", ".join(map(str, contacts))
     reasons: dict[Address, LinkError] = {}
@@ -43,21 +42,14 @@ async def join_through(
         raise JoinError(f"{name} cannot join the group through {through}: {why}") from None
     except LinkError as error:
         raise JoinError(f"{name} cannot join the group through {through}: {error.reason}") from None
-    await let_in(name, through, begin(contact), progress)
-
-
-async def let_in(name: ProcessId, through: str, joined: asyncio.Future[None], progress: Callable[[], int]) -> None:
-    """Wait until the process `name`, which has asked, is let in; see `join_through`."""
+    joined = begin(contact)
+    await asyncio.wait((joined,), timeout=JOIN_S)
+    if not joined.done():
+        raise JoinError(
+            f"{name} cannot join the group through {through}: it was not let in within {JOIN_S:g} s; "
+            "is the contact a member itself?"
+        )
     try:
-        before = -1
-        while not joined.done():
-            if progress() <= before:
-                raise JoinError(
-                    f"{name} cannot join the group through {through}: it was not let in within {JOIN_S:g} s; "
-                    "is the contact a member itself?"
-                )
-            before = progress()
-            await asyncio.wait((joined,), timeout=JOIN_S)
         joined.result()
     except LinkError as error:
         raise JoinError(f"{name} cannot join the group through {through}: {error.reason}") from None

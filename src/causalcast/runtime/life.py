@@ -1,79 +1,47 @@
-"""How far a member that comes and goes is in its life, as its journal has to know it. No asyncio."""
+"""How far a member of `tcb-dynamic` is in its life. No asyncio."""
 
 from __future__ import annotations
 
-from collections import deque
-from typing import TYPE_CHECKING
+from typing import Final
 
 import msgspec
 
-from causalcast.model import StateTransferError
+from causalcast.model import Lost
 
-if TYPE_CHECKING:
-    from causalcast.model import MembershipChanged, ProcessId
-
-
-class LifeState(msgspec.Struct, frozen=True, array_like=True):
-    """What must not be forgotten of a `Life`."""
-
-    begun: bool
-    entered: bool
-    over: str
-    busy: bool
-    takes_state: bool
-    to_take: bytes | None
+WAS_EVICTED: Final = "was evicted from its group"
+HAS_LEFT: Final = "has left its group"
 
 
-class Life:
-    """A name is one life, however often its process starts."""
+class Will(msgspec.Struct, frozen=True, array_like=True):
+    """What a life leaves to the next one of its name."""
 
-    def __init__(self, name: ProcessId) -> None:
-        self._name = name
-        self.begun = False
-        """It was the first of its group, or has asked to be let in."""
-        self.entered = False
-        """Its application knows that it is a member."""
-        self.over = ""
-        """How it has ended; empty: it has not."""
-        self.takes_state = False
-        """Whether its application took over a state when it last asked for one."""
-        self.to_take: bytes | None = None
-        """The state that it took over, until it has entered: before that, whoever took it may have been killed."""
-        self.given: deque[bytes | None] = deque()
-        """What the application gave when it was asked for its state, to be given again."""
+    contacts: tuple[tuple[str, int], ...] = ()
+    """Where the members of its group were."""
+    unconfirmed: tuple[Lost, ...] = ()
+    """Its messages that were not stable; `certain` here means that no other message has the same dot."""
 
-    def took(self, event: MembershipChanged) -> None:
-        """The application receives `event`."""
-        if self._name in event.joined:
-            self.entered = True
-            self.to_take = None
 
-    def found(self) -> None:
-        """It is the first of its group."""
-        self.begun = self.entered = True
+class Life(msgspec.Struct, array_like=True):
+    """One identity in one group, however often its process starts. Part of the snapshot: new fields go last."""
 
-    def end(self, how: str) -> None:
-        """It is over."""
-        self.over = self.over or (how if self.entered else "has given up joining its group")
-
-    def give_again(self) -> bytes | None:
-        """What the application gave; `None` if it was not asked because it gives no state."""
-        if not self.given:
-            return None
-        state = self.given.popleft()
-        if state is None:
-            raise StateTransferError(f"{self._name} could not give its state")
-        return state
-
-    def take_again(self, state: bytes) -> None:
-        """The application took that; it takes it once more if it has not entered since."""
-        self.to_take = state
-
-    def snapshot(self, *, busy: bool) -> LifeState:
-        """To be written down; `busy`: the application has not done with its last event."""
-        return LifeState(self.begun, self.entered, self.over, busy, self.takes_state, self.to_take)
-
-    def restore(self, state: LifeState) -> None:
-        """Take up from there."""
-        self.begun, self.entered, self.over = state.begun, state.entered, state.over
-        self.takes_state, self.to_take = state.takes_state, state.to_take
+    begun: bool = False
+    """It has founded its group, or has asked to be let in."""
+    entered: bool = False
+    """Its application knows that it is a member."""
+    over: str = ""
+    """How it has ended; empty: it has not."""
+    busy: bool = False
+    """`Joins.busy` at the snapshot."""
+    takes_state: bool = False
+    """Whether it joined with its contact's state."""
+    unused: bytes | None = None
+    """Journals of 0.1.0 have a joiner's state here."""
+    identity: str = ""
+    """Empty before it is chosen, and in journals of 0.1.0, where it is the name."""
+    group_id: str = ""
+    applies: bool = False
+    """Whether the journal keeps the application's state."""
+    outdated: bool = False
+    """It ended because it had lost state, so that it may have used a dot twice."""
+    will: Will = Will()
+    """Of the life before, as far as it is not dealt with."""

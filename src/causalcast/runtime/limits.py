@@ -135,3 +135,63 @@ TRACE_FLUSH_S: Final = 0.2
 
 STALL_WARNING_S: Final = 10.0
 """A broadcast that has waited for so long is logged, with what it waits for."""
+
+ASK_S: Final = 2.0
+"""How long `open` waits to hear whether `peers`, or the members in its journal, know an earlier life."""
+
+ASK_AGAIN_S: Final = 0.5
+"""Longest pause before a joiner asks again."""
+
+JOIN_ATTEMPTS: Final = 3
+"""Contacts that may go away during one `open`."""
+
+WELCOME_S: Final = 2.5
+"""How long an admitted joiner waits for a majority to welcome it before it goes ahead."""
+
+FAREWELL_S: Final = 0.5
+"""How long a leaver waits for applications to take its leave, and for members that it has lost to reconnect."""
+
+GRACE_S: Final = 60.0
+"""Default for the silence after which a majority evicts a member that is not expected back."""
+
+BACKLOG_BYTES: Final = 4 * 2**30
+"""Default for what is kept for absent members."""
+
+SEARCH_S: Final = 3.0
+"""How often the seeds are asked while a member has no connection."""
+
+DRAIN_S: Final = 2.0
+"""A contact whose application has taken no event for so long reads its links again, although a joiner waits."""
+
+SETTLE_S: Final = 0.03
+"""How long broadcasts pause before `give_state` is called."""
+
+CUT_S: Final = 120.0
+"""How long a state is held for a joiner that does not ask for it."""
+
+STATE_CHUNK_BYTES: Final = 256 * 1024
+"""Bytes of a state that are sent in one turn of the event loop."""
+
+STATE_CHUNK_ROWS: Final = 2_048
+"""The same in rows."""
+
+STATE_WINDOW_BYTES: Final = 4 * 2**20
+"""Bytes of a state that a joiner has not acknowledged."""
+
+STATE_SAVE_BYTES: Final = 32 * 2**20
+"""Bytes of a state that a joiner writes to its journal at once."""
+
+APPLY_TURN_S: Final = 0.005
+"""How long `apply` is called before the event loop gets a turn."""
+
+UNDONE_EVENTS: Final = 262_144
+"""With `redeliver`: events and own messages that are not done; at this number nothing more is taken or sent."""
+
+FOLDED_RUNS: Final = 65_536
+"""Runs of `Stable` events that are kept for an application that only sends; the oldest go first."""
+
+WATCH_S: Final = 1.0
+"""How often it is checked whether the application takes its events."""
+
+GOODBYE_S: Final = 0.1
+"""How long the last frames may take once the time limit of `close` is over."""

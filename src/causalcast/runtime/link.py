@@ -20,16 +20,18 @@ from __future__ import annotations
 import hashlib
 from collections import deque
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, Final
 
 from causalcast.runtime.frames import (
     ACK,
     CLOSE,
     DATA,
     HEADER,
+    OUTDATED,
     REFUSED,
     Hello,
     LinkError,
+    OutdatedError,
     PeerClosedError,
     ack_frame,
     close_frame,
@@ -71,9 +73,6 @@ class Identity:
 class Link:
     """The state of the link to one peer."""
 
-    way_back: ClassVar[str] = "a static group cannot take it back"
-    """What one who has lost its state is told."""
-
     __slots__ = (
         "_attempt",
         "_buffer",
@@ -85,6 +84,7 @@ class Link:
         "_incarnation",
         "_me",
         "_needed",
+        "_recovered",
         "_rest",
         "_sent",
         "_state",
@@ -118,6 +118,8 @@ class Link:
         self._frame_limit = me.frame_limit
         self._incarnation = 0
         self._attempt = 0
+        self._recovered = 0
+        """Until the first connection after a recovery: the next number then. The peer cannot expect a later one."""
         self._state = IDLE
         # Sending: `_sent` starts at `_first_number`, `_unsent` follows it.
         self._first_number = 1
@@ -235,6 +237,10 @@ class Link:
         for body in (*bodies[had:end], *filter(repeatable, bodies[:had]), *bodies[end:]):
             self.push(data_frame(self.next_number, body))
 
+    def recovered(self) -> None:
+        """The journal is replayed."""
+        self._recovered = self.next_number
+
     def begin_life(self, number: int) -> None:
         """Dials of this life count as later than those of lives with smaller numbers."""
         self._attempt = number << 32
@@ -285,8 +291,8 @@ class Link:
             expects=self._expected,
         )
 
-    def _check(self, hello: Hello) -> None:
-        """Raise `LinkError` unless this link can go on with what `hello` says."""
+    def _check_settings(self, hello: Hello) -> None:
+        """Raise `LinkError` unless the sender of `hello` is the peer, and is configured as this process is."""
         me = self._me
         peer = hello.sender
         if peer != (self.peer or peer):
@@ -297,24 +303,30 @@ class Link:
             raise LinkError(f"{peer} runs the stack {hello.stack!r}, {me.name} {me.stack!r}", REFUSED)
         if hello.addressee not in ("", me.name):
             raise LinkError(f"{peer} looks for {hello.addressee!r}, but here is {me.name!r}", REFUSED)
-        if hello.roster != me.roster:
-            raise LinkError(f"{peer} and {me.name} were given different members", REFUSED)
         if hello.frame_limit != me.frame_limit:
             raise LinkError(
                 f"the frame limit is {hello.frame_limit} at {peer} and {me.frame_limit} at {me.name}", REFUSED
             )
+
+    def _check(self, hello: Hello) -> None:
+        """Raise `LinkError` unless this link can go on with what `hello` says."""
+        me, peer = self._me, hello.sender
+        self._check_settings(hello)
+        if hello.roster != me.roster:
+            raise LinkError(f"{peer} and {me.name} were given different members, or founded two groups", REFUSED)
         if self._incarnation not in (0, hello.incarnation):
-            raise LinkError(f"{peer} was started again and has lost its state; {self.way_back}", REFUSED)
-        ahead = hello.expects > self.next_number and not self._doubted
-        if hello.knows not in (0, me.incarnation) or hello.expects < self._first_number or ahead:
-            raise LinkError(
-                f"{me.name} was started again and has lost the state that {peer} goes on from; {self.way_back}",
-                REFUSED,
-            )
+            raise LinkError(f"{peer} was started again and has lost its state", OUTDATED)
+        if hello.knows not in (0, me.incarnation):
+            raise OutdatedError(f"{me.name} was started again and has lost the state that {peer} goes on from", peer)
+        if hello.expects < self._first_number:
+            raise LinkError(f"the journal of {peer} is older than what it has acknowledged to {me.name}", OUTDATED)
+        if hello.expects > (self._recovered or self.next_number) and not self._doubted:
+            raise OutdatedError(f"the journal of {me.name} is older than what it has sent to {peer}", peer)
 
     def _open(self, hello: Hello) -> None:
         self._incarnation = hello.incarnation
         self._state = OPEN
+        self._recovered = 0
         if self._doubted and self.resolve_doubt is not None:
             self.resolve_doubt(self, hello.expects)
         while self._first_number < hello.expects:

@@ -11,7 +11,17 @@ import random
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from causalcast.runtime.endpoint import Endpoint, LinkState
-from causalcast.runtime.frames import LEAVING, REFUSED, LinkError, PeerClosedError
+from causalcast.runtime.frames import (
+    AWAY,
+    CROSSED,
+    EARLY,
+    LEAVING,
+    OUTDATED,
+    REFUSED,
+    LinkError,
+    OutdatedError,
+    PeerClosedError,
+)
 from causalcast.runtime.limits import ACK_DELAY_S, HANDSHAKE_S, REDIAL_FIRST_S, REDIAL_MOST_S
 from causalcast.runtime.link import Link
 
@@ -43,6 +53,9 @@ class MeshHost(Protocol):
     def departed(self, link: Link) -> None:
         """The peer has left for good."""
 
+    def outdated(self, peer: ProcessId, reason: str) -> None:
+        """`peer` goes on from a state that this process has lost."""
+
     def may_write(self) -> bool:
         """Whether anything may leave now: what led to it is written down."""
 
@@ -66,6 +79,11 @@ class BaseMesh(Endpoint[AnyLink]):
 
     # ------------------------------------------------------------------ what the host does
 
+    @property
+    def me(self) -> Identity:
+        """What this process says of itself."""
+        return self._me
+
     def states(self) -> tuple[LinkState, ...]:
         """The state of every link, in order of name."""
         return tuple(
@@ -81,7 +99,7 @@ class BaseMesh(Endpoint[AnyLink]):
     # ------------------------------------------------------------------ what connections tell (`Owner`)
 
     def opened(self, link: AnyLink) -> None:
-        logger.info("%s: link to %s is up", self._me.name, link.peer)
+        logger.info("%s: link to %s is up (group %s)", self._me.name, link.peer, self._me.group)
         self._met(link, self._connections[link])
         self._connections[link].flush()
         if not self._host.may_read(link):
@@ -121,12 +139,23 @@ class BaseMesh(Endpoint[AnyLink]):
         link.depart()
         self._host.departed(link)
         self._reasons[link] = reason
-        logger.info("%s: %s has left: %s", self._me.name, link.peer, reason)
+        logger.info("%s: %s has closed for good: %s (group %s)", self._me.name, link.peer, reason, self._me.group)
 
-    def _report(self, link: AnyLink, reason: str) -> None:
-        level = logging.DEBUG if self._closed or self._reasons.get(link) == reason else logging.WARNING
-        self._reasons[link] = reason
-        logger.log(level, "%s: link to %s is down: %s", self._me.name, link.peer, reason)
+    def _report(self, link: AnyLink, error: LinkError, *, was_up: bool) -> None:
+        """Log why a connection ended. A peer that has not started yet, or closes in order, is no cause for alarm."""
+        alarming = error.code in (REFUSED, OUTDATED) or (was_up and error.code not in (AWAY, CROSSED, EARLY, LEAVING))
+        level = logging.WARNING if alarming else logging.INFO
+        if self._closed or self._reasons.get(link) == error.reason:
+            level = logging.DEBUG
+        self._reasons[link] = error.reason
+        me = self._me
+        logger.log(level, "%s: link to %s is down: %s (group %s)", me.name, link.peer, error.reason, me.group)
+
+    def _notice_outdated(self, link: AnyLink | None, error: LinkError) -> None:
+        if isinstance(error, OutdatedError):
+            self._host.outdated(error.peer, error.reason)
+        elif link is not None and isinstance(error, PeerClosedError) and error.code == OUTDATED:
+            self._host.outdated(link.peer, error.reason)
 
     def _acknowledge(self) -> None:
         self._acknowledging = None
@@ -183,12 +212,13 @@ class Mesh(BaseMesh[Link]):
         if self._me.name < link.peer:
             raise LinkError(f"{self._me.name} dials {link.peer}, not the other way round", REFUSED)
         if link.departed:
-            raise LinkError(f"{link.peer} has left this group, or was given up", REFUSED)
+            raise LinkError(f"{link.peer} has left this group, or was given up", OUTDATED)
         self._accept(connection, link, hello)
         return link
 
     def ended(self, connection: Connection[Link], error: LinkError) -> None:
         link = connection.link
+        self._notice_outdated(link, error)
         if link is None:
             self._stranger_ended(connection, error)
             return
@@ -200,8 +230,8 @@ class Mesh(BaseMesh[Link]):
         if isinstance(error, PeerClosedError) and error.code == LEAVING:
             self._depart(link, error.reason)
         else:
+            self._report(link, error, was_up=link.connected)
             link.lost()
-            self._report(link, error.reason)
         self._host.links_changed()
 
     async def _dial(self, link: Link) -> None:

@@ -5,17 +5,17 @@ from __future__ import annotations
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final
 
-from causalcast.protocols import DEFAULT_STACK
 from causalcast.runtime.address import Address
 from causalcast.runtime.dynamics import Dynamics
 from causalcast.runtime.group import Group
-from causalcast.runtime.limits import FRAME_LIMIT
+from causalcast.runtime.limits import BACKLOG_BYTES, FRAME_LIMIT, GRACE_S
 
 if TYPE_CHECKING:
     import os
     from collections.abc import Callable, Mapping, Sequence
 
-    from causalcast.model import ProcessId
+    from causalcast.model import Event, Message, ProcessId
+    from causalcast.protocols import Stack
     from causalcast.runtime.journal import Durability
     from causalcast.runtime.tls import Tls
     from causalcast.trace import TraceSink
@@ -29,7 +29,7 @@ def open(  # noqa: PLR0913 - all but the first by name
     listen: str,
     peers: Mapping[ProcessId, str] = NO_PEERS,
     join: str | Sequence[str] = (),
-    stack: str = DEFAULT_STACK,
+    stack: str | Stack | None = None,
     group: str = "default",
     trace: str | os.PathLike[str] | TraceSink | None = None,
     frame_limit: int = FRAME_LIMIT,
@@ -40,41 +40,69 @@ def open(  # noqa: PLR0913 - all but the first by name
     give_state: Callable[[], bytes] | None = None,
     take_state: Callable[[bytes], None] | None = None,
     evict_after: float | None = None,
+    grace_period: float | None = GRACE_S,
+    backlog_limit: int = BACKLOG_BYTES,
+    apply: Callable[[Message], object] | None = None,
+    observe: Callable[[Event], object] | None = None,
+    load: Callable[[], object] | None = None,
+    flush: Callable[[], object] | None = None,
+    redeliver: bool = False,
+    send_only: bool = False,
 ) -> Group:
-    """The member `name` of a group whose other members are `peers` (name to `host:port`); use it with `async with`.
+    """The member `name` of a group; use it with `async with`, which founds the group, joins it or comes back to it.
 
-    All members must be given the same names, `group`, `stack` and `frame_limit`. `listen` is `host:port`; port 0 takes
-    any, see `Group.address`.
+    All members need the same `group`, `stack` and `frame_limit`, and the same kind of state.
 
-    On a stack whose members are dynamic (`causalcast stacks` says which) they come and go: instead of `peers` give
-    `join`, where a member listens, or several in a list to try; without it this member is the first of its group.
-    Entering the context joins the group, closing leaves it. A name is one life: who comes back takes a new one.
+    Args:
+        name: Unique among the running members. One that comes back without its state gets a new `Group.identity`.
+        listen: `host:port`; port 0 takes any, see `Group.address`.
+        peers: The other founders, name to `host:port`. Entering does not wait for them.
+        join: Instead of `peers`: the address of a member, or several. Replicas can share one list that has their own
+            addresses too; they found the group once all answer. With neither, this member founds a group alone.
+        stack: One of `causalcast stacks`. The default is `tcb-dynamic`, or `tcb` if `journal` was written with that.
+        group: The name of the group.
+        trace: A folder for `IDENTITY.jsonl` (an older one becomes `.1`, `.2`, ...), or a sink, which is closed with
+            the group.
+        frame_limit: Bytes of the largest message, see `Group.payload_limit`.
+        tls: Each member shows a certificate of the same authority that names it.
+        journal: A file with which this member comes back after a crash or a `close`, as the one it was.
+        durability: "every-message": nothing leaves before all that led to it is on the disk. "interval": the journal
+            survives the process, but perhaps not a loss of power. "none": there is no journal.
+        advertise: The `host:port` at which others reach this member, if it is not `listen`.
+        give_state: Without `apply`: returns the state after all events taken and messages sent, for a joiner.
+        take_state: Gets that state at the joiner, before the context is entered.
+        evict_after: Evict, without a vote, any member that is silent for so many seconds. This can split a group.
+        grace_period: Seconds of silence after which a majority evicts a member that has neither `journal` nor `peers`.
+            With `None` this member never votes for an eviction.
+        backlog_limit: Bytes that are kept for absent members.
+        apply: Called with every message, own ones as they are sent; it keeps their effects in `Group.state`. The group
+            then takes its events itself. A callback that raises stops the member, see `ApplyError`.
+        observe: With `apply`: called with every other event, in order with the messages.
+        load: With `apply`: called once, before them, when `Group.state` is there.
+        flush: With `apply`: called before events are taken and before the state is written or given to a joiner. An
+            application that batches sends its operations and writes its rows here.
+        redeliver: With `journal`: events come again until `Group.done` is called.
+        send_only: The group discards the messages of others, so that nobody has to iterate.
 
-    On `tcb-dynamic` the application's own state can go with a join. `give_state` is called at a member through which
-    another one joins, while the application waits for its next event: it returns the state after all events taken and
-    messages broadcast so far. `take_state` gets it at the joiner, before the context is entered. All members have both,
-    or none has. `evict_after` is a failure detector: a member of whom nothing was heard for so many seconds is evicted.
-    `advertise` is the `host:port` at which others reach this member, if it is not `listen`.
-
-    `trace` is a folder, where `NAME.jsonl` is written (one that is there already becomes `NAME.jsonl.1`, `.2`, ...), or
-    a sink of your own, which is closed with the group.
-
-    With `tls` all members must have it: each shows a certificate of the same authority that names it, and whoever shows
-    none, or another's, is turned away.
-
-    `journal` is a file, one for each member, that lets this member come back after a crash or a `close`: it must not
-    forget what it has sent and taken. The trace then goes on too. With `durability` "every-message" nothing leaves this
-    process before all that led to it is on the disk; with "interval" it comes there from time to time, so that a
-    process that is killed comes back and a machine that loses its power may not; with "none" there is no journal.
-    Where members come and go, one that comes back does not join again, and `Group.leave` is for good. The state that
-    `take_state` got is the application's to keep.
-
-    Raises `InvalidNameError`, `InvalidAddressError`, `UnknownStackError`, `UnsupportedByStackError` for `peers` where
-    members come and go, `join` where they are fixed, a journal where the stack keeps nothing, and on other stacks for
-    what is only for `tcb-dynamic`, `ValueError` for another durability and too short an `evict_after`; entering the
-    context raises `OSError` if the address cannot be had, `TlsError` if the certificates cannot be used, `JournalError`
-    if the journal cannot, `JoinError` if no contact lets this member in.
+    Raises:
+        ValueError: For a wrong name, address or setting; `UnknownStackError` and `UnsupportedByStackError` for a stack
+            that does not exist or has no use for an argument.
+        JoinError: On entering, if no member lets this one in. Entering also raises `OSError` if the address cannot be
+            had, and `TlsError` or `JournalError` if those files cannot be used.
     """
     contacts = (join,) if isinstance(join, str) else tuple(join)
-    dynamics = Dynamics(None if advertise is None else Address.parse(advertise), give_state, take_state, evict_after)
+    dynamics = Dynamics(
+        advertise=None if advertise is None else Address.parse(advertise),
+        give_state=give_state,
+        take_state=take_state,
+        evict_after=evict_after,
+        grace_period=grace_period,
+        backlog_limit=backlog_limit,
+        apply=apply,
+        observe=observe,
+        load=load,
+        flush=flush,
+        redeliver=redeliver,
+        send_only=send_only,
+    )
     return Group(name, listen, peers, stack, group, trace, frame_limit, tls, journal, durability, contacts, dynamics)

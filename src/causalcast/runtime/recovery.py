@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple, assert_never
 import msgspec
 
 from causalcast.model import Delivered, Lost, MembershipChanged, Message, Stable, Subscribed, Tag, Unsubscribed
-from causalcast.model.view import View
+from causalcast.model.view import View, ViewState
 from causalcast.runtime.book import Entry
-from causalcast.runtime.life import LifeState
+from causalcast.runtime.life import Life
 from causalcast.version import __version__
 
 if TYPE_CHECKING:
@@ -17,6 +17,9 @@ if TYPE_CHECKING:
 
     from causalcast.model import Event, ProcessId, RawDot, Roster
     from causalcast.runtime.link import Link
+
+WRITER: Final = "0.1.0+later" if __version__ == "0.1.0" else __version__
+"""The version in a journal. An editable install may still have the metadata of 0.1.0, whose rules of replay differ."""
 
 Context = tuple[tuple[str, int], ...]
 
@@ -40,6 +43,8 @@ class QueuedMembership(msgspec.Struct, frozen=True, array_like=True, gc=False, t
     joined: tuple[str, ...]
     left: tuple[str, ...]
     evicted: tuple[str, ...]
+    silent: tuple[str, ...] = ()
+    back: tuple[str, ...] = ()
 
 
 class QueuedSubscription(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
@@ -83,7 +88,7 @@ class MovingState(msgspec.Struct, frozen=True, array_like=True):
     """Links that have ended for good, and the code that tells why."""
     loose: dict[str, int]
     """Links that are to end, likewise."""
-    life: LifeState
+    life: Life
 
 
 class HostState(msgspec.Struct, frozen=True, array_like=True):
@@ -102,6 +107,10 @@ class HostState(msgspec.Struct, frozen=True, array_like=True):
     """Where members come and go."""
     version: str = "0.1.0"
     """Of causalcast."""
+    undone: int | None = None
+    """With `redeliver`: how many at the head of `queue` were handed over already, and are not done."""
+    epochs: tuple[ViewState, ...] = ()
+    """`views` in full; 0.1.0 wrote only those."""
 
 
 class Sent(NamedTuple):
@@ -127,9 +136,15 @@ _decode: Final = msgspec.msgpack.Decoder(HostState).decode
 
 
 def encode_state(
-    process: bytes, links: Mapping[ProcessId, Link], queue: Sequence[Event], rows: int, moving: MovingState | None
+    process: bytes,
+    links: Mapping[ProcessId, Link],
+    queue: Sequence[Event],
+    rows: int,
+    moving: MovingState | None,
+    undone: Sequence[Event] | None = None,
 ) -> bytes:
     """The snapshot of a host."""
+    queue = [*(undone or ()), *queue]
     places: dict[int, int] = {}
     frames: list[bytes] = []
 
@@ -140,10 +155,10 @@ def encode_state(
         return known
 
     kept = {peer: link.snapshot(place) for peer, link in links.items()}
-    views = {view.version: view.names for view in map(_view, queue) if view is not None}
-    return _encode(
-        HostState(process, frames, kept, [_queued(event) for event in queue], rows, views, moving, __version__)
-    )
+    views = {view.version: view for view in map(_view, queue) if view is not None}
+    epochs = tuple(view.state() for view in views.values())
+    count = None if undone is None else len(undone)
+    return _encode(HostState(process, frames, kept, list(map(_queued, queue)), rows, {}, moving, WRITER, count, epochs))
 
 
 def decode_state(state: bytes) -> HostState:
@@ -157,8 +172,8 @@ def _queued(event: Event) -> QueuedEvent:
             return _message(message.tag, message.topic, message.payload)
         case Stable(tag, topic):
             return _message(tag, topic, None)
-        case MembershipChanged(joined, left, evicted):
-            return QueuedMembership(joined, left, evicted)
+        case MembershipChanged(joined, left, evicted, silent, back):
+            return QueuedMembership(joined, left, evicted, silent, back)
         case Subscribed(topic):
             return QueuedSubscription(topic, begins=True)
         case Unsubscribed(topic):
@@ -185,7 +200,8 @@ def _view(event: Event) -> View | None:
 def events(state: HostState, members: Roster) -> Iterator[Event]:
     """The events that were not taken again; `members` are those of the group, where they are fixed."""
     rosters = {"": members}
-    views = {version: View(names, "", version) for version, names in state.views.items()}
+    views = {version: View(names, "", version, members.group) for version, names in state.views.items()}
+    views.update((each.version, View.of(each, members.group)) for each in state.epochs)
     for queued in state.queue:
         match queued:
             case QueuedMessage(topic, origin, counter, context, counts, payload, version):
@@ -196,8 +212,8 @@ def events(state: HostState, members: Roster) -> Iterator[Event]:
                         rosters[topic] = members.of_topic(topic)
                     tag = Tag(origin, counter, context, counts, rosters[topic])
                 yield Stable(tag, topic) if payload is None else Delivered(Message(payload, tag, topic))
-            case QueuedMembership(joined, left, evicted):
-                yield MembershipChanged(joined, left, evicted)
+            case QueuedMembership(joined, left, evicted, silent, back):
+                yield MembershipChanged(joined, left, evicted, silent, back)
             case QueuedLoss(event):
                 yield event
             case QueuedSubscription(topic, begins):

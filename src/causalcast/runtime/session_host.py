@@ -19,6 +19,7 @@ from causalcast.runtime.base_host import BaseHost
 from causalcast.runtime.book import names_in
 from causalcast.runtime.frames import EARLY, LEAVING, LinkError, data_frame
 from causalcast.runtime.joining import join_through
+from causalcast.runtime.limits import LINGER_S
 from causalcast.runtime.recovery import Sent
 from causalcast.runtime.sessions import Sessions
 
@@ -44,7 +45,7 @@ class SessionHost(BaseHost):
         self, me: Identity, stack: Stack, listen: Address, contacts: Sequence[Address], tls: Tls | None = None
     ) -> None:
         """`contacts` are tried in turn to become a member through; without them this process is the first."""
-        super().__init__(me.name)
+        super().__init__(me.name, me.group)
         self._contacts = contacts
         self._sessions = Sessions(self, me, listen, tls)
         self._frame_limit = me.frame_limit
@@ -54,7 +55,7 @@ class SessionHost(BaseHost):
         """Done once this process, which joins, is a member."""
         self._member = True
         self._retired = False
-        self._process: Process = stack.process(self, Roster((me.name,)))
+        self._process: Process = stack.process(self, Roster((me.name,), group=me.group))
 
     @property
     def mesh(self) -> Sessions:
@@ -145,11 +146,11 @@ class SessionHost(BaseHost):
         event = self.queue[-1] if self.queue else None
         return event if isinstance(event, MembershipChanged) and self._retired else None
 
-    async def close(self) -> None:
+    async def close(self, timeout: float = LINGER_S) -> None:
         """Close every session; the process is not called again."""
         self._retired = True
         self._cancel_timers()
-        await self._sessions.close(LEAVING)
+        await self._sessions.close(LEAVING, timeout)
 
     # ------------------------------------------------------------------ `Port`
 
@@ -160,7 +161,10 @@ class SessionHost(BaseHost):
         names = names_in(message)
         frame = data_frame(0, body)
         for destination in destinations:
-            self._sessions.send(destination, frame, names)
+            if destination == self.name:
+                self._send_to_self(message)
+            else:
+                self._sessions.send(destination, frame, names)
         self._sessions.flush_soon()
 
     def announce(self, event: Event) -> None:

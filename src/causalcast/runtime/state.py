@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import MutableMapping
 from itertools import chain
+from threading import get_ident
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ class Table:
 
     def __init__(self) -> None:
         self.shards: list[dict[str, bytes]] = [{} for _ in range(SHARDS)]
+        self._thread = get_ident()
         self.cuts: list[Cut] = []
         self.changed: Changes = {}
         """Since the journal's last record."""
@@ -43,6 +45,8 @@ class Table:
 
     def write(self, key: str, value: bytes | None) -> None:
         """Set a row, or delete one that is there. O(open cuts)."""
+        if get_ident() != self._thread:
+            raise RuntimeError(f"{key!r} cannot be changed from this thread: use the event loop that opened the group")
         if self.on_change is not None:
             if not self.changed:
                 self.on_change()

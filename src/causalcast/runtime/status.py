@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Literal, TypeAlias
+
 import msgspec
 
 from causalcast.model import ProcessId
 from causalcast.runtime.endpoint import LinkState
+
+Phase: TypeAlias = Literal["joining", "member", "leaving", "evicted", "failed", "closed"]
 
 
 class Status(msgspec.Struct, frozen=True):
@@ -34,6 +38,17 @@ class Status(msgspec.Struct, frozen=True):
     tables: dict[str, int]
     """What the tables of its stack hold, where the stack tells."""
     links: tuple[LinkState, ...]
+    version: str = ""
+    """Of causalcast."""
+    identity: ProcessId = ""
+    """The origin of its messages: its name, with a suffix if the group had seen that name before."""
+    phase: Phase = "member"
+    waiting: str = ""
+    """What it waits for while it is joining."""
+    silent: dict[ProcessId, float] = {}
+    """Members that it has not heard for ten seconds, and for how many seconds."""
+    conflict: str = ""
+    """Not empty once it has met another group of the same name."""
 
     @property
     def connected(self) -> int:

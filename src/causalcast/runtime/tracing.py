@@ -16,6 +16,8 @@ from causalcast.runtime.recovery import Sent
 from causalcast.trace import JsonLinesWriter, TraceEvent
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.model import Event, ProcessId, Tag
     from causalcast.runtime.recovery import Past
     from causalcast.trace import TraceSink
@@ -53,10 +55,27 @@ class Tracer:
     A trace that cannot be written ends there, and `close` raises why: the group itself goes on.
     """
 
-    __slots__ = ("_error", "_known", "_name", "_seq", "_sink", "_time_ns", "_with_context")
+    __slots__ = (
+        "_commit",
+        "_error",
+        "_held",
+        "_known",
+        "_name",
+        "_seq",
+        "_sink",
+        "_time_ns",
+        "_with_context",
+        "_with_topics",
+    )
 
-    def __init__(self, sink: TraceSink, name: ProcessId, *, with_context: bool) -> None:
-        """`with_context`: the stack promises exact tags, so the context of each broadcast is worth checking."""
+    def __init__(self, sink: TraceSink, name: ProcessId, *, with_context: bool, with_topics: bool = True) -> None:
+        """`with_context`: the stack promises exact tags, so the context of each broadcast is worth checking.
+
+        Without `with_topics` the stack has one order for all topics, and the trace leaves them out.
+        """
+        self._with_topics = with_topics
+        self._commit: Callable[[], bool] | None = None
+        self._held: list[TraceEvent] = []
         self._sink = sink
         self._error: OSError | None = None
         self._name = name
@@ -81,6 +100,10 @@ class Tracer:
         self._time_ns = None
         self._seq = max(self._seq, known)
 
+    def hold(self, commit: Callable[[], bool]) -> None:
+        """Write rows only once `commit` has succeeded: until then a kill undoes what they tell of."""
+        self._commit = commit
+
     def rows(self) -> int:
         """How many rows there are, all of them where they are kept."""
         self.flush()
@@ -95,7 +118,7 @@ class Tracer:
                 "broadcast",
                 tag.origin,
                 tag.counter,
-                topic=topic or None,
+                topic=topic if topic and self._with_topics else None,
                 time_ns=self._now(),
                 payload_bytes=payload_bytes,
                 overhead_bytes=overhead_bytes,
@@ -117,7 +140,7 @@ class Tracer:
                     self._news("leave")
                 for peer in evicted:
                     self._news("evict", peer=peer)
-            case Subscribed(topic):
+            case Subscribed(topic) if self._with_topics:
                 self._news("subscribe", topic=topic)
             case Unsubscribed(topic):
                 self._news("unsubscribe", topic=topic)
@@ -130,7 +153,7 @@ class Tracer:
                 kind,
                 tag.origin,
                 tag.counter,
-                topic=topic or None,
+                topic=topic if topic and self._with_topics else None,
                 time_ns=self._now(),
                 payload_bytes=payload_bytes,
             )
@@ -146,12 +169,18 @@ class Tracer:
         """Bring every row to where it is kept."""
         if self._error is None:
             try:
+                if self._held and self._commit is not None and self._commit():
+                    held, self._held = self._held, []
+                    for row in held:
+                        self._sink.write(row)
                 self._sink.flush()
             except OSError as error:
                 self._fail(error)
 
     def close(self) -> None:
         """Flush and close the sink; raises the `OSError` that ended the trace early, if one did."""
+        if self._held:
+            self.flush()
         if self._error is not None:
             raise self._error
         self._sink.close()
@@ -160,6 +189,9 @@ class Tracer:
         if self._error is None:
             self._seq += 1
             if self._seq <= self._known:
+                return
+            if self._commit is not None:
+                self._held.append(row)
                 return
             try:
                 self._sink.write(row)

@@ -1,0 +1,189 @@
+"""The contact's side of a join: it answers visitors, admits joiners, and streams its state to them.
+
+A joiner is admitted at a moment when the application has taken all that was delivered, and the state is cut in the same
+step. So that such a moment comes under load, the links are not read while the application works off its queue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.frames import LinkError
+from causalcast.runtime.identity import member_name
+from causalcast.runtime.inputs import Admitted, Refused, Suspected
+from causalcast.runtime.limits import CUT_S, DRAIN_S, HANDSHAKE_S, SETTLE_S, STATE_CHUNK_BYTES, STATE_CHUNK_ROWS
+from causalcast.runtime.state import Cut, Table
+from causalcast.runtime.visits import REQUEST, Answer, Question, Rows
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.dynamic_host import DynamicHost
+    from causalcast.runtime.visits import Visit
+
+
+class Admission:
+    """What a member does for those who ask."""
+
+    def __init__(self, host: DynamicHost) -> None:
+        self.pausing = False
+        """Broadcasts wait, so that those who have sent can bring the state of `give_state` up to date."""
+        self.draining = False
+        """The links of members are not read."""
+        self._host = host
+        self._taken = 0
+        self._took_at = 0.0
+        self._due: asyncio.Handle | None = None
+        self._cuts: dict[ProcessId, tuple[Cut, float]] = {}
+        """By joiner, the state that it has not asked for yet, and when that was cut."""
+
+    def took(self) -> None:
+        """The application takes an event while a joiner waits."""
+        self._taken += 1
+        self._took_at = time.monotonic()
+
+    def consider(self) -> None:
+        """A joiner waits, or has waited: look at it once the application's present step is over."""
+        if self._due is None:
+            self._due = asyncio.get_running_loop().call_soon(self._consider)
+
+    def tick(self) -> None:
+        """Drop the states that nobody has come for."""
+        for name, (cut, made) in list(self._cuts.items()):
+            if time.monotonic() - made > CUT_S:
+                del self._cuts[name]
+                cut.close()
+
+    def stop(self) -> None:
+        """Admit nobody any more."""
+        if self._due is not None:
+            self._due.cancel()
+
+    def _consider(self) -> None:
+        host = self._host
+        self._due = None
+        paused, self.pausing = self.pausing, False
+        if host.joins.requests and host.is_member and host.membership.ordering.is_level:
+            if host.dynamics.give_state is None or (paused and not host.busy):
+                self._admit()
+            elif not host.busy:
+                self.pausing = True
+                self._due = asyncio.get_running_loop().call_later(SETTLE_S, self._consider)
+        # An application that takes nothing may be waiting for something that only reading brings.
+        draining = bool(host.joins.requests) and (self.pausing or time.monotonic() - self._took_at < DRAIN_S)
+        if draining != self.draining:
+            self.draining = draining
+            host.mesh.update_reading()
+        if paused:
+            host.notify()
+
+    def _admit(self) -> None:
+        host = self._host
+        host.flush_application()
+        joiners = list(host.joins.requests)
+        try:
+            table = self._state()
+        except Exception as error:
+            host.log(logging.ERROR, "cannot give its state to a new member, which is refused", error)
+            for name in joiners:
+                host.perform(Refused(name, f"{host.name} cannot give its state: {error}"))
+            return
+        host.perform(Admitted(with_state=table is not None))
+        if table is not None:
+            self._cuts.update((name, (Cut(table), time.monotonic())) for name in joiners)
+
+    def _state(self) -> Table | None:
+        dynamics = self._host.dynamics
+        if dynamics.give_state is None:
+            return self._host.table if dynamics.gives else None
+        state = dynamics.give_state()
+        if not isinstance(state, bytes):
+            raise TypeError(f"give_state must return bytes, not {type(state).__name__}")
+        table = Table()
+        table.write("", state)
+        return table
+
+    # ------------------------------------------------------------------ visitors
+
+    async def serve(self, visit: Visit) -> None:
+        """Reply to the one request of a visitor. Raises `LinkError` and `TimeoutError`."""
+        async with asyncio.timeout(HANDSHAKE_S):
+            request = await visit.read(REQUEST)
+        if isinstance(request, Question):
+            await visit.write(self._answer(visit, request))
+        elif visit.peer in self._cuts:
+            cut, _ = self._cuts.pop(visit.peer)
+            try:
+                for rows in _chunks(cut):
+                    await visit.write(rows)
+                    await asyncio.sleep(0)
+            finally:
+                cut.close()
+        else:
+            raise LinkError(f"{self._host.name} holds no state for {visit.peer}")
+        await visit.until(lambda: not visit.unacknowledged)
+
+    def _answer(self, visit: Visit, question: Question) -> Answer:
+        host, hello = self._host, visit.hello
+        mesh, membership, me = host.mesh, host.membership, host.mesh.me
+        if not host.is_member:
+            return Answer(me.name, me.incarnation, "busy" if host.life.identity or host.life.begun else "seeking")
+        name = question.name
+        present = membership.present()
+        holders = [
+            each
+            for each in present
+            if _holds(each, name) and mesh.book.incarnation(each) != hello.incarnation and membership.accepts(each)
+        ]
+        now = asyncio.get_running_loop().time()
+        heard = [now - mesh.heard(each) for each in holders if mesh.is_connected(each)]
+        if _holds(me.name, name):
+            heard.append(0.0)
+        if question.claim:
+            if heard:
+                raise LinkError(f"the name {name!r} is another member's")
+            for each in holders:
+                host.log(logging.WARNING, f"{name} has come back without its state: {each} is evicted")
+                host.perform(Suspected(each))
+        if question.member and hello.roster != me.roster:
+            host.presence.met_rival(visit.peer)
+        else:
+            mesh.visited_by(visit)
+        known = (me.name, *membership.others, *mesh.gone, *(entry.name for entry in mesh.book.all()))
+        return Answer(
+            me.name,
+            me.incarnation,
+            "member",
+            group_id=me.roster,
+            state=host.dynamics.gives,
+            knows=any(_holds(each, name) for each in known),
+            expects=name in holders and not mesh.book.incarnation(name) and not membership.ordering.delivered[name],
+            namesake=min(heard, default=None),
+            excluded=visit.peer in mesh.gone
+            or visit.peer in membership.gone
+            or mesh.book.incarnation(visit.peer) not in (0, hello.incarnation),
+            untaken=len(host.queue),
+            progress=self._taken,
+            gone=host.former_members() if question.claim else {},
+        )
+
+
+def _holds(identity: ProcessId, name: str) -> bool:
+    return identity.startswith(name) and name in (identity, member_name(identity))
+
+
+def _chunks(cut: Cut) -> Iterator[Rows]:
+    parts, size = [], 0
+    for key, value in cut:
+        for start in range(0, len(value) or 1, STATE_CHUNK_BYTES):
+            part = value[start : start + STATE_CHUNK_BYTES]
+            parts.append((key, part, start + STATE_CHUNK_BYTES < len(value)))
+            size += len(key) + len(part)
+            if size >= STATE_CHUNK_BYTES or len(parts) >= STATE_CHUNK_ROWS:
+                yield Rows(parts)
+                parts, size = [], 0
+    yield Rows(parts, last=True)

@@ -1,0 +1,178 @@
+"""From the arguments of `open` to a running host: checks, the journal, and a new life when the old one is over."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from causalcast import protocols
+from causalcast.model import InvalidNameError, Roster, UnsupportedByStackError
+from causalcast.model.roster import MAX_NAME_BYTES, is_name
+from causalcast.protocols.topics import MAX_TOPIC_BYTES
+from causalcast.runtime.address import Address
+from causalcast.runtime.dynamic_host import DynamicHost
+from causalcast.runtime.entrance import ContactLostError
+from causalcast.runtime.host import Host
+from causalcast.runtime.identity import new_incarnation
+from causalcast.runtime.inputs import Inherited, Redelivers
+from causalcast.runtime.journal import DURABILITIES, Journal, JournalError, Owner, owner_of
+from causalcast.runtime.journaled_host import JournaledHost
+from causalcast.runtime.limits import JOIN_ATTEMPTS
+from causalcast.runtime.link import Identity, roster_digest
+from causalcast.runtime.session_host import SessionHost
+from causalcast.runtime.threads import in_thread
+
+if TYPE_CHECKING:
+    import os
+    from collections.abc import Callable, Mapping, Sequence
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.dynamics import Dynamics
+    from causalcast.runtime.journal import Durability
+    from causalcast.runtime.life import Will
+    from causalcast.runtime.recovery import Past
+    from causalcast.runtime.tls import Tls
+
+PRODUCTION_STACK: Final = "tcb-dynamic"
+"""The stack of a member that names none."""
+
+LEAST_FRAME_LIMIT: Final = 65_536
+"""Over session links, what members tell each other of the group must fit into a frame too."""
+
+
+class Launch:
+    """The checked settings of one member."""
+
+    def __init__(  # noqa: PLR0913, PLR0917 - the arguments of `open`
+        self,
+        name: ProcessId,
+        listen: str,
+        peers: Mapping[ProcessId, str],
+        stack: str | protocols.Stack | None,
+        group: str,
+        frame_limit: int,
+        tls: Tls | None,
+        journal: str | os.PathLike[str] | None,
+        durability: Durability,
+        contacts: Sequence[str],
+        dynamics: Dynamics,
+    ) -> None:
+        if not is_name(group):
+            raise InvalidNameError(f"{group!r} cannot name a group: use 1 to {MAX_NAME_BYTES} bytes of UTF-8")
+        self.roster = Roster((name, *peers), group=group)
+        # Enough for what a stack adds to a payload: a dot, a topic, a count per member.
+        self.payload_limit = frame_limit - 64 - MAX_TOPIC_BYTES - sum(len(each.encode()) + 24 for each in self.roster)
+        if self.payload_limit < 1:
+            raise ValueError(f"a frame limit of {frame_limit} bytes leaves no room for a payload")
+        if durability not in DURABILITIES:
+            raise ValueError(f"durability is one of {', '.join(DURABILITIES)}, not {durability!r}")
+        self.journal = Path(journal) if journal is not None and durability != "none" else None
+        self.stack = protocols.stack(self._default_stack() if stack is None else stack)
+        self.dynamics = dynamics
+        self.listen = Address.parse(listen)
+        self.peers = {peer: _dialable(text) for peer, text in peers.items()}
+        self.contacts = tuple(map(_dialable, contacts))
+        fixed = "" if self.stack.dynamic else roster_digest(self.roster)
+        self.me = Identity(group, name, fixed, self.stack.name, frame_limit, 0)
+        self.owner = Owner(group, name, self.roster.names if fixed else (name,), self.stack.name, frame_limit)
+        self._durability = durability
+        self._tls = tls
+        self._check()
+
+    def _default_stack(self) -> str:
+        """Groups that began when `tcb` was the default go on with it."""
+        owner = None if self.journal is None else owner_of(self.journal)
+        return "tcb" if owner is not None and owner.stack == "tcb" else PRODUCTION_STACK
+
+    def _check(self) -> None:
+        stack, name = self.stack, self.stack.name
+        self.dynamics.check(stack)
+        if self.peers and stack.session_links:
+            raise UnsupportedByStackError(
+                f"members of {name!r} come and go and are not listed: give the address of one that is there, to join "
+                "through, instead of peers"
+            )
+        if self.contacts and not stack.dynamic:
+            raise UnsupportedByStackError(f"the members of {name!r} are fixed: list them as peers, none can join")
+        if self.contacts and self.peers:
+            raise UnsupportedByStackError("peers lists the founders of a group, join where to find one: give only one")
+        if stack.session_links and self.me.frame_limit < LEAST_FRAME_LIMIT:
+            raise ValueError(f"members of {name!r} need a frame limit of {LEAST_FRAME_LIMIT} bytes at least")
+        if self.journal is not None and not stack.recovers:
+            raise UnsupportedByStackError(f"members of {name!r} cannot recover: {self.journal} would be of no use")
+        if self.dynamics.redeliver and self.journal is None:
+            raise ValueError("redeliver keeps events in the journal: give journal too")
+
+    async def start(self, made: Callable[[Host | SessionHost], object]) -> Past | None:
+        """Start a host; `made` gets each that is tried, and the caller closes the last. Raises as entering a group."""
+        will: Will | None = None
+        attempts = 1
+        while True:
+            host = await self._make_host()
+            made(host)
+            if isinstance(host, JournaledHost):
+                await host.read_rows()
+            past = host.recover()
+            if isinstance(host, JournaledHost) and host.is_spent:
+                will = await self._set_aside(host)
+                continue
+            if isinstance(host, Host):
+                if will is not None:
+                    host.perform(Inherited(will))
+                    host.commit()
+                if self.dynamics.redeliver != (host.undone is not None):
+                    host.perform(Redelivers(self.dynamics.redeliver))
+            try:
+                await host.start()
+            except ContactLostError as error:
+                if attempts == JOIN_ATTEMPTS:
+                    raise
+                attempts += 1
+                host.log(logging.INFO, f"tries again: {error}")
+            else:
+                # With `apply` the group's state makes up for all that it has missed; other applications must be told.
+                if not (host.over and self.dynamics.apply is not None):
+                    return past
+            await host.close()
+
+    async def _make_host(self) -> Host | SessionHost:
+        path, stack = self.journal, self.stack
+        journal = None
+        if path is not None:
+            journal = await in_thread(lambda: Journal(path, self.owner, self._durability), Journal.close)
+        incarnation = new_incarnation(expected_back=bool(self.peers)) if journal is None else journal.incarnation
+        me = replace(self.me, incarnation=incarnation)
+        try:
+            if stack.session_links:
+                return SessionHost(me, stack, self.listen, self.contacts, self._tls)
+            if stack.dynamic:
+                kind = DynamicHost if journal is None else JournaledHost
+                return kind(me, stack, self.listen, self.contacts, self._tls, self.dynamics, journal, self.peers)
+            return Host(me, self.roster, stack, self.listen, self.peers, self._tls, journal)
+        except BaseException:
+            if journal is not None:
+                journal.close()
+            raise
+
+    async def _set_aside(self, host: JournaledHost) -> Will:
+        """Make way for a new journal. That of a former member is kept, for it may be the last copy of something."""
+        path = self.journal
+        assert path is not None
+        will = host.will()
+        await host.close()
+        try:
+            if host.life.entered:
+                kept = path.replace(f"{path}.previous")
+                host.log(logging.WARNING, f"{host.life.over} and begins afresh; its old journal is now {kept}")
+            else:
+                path.unlink()
+        except OSError as error:
+            raise JournalError(f"the journal {path} is used up and cannot be moved: {error}; remove it") from None
+        return will
+
+
+def _dialable(text: str) -> Address:
+    address = Address.parse(text)
+    return address._replace(host=address.host or "localhost")
