@@ -109,7 +109,7 @@ def test_the_command_and_the_package_name_one_version(tmp_path):
 def test_every_requirement_is_pinned_within_its_range(file, left_out):
     lines = [Requirement(line) for line in (ROOT / file).read_text().splitlines() if not line.startswith("#")]
     assert not any(line.url for line in lines)
-    pins = {line.name: str(line.specifier).removeprefix("==") for line in lines}
+    pins = {line.name: str(line.specifier).removeprefix("==") for line in reversed(lines)}
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     extras = [
         each for name, extra in project["optional-dependencies"].items() if name not in left_out for each in extra
