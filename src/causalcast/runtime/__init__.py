@@ -15,6 +15,7 @@ from causalcast.runtime.journal import Durability, JournalError
 from causalcast.runtime.opening import open
 from causalcast.runtime.state import State
 from causalcast.runtime.status import Status
+from causalcast.runtime.sync import SyncGroup
 from causalcast.runtime.tls import Tls, TlsError
 from causalcast.runtime.topic import Topic
 
@@ -27,6 +28,7 @@ __all__ = [
     "LinkState",
     "State",
     "Status",
+    "SyncGroup",
     "Tls",
     "TlsError",
     "Topic",

@@ -1,0 +1,91 @@
+"""A member in a program with threads and no event loop."""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import causalcast
+from causalcast import Delivered, GroupClosedError, SyncGroup
+
+
+def member(name, **options):
+    return SyncGroup(causalcast.open(name, listen="127.0.0.1:0", **options))
+
+
+def test_many_threads_send_and_time_limits_lose_nothing():
+    with member("a", send_only=True) as a, member("b", join=a.status().address) as b, ThreadPoolExecutor(8) as pool:
+        sending = pool.map(lambda number: a.broadcast(b"%d" % number), range(400))
+        got = []
+        while len(got) < 400:
+            with contextlib.suppress(TimeoutError):
+                if isinstance(event := b.receive(timeout=0.0001), Delivered):
+                    got.append(event.message)
+        assert {each.tag: int(each.payload) for each in got} == {tag: number for number, tag in enumerate(sending)}
+        a.replicated(got[-1].tag, 2, timeout=60)
+
+
+def test_close_ends_the_threads_that_wait_and_its_own():
+    with ThreadPoolExecutor(1) as pool, member("a") as a:
+        reading = pool.submit(list, a)
+    reading.result()
+    a.close()
+    with pytest.raises(GroupClosedError):
+        a.broadcast(b"late")
+    assert "causalcast a" not in [thread.name for thread in threading.enumerate()]
+
+
+def test_a_start_that_fails_leaves_no_thread():
+    with member("a") as a, pytest.raises(OSError, match="in use"):
+        SyncGroup(causalcast.open("b", listen=a.status().address)).start()
+    assert "causalcast b" not in [thread.name for thread in threading.enumerate()]
+
+
+def test_state_is_read_through_call_and_a_callback_cannot_wait_for_its_own_thread():
+    def apply(message):
+        a.group.state["last"] = message.payload
+
+    with member("a", apply=apply) as a:
+        a.broadcast(b"one")
+        assert a.call(lambda: a.group.state["last"]) == b"one"
+        with pytest.raises(RuntimeError, match="own thread"):
+            a.call(a.broadcast, b"two")
+
+
+FORKS = """
+import os, sys, causalcast
+group = causalcast.SyncGroup(causalcast.open("b", listen="127.0.0.1:0", join=sys.argv[1])).start()
+if not os.fork():
+    try:
+        group.broadcast(b"of the child")
+    except RuntimeError as error:
+        print(error)
+    sys.exit()
+os.wait()
+group.broadcast(b"last")
+"""
+
+
+def test_a_forked_child_is_refused_and_the_programs_exit_leaves_the_group():
+    with member("a") as a, ThreadPoolExecutor(1) as pool:
+        command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKS, a.status().address]
+        running = pool.submit(subprocess.run, command, capture_output=True, text=True, timeout=100)
+        events = [a.receive(60)]
+        while events[-1] != causalcast.MembershipChanged(left=("b",)):
+            events.append(a.receive(60))
+    assert [each.message.payload for each in events if isinstance(each, Delivered)] == [b"last"]
+    assert "after the fork" in running.result().stdout
+    assert running.result().stderr == ""
+
+
+def test_the_programs_exit_closes_a_journal_in_order(tmp_path):
+    opened = "causalcast.open('a', listen='127.0.0.1:0', journal='a.journal')"
+    program = f"import causalcast; print(causalcast.SyncGroup({opened}).start().broadcast(b'').dot)"
+    for dot in ("a:1\n", "a:2\n"):
+        done = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, check=True)
+        assert (done.stdout, done.stderr) == (dot, "")
