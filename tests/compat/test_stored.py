@@ -94,7 +94,7 @@ def test_an_experiment_and_its_results_show_the_same_figures(expected):
 
 
 def test_an_audit_into_an_old_folder_gives_the_same_verdict(expected):
-    assert printed("audit trace.jsonl --out audit").items() >= expected["audit"].items()
+    assert printed("audit trace.jsonl --out audit --engine local").items() >= expected["audit"].items()
 
 
 @pytest.mark.skipif(not OUTSIDE.is_dir(), reason="no independent compatibility suite lies beside this clone")
