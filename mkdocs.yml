@@ -29,6 +29,7 @@ nav:
   - Understand:
       - Which stack to take: choosing.md
       - Protocols and stacks: protocols.md
+      - Multicast over a tree: locamu.md
       - Members that come and go: membership.md
       - Runtime: runtime.md
       - Simulation: simulation.md

@@ -10,6 +10,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 SAID = {
+    "building.py": ["hq.1 is killed", "hq has all 20", "hq.2 has all 20", "hq.1.panel has all 30"],
     "hello.py": [
         "london hears 'Shall we meet?'",
         "paris hears 'Yes, at noon.'",

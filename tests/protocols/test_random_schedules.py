@@ -14,7 +14,7 @@ from causalcast.protocols.twin_stacks import TWIN_STACKS
 from causalcast.simulation.properties import violations
 from causalcast.simulation.world import Take, World
 
-DURABLE = [name for name, entry in STACKS.items() if not entry.session_links]
+DURABLE = [name for name, entry in STACKS.items() if not entry.session_links and not entry.fifo_links]
 
 SEEDED = [name for name in DURABLE if name not in {entry.name for entry in REPAIRED_STACKS}]
 """Those repaired take a timer for every few messages here, rounds without end: `vcube/test_repaired_tree.py` has slower

@@ -33,7 +33,7 @@ from causalcast.simulation.world import Crash as CrashStep
 from causalcast.simulation.world import Step
 from tests.simulation.memory import Memory
 
-DURABLE = [name for name, entry in STACKS.items() if not entry.session_links]
+DURABLE = [name for name, entry in STACKS.items() if not entry.session_links and not entry.fifo_links]
 
 if TYPE_CHECKING:
     from causalcast.model import CausalcastError

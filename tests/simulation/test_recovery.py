@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from causalcast.simulation.steps import LogEntry, Step
 
 MS = NS_PER_MS
-RECOVERING = [name for name, entry in STACKS.items() if entry.recovers]
+RECOVERING = [name for name, entry in STACKS.items() if entry.recovers and not entry.fifo_links]
 NAMES = ("ann", "bob", "cat", "dan", "eve")
 TOPICS = ("", "news", "weather")
 

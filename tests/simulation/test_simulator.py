@@ -18,7 +18,7 @@ from causalcast.simulation import NS_PER_MS, Network, Uniform, process_names, si
 from causalcast.simulation.queue import TimeQueue
 from tests.simulation.memory import Memory
 
-DURABLE = [name for name, entry in STACKS.items() if not entry.session_links]
+DURABLE = [name for name, entry in STACKS.items() if not entry.session_links and not entry.fifo_links]
 
 
 def digest(seed: int) -> str:

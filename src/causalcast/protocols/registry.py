@@ -16,6 +16,7 @@ from causalcast.protocols.overlay_stacks import OVERLAY_STACKS
 from causalcast.protocols.parameters import configured, split
 from causalcast.protocols.stack import Stack
 from causalcast.protocols.topics import topical
+from causalcast.protocols.tree.process import LOCAMU
 from causalcast.protocols.twin_stacks import TWIN_STACKS
 
 DEFAULT_STACK: Final = "tcb"
@@ -81,6 +82,7 @@ _STACKS: Final = (
     *HYPERCUBE_STACKS,
     *REPAIRED_STACKS,
     *OVERLAY_STACKS,
+    LOCAMU,
 )
 
 STACKS: Final[dict[str, Stack]] = {stack.name: stack for stack in _STACKS}

@@ -6,6 +6,7 @@ import inspect
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.model import CausalcastError, UnsupportedByStackError
+from causalcast.protocols.tree.process import TreeStack
 from causalcast.runtime.limits import BACKLOG_BYTES, EVICT_AFTER_LEAST_S, GRACE_S
 
 if TYPE_CHECKING:
@@ -55,7 +56,8 @@ class Dynamics(NamedTuple):
         given = [name for name, value in self._asdict().items() if value != self._field_defaults[name]]
         for name in given:
             value = getattr(self, name)
-            if name not in _FOR_ALL_STACKS and not (stack.dynamic and not stack.session_links):
+            of_use = name == "advertise" if isinstance(stack, TreeStack) else stack.dynamic and not stack.session_links
+            if name not in _FOR_ALL_STACKS and not of_use:
                 raise UnsupportedByStackError(f"{name} is for `tcb-dynamic`: {stack.name!r} has no use for it")
             if name in _CALLBACKS and (not callable(value) or inspect.iscoroutinefunction(value)):
                 raise TypeError(f"{name} is a plain function that does not wait, not {value!r}")

@@ -40,6 +40,7 @@ from causalcast.runtime.state import State
 from causalcast.runtime.status import Phase, Status
 from causalcast.runtime.topic import Topic
 from causalcast.runtime.tracing import Tracer, open_sink
+from causalcast.runtime.tree_host import TreeHost
 from causalcast.version import __version__
 
 if TYPE_CHECKING:
@@ -154,7 +155,7 @@ class Group:
         host = self._host
         return (
             Roster(host.members or (host.name,), group=host.group)
-            if isinstance(host, DynamicHost)
+            if isinstance(host, DynamicHost | TreeHost)
             else self._launch.roster
         )
 
@@ -170,7 +171,7 @@ class Group:
         `name` is no other member, `UnsupportedByStackError` on all stacks but `tcb-dynamic`.
         """
         host = self._open
-        if not isinstance(host, DynamicHost):
+        if not isinstance(host, DynamicHost | TreeHost):
             raise UnsupportedByStackError(
                 f"{name!r} cannot be evicted: members of {self._stack.name!r} have no say in it"
             )
@@ -247,7 +248,7 @@ class Group:
             identity=host.name,
             phase=self._phase(host),
             waiting=dynamic.entrance.waiting if dynamic else "",
-            silent=dict(dynamic.presence.silent) if dynamic else {},
+            silent=dict(dynamic.presence.silent) if dynamic else host.silent if isinstance(host, TreeHost) else {},
             conflict=dynamic.presence.conflict if dynamic else "",
         )
 
@@ -477,7 +478,7 @@ class Group:
         host = self._open
         if not self._stack.dynamic:
             raise UnsupportedByStackError(f"the members of {self._stack.name!r} are fixed: {self.name} can only close")
-        if isinstance(host, DynamicHost):
+        if isinstance(host, DynamicHost | TreeHost):
             host.leaves = host.failure is None
         await self.close(timeout)
 
@@ -559,7 +560,7 @@ class Group:
         if asyncio._get_running_loop() is not self._loop:
             raise RuntimeError(
                 f"{self.name} belongs to the event loop that entered it, and this call comes from elsewhere; use "
-                "asyncio.run_coroutine_threadsafe with that loop, or causalcast.sync in a threaded program"
+                "asyncio.run_coroutine_threadsafe with that loop, or causalcast.SyncGroup in a threaded program"
             )
         if entered and not self._entered:
             raise RuntimeError(f"{self.name} has not entered its group yet: wait until `async with` has")

@@ -233,6 +233,13 @@ class Applied(Input, frozen=True, array_like=True, gc=False, tag=45):
     time_ns: int
 
 
+class Bypassed(Input, frozen=True, array_like=True, gc=False, tag=60):
+    """A node of a tree routes around a near node from now on, or no longer."""
+
+    peer: str
+    on: bool
+
+
 # The rest checks a replay, see `replay`.
 
 
@@ -286,6 +293,7 @@ AnyInput: TypeAlias = (
     | Withdrawn
     | WentAhead
     | Voted
+    | Bypassed
     | Ousted
     | Noticed
     | Changed

@@ -11,6 +11,7 @@ from causalcast import protocols
 from causalcast.model import InvalidNameError, Roster, UnsupportedByStackError
 from causalcast.model.roster import MAX_NAME_BYTES, is_name
 from causalcast.protocols.topics import MAX_TOPIC_BYTES
+from causalcast.protocols.tree.process import TreeStack
 from causalcast.runtime.address import Address
 from causalcast.runtime.dynamic_host import DynamicHost
 from causalcast.runtime.entrance import ContactLostError
@@ -23,6 +24,7 @@ from causalcast.runtime.limits import JOIN_ATTEMPTS
 from causalcast.runtime.link import Identity, roster_digest
 from causalcast.runtime.session_host import SessionHost
 from causalcast.runtime.threads import in_thread
+from causalcast.runtime.tree_host import TreeHost
 
 if TYPE_CHECKING:
     import os
@@ -75,8 +77,10 @@ class Launch:
         self.peers = {peer: _dialable(text) for peer, text in peers.items()}
         self.contacts = tuple(map(_dialable, contacts))
         fixed = "" if self.stack.dynamic else roster_digest(self.roster)
-        self.me = Identity(group, name, fixed, self.stack.name, frame_limit, 0)
-        self.owner = Owner(group, name, self.roster.names if fixed else (name,), self.stack.name, frame_limit)
+        # The nodes of a tree must agree on who is near.
+        spoken = f"{self.stack.name}(f={self.stack.f})" if isinstance(self.stack, TreeStack) else self.stack.name
+        self.me = Identity(group, name, fixed, spoken, frame_limit, 0)
+        self.owner = Owner(group, name, self.roster.names if fixed else (name,), spoken, frame_limit)
         self._durability = durability
         self._tls = tls
         self._check()
@@ -89,7 +93,7 @@ class Launch:
     def _check(self) -> None:
         stack, name = self.stack, self.stack.name
         self.dynamics.check(stack)
-        if self.peers and stack.session_links:
+        if self.peers and (stack.session_links or (stack.dynamic and isinstance(stack, TreeStack))):
             raise UnsupportedByStackError(
                 f"members of {name!r} come and go and are not listed: give the address of one that is there, to join "
                 "through, instead of peers"
@@ -147,6 +151,8 @@ class Launch:
         try:
             if stack.session_links:
                 return SessionHost(me, stack, self.listen, self.contacts, self._tls)
+            if stack.dynamic and isinstance(stack, TreeStack):
+                return TreeHost(me, stack, self.listen, self.contacts, self._tls, self.dynamics.advertise, journal)
             if stack.dynamic:
                 kind = DynamicHost if journal is None else JournaledHost
                 return kind(me, stack, self.listen, self.contacts, self._tls, self.dynamics, journal, self.peers)

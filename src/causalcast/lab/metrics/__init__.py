@@ -17,6 +17,7 @@ from causalcast.lab.metrics.overlay import Comings, Links, Openings, Pings, Redu
 from causalcast.lab.metrics.overlay_cases import OVERLAY_CALCULATIONS
 from causalcast.lab.metrics.packets import Dependencies, Packets, Waits
 from causalcast.lab.metrics.topics import TOPIC_CALCULATIONS, Brokers, Publications, Queues, Reception, Trees, Ways
+from causalcast.lab.metrics.tree_cases import TREE_CALCULATIONS
 from causalcast.lab.metrics.work import Cpu, Operations
 from causalcast.model import CausalcastError
 
@@ -48,7 +49,7 @@ PROBES: Final[dict[str, type[Probe]]] = {
     "waits": Waits,
     "ways": Ways,
 }
-CALCULATIONS: Final = FORMULAS | TOPIC_CALCULATIONS | HYPERCUBE_CALCULATIONS | OVERLAY_CALCULATIONS
+CALCULATIONS: Final = FORMULAS | TOPIC_CALCULATIONS | HYPERCUBE_CALCULATIONS | OVERLAY_CALCULATIONS | TREE_CALCULATIONS
 
 AUDIT: Final = Metric("findings", "findings", "what the audit finds wrong in the trace of the run")
 """Measured wherever traces are written."""

@@ -1,0 +1,181 @@
+"""Throughput and metadata of multicast on a binary tree, in the setting of Santos 2019, section IV.A.
+
+Messages are charged the sizes of that work, not those of our encoding: see `metadata_bytes`. A run is short. It warms
+up for half of its messages, and the other half shows how long a round of one message from each publisher takes:
+as long as the publishers need, or as the busiest node needs to send its share, whichever is longer.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from causalcast.model import Delivered
+from causalcast.protocols import stack
+from causalcast.protocols.tree import baselines
+from causalcast.protocols.tree.locamu import REPORT_NS
+from causalcast.protocols.tree.messages import Copy, Heard
+from causalcast.protocols.tree.process import LOCAMU
+from causalcast.protocols.tree.renaming import RENAMING, Renamed
+from causalcast.protocols.tree.shape import layout, parent
+from causalcast.simulation import NS_PER_MS, Constant, Network, Simulator, process_names
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.model import Event, ProcessId, Roster
+    from causalcast.protocols import WireMessage
+    from causalcast.simulation import SimulatedHost
+
+SYSTEMS: Final = {
+    each.name: each
+    for each in (LOCAMU, RENAMING, baselines.DELTA_NEIGHBOURHOOD, baselines.GROUP_VECTORS, baselines.CAUSAL_BARRIERS)
+}
+PAYLOAD_BYTES: Final = 32
+DOT_BYTES: Final = 10
+"""Origin 4, topic 2, number 4."""
+NUMBER_BYTES: Final = 4
+ENTRY_BYTES: Final = 8
+"""A number and whose it is."""
+NS_PER_S: Final = 1_000 * NS_PER_MS
+
+
+def metadata_bytes(message: WireMessage) -> int:
+    """The bytes of a message beside its payload."""
+    match message:
+        case Renamed(_, identifiers, dependencies):
+            return NUMBER_BYTES * sum(map(len, (*identifiers.values(), *dependencies.values())))
+        case baselines.VectorCopy(changed=changed):
+            return DOT_BYTES + ENTRY_BYTES * len(changed)
+        case baselines.BarrierCopy(barriers=barriers):
+            return DOT_BYTES + ENTRY_BYTES * sum(int.from_bytes(nodes).bit_count() for *_, nodes in barriers)
+        case Heard(rows):
+            return (DOT_BYTES + 1) * len(rows)
+    return DOT_BYTES
+
+
+class _Publishers:
+    """The workload, and the application of every node. The first byte of a payload is its round."""
+
+    def __init__(self, names: tuple[ProcessId, ...], publishers: int, rate: int, *, subtrees: bool) -> None:
+        self._random = random.Random(1)
+        self._paths = layout(names, 2).paths
+        self._scopes = {parent(path) for path in self._paths.values() if path.count(".") > 1} if subtrees else set()
+        self._publishers = frozenset(sorted(names, key=lambda _: self._random.random())[:publishers])
+        self._interval_ns = NS_PER_S // rate if rate else 0
+        # Few publishers, and publishers with many topics, need more rounds to show their mean.
+        self.warm_up = max(8 if subtrees else 2, 16 // publishers)
+        self.deliveries = 0
+
+    def application(self, name: ProcessId, roster: Roster, seed: int) -> _Publishers:
+        return self
+
+    def start(self, host: SimulatedHost) -> None:
+        topics, path = [""], self._paths[host.name]
+        while path:
+            if path in self._scopes:
+                topics.append(f"group@{path}")
+                host.subscribe(topics[-1])
+            path = parent(path)
+        if host.name in self._publishers:
+            offset = self._random.random()
+            for number in range(2 * self.warm_up):
+                topic = topics[int(self._random.random() * len(topics))]
+                host.call_after(int((offset + number) * self._interval_ns), partial(self._publish, host, number, topic))
+
+    def _publish(self, host: SimulatedHost, number: int, topic: str) -> None:
+        host.broadcast(bytes([number]) * PAYLOAD_BYTES, topic)
+
+    def receive(self, host: SimulatedHost, event: Event) -> None:
+        self.deliveries += isinstance(event, Delivered) and event.message.payload[0] >= self.warm_up
+
+
+class Load(NamedTuple):
+    """The figures of one run."""
+
+    deliveries_per_second: float
+    metadata_bytes: float
+    """Of a copy, on average, with its share of reports and confirmations."""
+    busiest: ProcessId
+
+
+class _Metered(Simulator):
+    """A simulator that charges the sizes of `metadata_bytes`, and adds them up."""
+
+    def load(self, publishers: _Publishers, bytes_per_second: float) -> Load:
+        self._warm_up = publishers.warm_up
+        self._sent: Counter[ProcessId] = Counter()
+        self._copies = 0
+        self._reports: dict[tuple[ProcessId, ProcessId], int] = {}
+        self._published: dict[ProcessId, dict[int, int]] = {}
+        self.run()
+        reporting: Counter[ProcessId] = Counter()
+        for (sender, _), size in self._reports.items():
+            reporting[sender] += size * NS_PER_S // REPORT_NS
+        sending = {name: self._sent[name] / (bytes_per_second - reporting[name]) for name in self.members}
+        spans = [times[2 * self._warm_up - 1] - times[self._warm_up - 1] for times in self._published.values()]
+        seconds = max(sum(spans) / len(spans) / NS_PER_S, *sending.values())
+        metadata = (self._sent.total() + reporting.total() * seconds) / self._copies - PAYLOAD_BYTES
+        return Load(publishers.deliveries / seconds, metadata, max(sending, key=sending.__getitem__))
+
+    def send(self, sender: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
+        size = metadata_bytes(message)
+        copy = message.copy if isinstance(message, Renamed) else message
+        if isinstance(copy, Copy):
+            size += PAYLOAD_BYTES
+            if copy.origin == sender:
+                self._published.setdefault(sender, {}).setdefault(copy.payload[0], self.queue.now)
+            if copy.payload[0] >= self._warm_up:
+                self._sent[sender] += size * len(destinations)
+                self._copies += len(destinations)
+        elif isinstance(message, Heard):
+            # Under steady load each timer reports all active rows, as the first does here.
+            self._reports.setdefault((sender, destinations[0]), size)
+        else:
+            self._sent[sender] += size // 2  # half of the confirmations belong to the warm-up
+        times = self.links.arrivals(sender, destinations, size, message)
+        self.queue.push_each(times, map(self._arrivals.__getitem__, destinations), sender, message)
+
+
+@lru_cache(1)
+def tree_load(
+    system: str, nodes: int, groups: str, publishers: int, rate: int, mbps: int, f: int, link_ms: int
+) -> Load:
+    """One run. `groups` is `one` or `subtrees`; `rate` is each publisher's messages a second, 0 as fast as it can."""
+    if system not in SYSTEMS or groups not in {"one", "subtrees"}:
+        raise ValueError(f"{system!r} must be one of {', '.join(SYSTEMS)}, and {groups!r} one or subtrees")
+    names = tuple(process_names(nodes))
+    workload = _Publishers(names, publishers, rate, subtrees=groups == "subtrees")
+    network = Network(Constant(link_ms * NS_PER_MS), bits_per_second=mbps * 10**6)
+    return _Metered(stack(SYSTEMS[system], f=f), names, workload, network=network).load(workload, mbps * 10**6 / 8)
+
+
+def aggregated_throughput(
+    system: str, nodes: int, groups: str, publishers: int, rate: int, mbps: int, f: int, link_ms: int
+) -> float:
+    """Deliveries a second, at all nodes together."""
+    return tree_load(system, nodes, groups, publishers, rate, mbps, f, link_ms).deliveries_per_second
+
+
+def individual_throughput(
+    system: str, nodes: int, publishers: int, rate: int, mbps: int, f: int, link_ms: int
+) -> float:
+    """Messages a second of each publisher, to one group of all nodes."""
+    return aggregated_throughput(system, nodes, "one", publishers, rate, mbps, f, link_ms) / (nodes - 1) / publishers
+
+
+def mean_metadata(
+    system: str, nodes: int, groups: str, publishers: int, rate: int, mbps: int, f: int, link_ms: int
+) -> float:
+    """Bytes of metadata for each copy sent, reports and confirmations included."""
+    return tree_load(system, nodes, groups, publishers, rate, mbps, f, link_ms).metadata_bytes
+
+
+def busiest_depth(
+    system: str, nodes: int, groups: str, publishers: int, rate: int, mbps: int, f: int, link_ms: int
+) -> float:
+    """Hops from the root to the node that sends most."""
+    busiest = tree_load(system, nodes, groups, publishers, rate, mbps, f, link_ms).busiest
+    return layout(tuple(process_names(nodes)), 2).paths[busiest].count(".")

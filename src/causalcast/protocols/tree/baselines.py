@@ -1,0 +1,240 @@
+"""The systems that Santos 2019 (section IV.A) compares LoCaMu with, as stacks for the laboratory.
+
+All send along the edges of a fixed tree, as in those experiments, which have no faults. They keep their order also over
+links that reorder. None recovers the messages of a node that crashes.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections import deque
+from functools import partial
+from typing import TYPE_CHECKING, ClassVar, Final
+
+from causalcast.protocols.layers import Dissemination
+from causalcast.protocols.port import WireMessage
+from causalcast.protocols.tree.messages import Copy
+from causalcast.protocols.tree.neighbourhood import FixedTree
+from causalcast.protocols.tree.process import Subscriptions, TreeStack
+from causalcast.protocols.tree.shape import distance, hops_to_scope, layout
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId, Roster
+    from causalcast.protocols.port import BroadcastMessage, Port
+    from causalcast.protocols.tree.messages import Row
+
+
+class WholeTree(FixedTree):
+    """A position in a fixed tree, with the map of all of it."""
+
+    def __init__(self, port: Port, roster: Roster, *, f: int = 1, children: int = 2) -> None:
+        super().__init__(port, roster, f=f, children=children)
+        self.layout = layout(roster.names, children)
+        self.slots = roster.slots
+
+
+class AlongEdges(Dissemination):
+    """A dissemination that passes a message to its other direct neighbours within the topic's scope."""
+
+    def __init__(self, port: Port, tree: WholeTree) -> None:
+        self._port = port
+        self._tree = tree
+        self._edges = {name: at.path for name, at in tree.view.near.items() if distance(tree.view.path, at.path) == 1}
+
+    def _forward(self, sender: ProcessId, copy: Copy) -> int:
+        onwards = [name for name, path in self._edges.items() if name != sender and not hops_to_scope(path, copy.topic)]
+        if onwards:
+            self._port.send(onwards, copy)
+        return len(onwards)
+
+
+class Confirmed(WireMessage, frozen=True, array_like=True, gc=False, tag=96):
+    """All nodes behind the sender have the message of `origin` that is on its way."""
+
+    origin: str
+
+
+class DeltaNeighbourhood(AlongEdges):
+    """FIFO order by one message of a publisher on its way at a time; confirmations flow back along the tree.
+
+    Source: Kazemzadeh and Jacobsen 2011, as Santos 2019 describes it. Cost: a round trip of the tree for each message.
+    """
+
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Copy, Confirmed)
+
+    def __init__(self, port: Port, tree: WholeTree) -> None:
+        super().__init__(port, tree)
+        self._outbox: deque[Copy] = deque()
+        self._open: dict[ProcessId, tuple[ProcessId, int]] = {}
+        """By origin: where its message came from, and how many confirmations are missing."""
+
+    def broadcast(self, message: BroadcastMessage) -> None:
+        assert isinstance(message, Copy)
+        self._outbox.append(message)
+        self._publish()
+
+    def receive(self, sender: ProcessId, message: WireMessage) -> None:
+        if isinstance(message, Copy):
+            self.upward(message)
+            self._expect(message.origin, sender, self._forward(sender, message))
+        elif isinstance(message, Confirmed):
+            upstream, missing = self._open.pop(message.origin)
+            self._expect(message.origin, upstream, missing - 1)
+            self._publish()
+
+    def _expect(self, origin: ProcessId, upstream: ProcessId, missing: int) -> None:
+        if missing:
+            self._open[origin] = (upstream, missing)
+        elif upstream:
+            self._port.send((upstream,), Confirmed(origin))
+
+    def _publish(self) -> None:
+        while self._outbox and self._port.name not in self._open:
+            self._expect(self._port.name, "", self._forward("", self._outbox.popleft()))
+
+
+class HeldBack(AlongEdges):
+    """A dissemination that forwards at once, and delivers when the message's metadata allows it."""
+
+    def __init__(self, port: Port, tree: WholeTree) -> None:
+        super().__init__(port, tree)
+        self._waiting: list[Copy] = []
+        self._counts: dict[Row, int] = {}
+
+    def receive(self, sender: ProcessId, message: WireMessage) -> None:
+        assert isinstance(message, Copy)
+        self._forward(sender, message)
+        self._waiting.append(message)
+        while (ready := next(filter(self._accept, self._waiting), None)) is not None:
+            self._waiting.remove(ready)
+            self.upward(ready)
+
+    @abstractmethod
+    def _accept(self, copy: Copy) -> bool:
+        """Whether `copy` can be delivered now; if so, its metadata is taken in."""
+
+
+class VectorCopy(Copy, frozen=True, array_like=True, gc=False, tag=97):
+    """A message with the entries of all topics' vectors that changed since its origin's last one in its topic."""
+
+    changed: tuple[tuple[tuple[str, str], int], ...]
+
+
+class GroupVectors(HeldBack):
+    """CBCAST with one vector for each topic, compressed to the entries that changed.
+
+    Source: Birman, Schiper and Stephenson 1991, as Santos 2019 describes it. Cost: up to senders times topics entries.
+    """
+
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (VectorCopy,)
+
+    def __init__(self, port: Port, tree: WholeTree) -> None:
+        super().__init__(port, tree)
+        self._last: dict[str, dict[Row, int]] = {}
+
+    def broadcast(self, message: BroadcastMessage) -> None:
+        assert isinstance(message, Copy)
+        last = self._last.get(message.topic, {})
+        changed = tuple((row, count) for row, count in self._counts.items() if last.get(row) != count)
+        self._counts[message.origin, message.topic] = message.counter
+        self._last[message.topic] = dict(self._counts)
+        self._forward("", VectorCopy(message.origin, message.topic, message.counter, message.payload, changed))
+
+    def _accept(self, copy: Copy) -> bool:
+        assert isinstance(copy, VectorCopy)
+        counts, own = self._counts, (copy.origin, copy.topic)
+        news = [(row, count) for row, count in (*copy.changed, (own, copy.counter - 1)) if counts.get(row, 0) < count]
+        if any(not hops_to_scope(self._tree.view.path, topic) for (_, topic), _ in news):
+            return False
+        counts.update(news)
+        counts[own] = copy.counter
+        return True
+
+
+class BarrierCopy(Copy, frozen=True, array_like=True, gc=False, tag=98):
+    """A message with its origin's barriers: earlier messages, each with a bit for the nodes at which it comes first."""
+
+    barriers: tuple[tuple[tuple[str, str], int, bytes], ...]
+
+
+class CausalBarriers(HeldBack):
+    """For every destination, the messages that directly precede the next one there.
+
+    Source: Prakash, Raynal and Singhal 1996, as Santos 2019 describes it. Cost: up to nodes times senders entries,
+    which are held here as a set of bits for each message.
+    """
+
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (BarrierCopy,)
+
+    def __init__(self, port: Port, tree: WholeTree) -> None:
+        super().__init__(port, tree)
+        self._barriers: dict[tuple[Row, int], int] = {}
+        self._scopes: dict[str, int] = {}
+        self._me = 1 << tree.slots[port.name]
+
+    def _destinations(self, topic: str) -> int:
+        if topic not in self._scopes:
+            paths, slots = self._tree.layout.paths, self._tree.slots
+            self._scopes[topic] = sum(1 << slots[name] for name in paths if not hops_to_scope(paths[name], topic))
+        return self._scopes[topic]
+
+    def broadcast(self, message: BroadcastMessage) -> None:
+        assert isinstance(message, Copy)
+        size = len(self._tree.slots) // 8 + 1
+        barriers = tuple((*earlier, nodes.to_bytes(size)) for earlier, nodes in self._barriers.items())
+        copy = BarrierCopy(message.origin, message.topic, message.counter, message.payload, barriers)
+        self._accept(copy)
+        self._forward("", copy)
+
+    def _accept(self, copy: Copy) -> bool:
+        assert isinstance(copy, BarrierCopy)
+        counts, mine = self._counts, self._barriers
+        theirs = [(row, counter, int.from_bytes(nodes)) for row, counter, nodes in copy.barriers]
+        if any(nodes & self._me and counts.get(row, 0) < counter for row, counter, nodes in theirs):
+            return False
+        destinations = self._destinations(copy.topic)
+        for row, counter, nodes in theirs:
+            # Of a message delivered here, this node knows best where it still has to come first.
+            known = mine.pop((row, counter), 0 if counts.get(row, 0) >= counter else nodes)
+            if left := known & nodes & ~destinations:
+                mine[row, counter] = left
+        counts[copy.origin, copy.topic] = copy.counter
+        mine[(copy.origin, copy.topic), copy.counter] = destinations
+        return True
+
+
+laboratory_stack: Final = partial(
+    TreeStack,
+    membership=WholeTree,
+    ordering=Subscriptions,
+    promises=frozenset({"P1", "P3"}),
+    dynamic=False,
+    fifo_links=False,
+    topics=True,
+    source="Santos 2019, section IV.A",
+)
+DELTA_NEIGHBOURHOOD: Final = laboratory_stack(
+    name="delta-neighbourhood",
+    summary="FIFO multicast with one message of each publisher on its way",
+    dissemination=DeltaNeighbourhood,
+    wire_types=DeltaNeighbourhood.wire_types,
+    promises=frozenset({"P1", "fifo"}),
+    message_cost="1 dot; 1 copy and 1 confirmation per node",
+    process_cost="1 entry per message on its way",
+)
+GROUP_VECTORS: Final = laboratory_stack(
+    name="cbcast-groups",
+    summary="CBCAST with a compressed vector for each topic",
+    dissemination=GroupVectors,
+    wire_types=GroupVectors.wire_types,
+    message_cost="1 entry per sender and topic that changed",
+    process_cost="1 entry per sender and topic, for each topic published to",
+)
+CAUSAL_BARRIERS: Final = laboratory_stack(
+    name="causal-barriers",
+    summary="causal multicast by the direct predecessors at every destination",
+    dissemination=CausalBarriers,
+    wire_types=CausalBarriers.wire_types,
+    message_cost="1 entry per destination and direct predecessor",
+    process_cost="as a message",
+)

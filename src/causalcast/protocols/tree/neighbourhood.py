@@ -1,0 +1,236 @@
+"""LoCaMu's membership: the nodes at most f + 1 hops away, suspicions of them, and leaves that come and go.
+
+Source: Santos 2019, sections III.A and III.C; joins and departures are ours.
+
+A leaf joins as its parent's twin: it gets the parent's rows and kept messages, so it can serve others in order from the
+start. The parent names the child to its near nodes before it tells them of any later message, and they drop a message
+only when they know that the parent has it. So they keep all that the child lacks.
+
+Frames of unknown nodes are ignored, so a node that has gone leaves no record. Two nodes greet each other as they learn
+of each other; the later greeting is heard, and opens their exchange.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, ClassVar, Literal
+
+import msgspec
+
+from causalcast.model import InvalidNameError, MembershipChanged, NotAMemberError, UnsupportedByStackError
+from causalcast.protocols.layers import Membership
+from causalcast.protocols.tree.messages import Children, Gone, Join, Place, Welcome
+from causalcast.protocols.tree.shape import distance, layout, parent
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from causalcast.model import ProcessId, Roster
+    from causalcast.protocols.membership.dot_records import Directory
+    from causalcast.protocols.port import Port, WireMessage
+    from causalcast.protocols.tree.locamu import LoCaMu
+
+
+class View(msgspec.Struct, array_like=True):
+    """The state of this layer, all of which survives a crash."""
+
+    path: str
+    near: dict[str, Place]
+    suspects: list[str] = []
+    phase: Literal["joining", "member", "leaving", "gone"] = "member"
+    contact: str = ""
+    """The parent, until its `Welcome` has come."""
+    applicants: list[str] = []
+    """The nodes that asked to join while this one was joining."""
+
+
+class FixedTree(Membership):
+    """A position in a tree that does not change. `f` nodes in a row may be down; for `children` see `Layout`."""
+
+    def __init__(self, port: Port, roster: Roster, *, f: int = 1, children: int = 2) -> None:
+        if f < 1 or children < 1:
+            raise UnsupportedByStackError(f"f={f}, children={children} is no tree that survives: give 1 or more each")
+        self.name = port.name
+        self.group = roster.group
+        self.reach = f + 1
+        self._port = port
+        tree = layout(roster.names or (port.name,), children)
+        near = tree.within(self.name, self.reach)
+        self.view = View(tree.paths[self.name], {name: Place(path) for name, path in near.items()})
+
+    @property
+    def neighbours(self) -> Sequence[ProcessId]:
+        return tuple(self.view.near)
+
+
+class Neighbourhood(FixedTree):
+    """The membership layer; see the module."""
+
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Join, Welcome, Children, Gone)
+    standing: ClassVar[frozenset[str]] = frozenset({"near"})
+
+    above: LoCaMu
+    directory: Directory | None = None
+    """Where nodes are reached; a host with sockets sets it."""
+
+    def join(self, contact: ProcessId) -> None:
+        """Ask to become a child of `contact`. Raises `InvalidNameError` if this node's name says another parent."""
+        if parent(self.name) not in {"", contact}:
+            raise InvalidNameError(f"{self.name!r} joins through its parent {parent(self.name)!r}, not {contact!r}")
+        if not self.view.near:
+            self.view.phase, self.view.contact = "joining", contact
+            self._port.send((contact,), Join())
+
+    def leave(self) -> None:
+        """Leave as soon as this node is a leaf. Raises `NotAMemberError` before its join is complete."""
+        if self.view.phase == "joining":
+            raise NotAMemberError(f"{self.name!r} cannot leave before its join is complete")
+        if self.view.phase == "member":
+            self.view.phase = "leaving"
+            self.changed()
+
+    def leave_now(self) -> None:
+        """Hand over what is kept, and go. An inner node leaves a gap, which counts as a crashed node for ever."""
+        for peer in self._reported:
+            self.above.serve(peer)
+        self._port.send(self._reported, Gone(self.name, evicted=False))
+        self._end(MembershipChanged(left=(self.name,)))
+
+    def departed(self, peer: ProcessId) -> None:
+        """The host has learnt that `peer` has closed for good."""
+        if peer in self.view.near and self.view.phase != "gone":
+            self._remove(Gone(peer, evicted=False))
+
+    def expelled(self, by: ProcessId) -> None:
+        """A node says that this one is evicted."""
+        if by in self.view.near and self.view.phase != "gone":
+            self._end(MembershipChanged(evicted=(self.name,)))
+
+    def evict(self, peer: ProcessId) -> None:
+        """Declare a near node gone for good. Raises `NotAMemberError` for any other."""
+        if peer not in self.view.near:
+            raise NotAMemberError(f"{peer!r} is not within {self.reach} hops of {self.name!r}: evict it at a neighbour")
+        self._remove(Gone(peer, evicted=True))
+
+    def suspect(self, peer: ProcessId) -> None:
+        if peer in self.view.near and peer not in self.view.suspects:
+            self.view.suspects.append(peer)
+            self.changed()
+
+    def trust(self, peer: ProcessId) -> None:
+        if peer in self.view.suspects:
+            self.view.suspects.remove(peer)
+            self.changed()
+
+    def hears(self, sender: ProcessId) -> bool:
+        """Whether frames of `sender` count. Its first shows that it knows this node, and opens the exchange."""
+        if sender not in self.view.near or self.view.phase == "gone":
+            return False
+        if self.above.log.links[sender].shown is None:
+            self._introduce(sender, self.children)
+            self.above.report(sender)
+        return True
+
+    def receive(self, sender: ProcessId, message: WireMessage) -> None:
+        view = self.view
+        match message:
+            case Join() if sender not in view.near:
+                view.applicants.append(sender)
+                self.changed()
+            case Welcome(path, near, rows) if sender == view.contact:
+                view.path, view.contact = path, ""
+                self.above.inherit(rows)
+                self._greet(near)
+            case Children(places) if self.hears(sender):
+                self._greet(places)
+            case Gone(name) if name == self.name:
+                self.expelled(sender)
+            case Gone(name) if name in view.near and self.hears(sender):
+                self._remove(message)
+
+    def changed(self) -> None:
+        """Act on a change of the near nodes: reroute, and complete the joins and the leave that waited for it."""
+        view, links = self.view, self.above.log.links
+        if view.contact or view.phase == "gone":
+            return
+        self.above.reroute()
+        if view.phase == "joining":
+            if not self._reported or any(links[peer].told is None and peer not in view.suspects for peer in view.near):
+                return
+            view.phase = "member"
+            self._port.announce(MembershipChanged(joined=tuple(sorted((self.name, *view.near)))))
+        while view.applicants:
+            self._admit(view.applicants.pop(0))
+        if view.phase == "leaving" and not self.descendants:
+            self.leave_now()
+
+    @property
+    def _reported(self) -> list[ProcessId]:
+        return [peer for peer, link in self.above.log.links.items() if link.told is not None]
+
+    @property
+    def children(self) -> list[ProcessId]:
+        """The nodes one hop below this one."""
+        return [name for name, place in self.view.near.items() if parent(place.path) == self.view.path]
+
+    @property
+    def descendants(self) -> list[ProcessId]:
+        """The near nodes below this one."""
+        return [name for name, place in self.view.near.items() if place.path.startswith(f"{self.view.path}.")]
+
+    def _close_to(self, path: str, names: Iterable[ProcessId]) -> tuple[tuple[ProcessId, Place], ...]:
+        near = self.view.near
+        return tuple(
+            (name, Place(near[name].path, self.directory.where(name) if self.directory else ""))
+            for name in names
+            if 0 < distance(path, near[name].path) <= self.reach
+        )
+
+    def _admit(self, child: ProcessId) -> None:
+        view = self.view
+        path = f"{view.path}.{child.rpartition('.')[2]}"
+        if any(place.path == path for place in view.near.values()):
+            return
+        self._add(child, Place(path))
+        near = ((self.name, Place(view.path)), *self._close_to(path, view.near))
+        self._port.send((child,), Welcome(path, near, self.above.hand_down(child)))
+        for peer, link in self.above.log.links.items():
+            if link.shown is not None:
+                self._introduce(peer, (child,))
+
+    def _introduce(self, peer: ProcessId, children: Iterable[ProcessId]) -> None:
+        if places := self._close_to(self.view.near[peer].path, children):
+            self._port.send((peer,), Children(places))
+
+    def _greet(self, places: Iterable[tuple[ProcessId, Place]]) -> None:
+        for name, place in places:
+            if name != self.name and name not in self.view.near:
+                self._add(name, place)
+                self._port.send((name,), Children())
+
+    def _add(self, name: ProcessId, place: Place) -> None:
+        self.view.near[name] = place
+        if self.directory and place.address:
+            self.directory.learn(name, place.address)
+        self.above.neighbour_up(name)
+        if self.view.phase != "joining":
+            self._port.announce(MembershipChanged(joined=(name,)))
+
+    def _remove(self, gone: Gone) -> None:
+        view, name = self.view, gone.name
+        others = [peer for peer, _ in self._close_to(view.near[name].path, view.near)]
+        self._port.send([*others, name] if gone.evicted else others, gone)
+        self._port.disconnect(name)
+        del view.near[name]
+        view.suspects = [peer for peer in view.suspects if peer != name]
+        self.above.neighbour_down(name)
+        if view.phase != "joining":
+            self._port.announce(MembershipChanged(evicted=(name,)) if gone.evicted else MembershipChanged(left=(name,)))
+        self.changed()
+
+    def _end(self, event: MembershipChanged) -> None:
+        self.view.phase = "gone"
+        self._port.announce(event)
+        self._port.retire()
+
+    def tables(self) -> dict[str, int]:
+        return {"near": len(self.view.near), "applicants": len(self.view.applicants)}

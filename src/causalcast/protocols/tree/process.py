@@ -1,0 +1,183 @@
+"""A node of a tree as its host sees it: topics on top of a dissemination that keeps causal order, and `locamu`."""
+
+from __future__ import annotations
+
+import inspect
+from functools import lru_cache
+from typing import TYPE_CHECKING, ClassVar, Final
+
+import msgspec
+
+from causalcast.model import Message, NotAMemberError, Roster, Subscribed, Tag, TopicError, Unsubscribed
+from causalcast.protocols.ordering import Ordering
+from causalcast.protocols.stack import Stack, StackProcess
+from causalcast.protocols.topics import check_topic
+from causalcast.protocols.tree.locamu import LoCaMu, Log
+from causalcast.protocols.tree.messages import Copy
+from causalcast.protocols.tree.neighbourhood import Neighbourhood, View
+from causalcast.protocols.tree.shape import hops_to_scope
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.model import Event, ProcessId
+    from causalcast.protocols.layers import Dissemination
+    from causalcast.protocols.port import BroadcastMessage, Port, Timer
+    from causalcast.protocols.tree.neighbourhood import FixedTree
+
+
+CACHED_TOPICS: Final = 4096
+
+
+class Subscriptions(Ordering):
+    """Numbers the messages of each topic, and delivers those subscribed to as they come. Tags do not compare.
+
+    All nodes in the scope of a topic carry it, so a subscription is local and complete at once.
+    """
+
+    wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = ()
+
+    def __init__(self, port: Port, tree: FixedTree, dissemination: Dissemination) -> None:
+        self._port = port
+        self._tree = tree
+        self._dissemination = dissemination
+        self.sent: dict[str, int] = {}
+        self.topics = {"": True}
+
+    def start(self) -> None:
+        """Nothing to do."""
+
+    def _check(self, topic: str) -> None:
+        view = self._tree.view
+        if view.phase != "member":
+            raise NotAMemberError(f"{self._port.name!r} is no member now: it is {view.phase}")
+        if topic:
+            check_topic(topic)
+        if hops_to_scope(view.path, topic):
+            raise TopicError(f"{view.path!r} lies outside of {topic!r}: write this node or one above it after the @")
+
+    def broadcast(self, payload: bytes, topic: str = "") -> Tag:
+        """Publish, subscribed or not. Raises `NotAMemberError`, and `TopicError` outside of the topic's scope."""
+        self._check(topic)
+        counter = self.sent[topic] = self.sent.get(topic, 0) + 1
+        copy = Copy(self._port.name, topic, counter, payload)
+        self._dissemination.broadcast(copy)
+        return _tag(copy, self._tree.group)
+
+    def subscribe(self, topic: str) -> None:
+        """Deliver `topic` from now on. Raises as `broadcast` does."""
+        self._check(topic)
+        if topic not in self.topics:
+            self.topics[topic] = True
+            self._port.announce(Subscribed(topic))
+
+    def unsubscribe(self, topic: str) -> None:
+        """Deliver `topic` no longer."""
+        if self.topics.pop(topic, False):
+            self._port.announce(Unsubscribed(topic))
+
+    def receive(self, message: BroadcastMessage) -> None:
+        assert isinstance(message, Copy)
+        if message.topic in self.topics and self._tree.view.phase != "joining":
+            self._port.deliver(Message(message.payload, _tag(message, self._tree.group), message.topic))
+
+    def take(self, event: Event) -> None:
+        """Nothing depends on what was taken."""
+
+    def timer(self, timer: Timer) -> None:
+        """No timers here."""
+
+    def pending(self, origin: ProcessId) -> int:
+        return 0
+
+    @property
+    def unstable(self) -> int:
+        return 0
+
+
+def _tag(copy: Copy, group: str) -> Tag:
+    return Tag(copy.origin, copy.counter, (), (), _roster(copy.topic, group))
+
+
+@lru_cache(CACHED_TOPICS)
+def _roster(topic: str, group: str) -> Roster:
+    return Roster((), topic, group)
+
+
+class TreeProcess(StackProcess):
+    """One node of any stack on a tree."""
+
+    ordering: Subscriptions
+
+    def broadcast(self, payload: bytes, topic: str = "") -> Tag:
+        return self.ordering.broadcast(payload, topic)
+
+    def subscribe(self, topic: str) -> None:
+        self.ordering.subscribe(topic)
+
+    def unsubscribe(self, topic: str) -> None:
+        self.ordering.unsubscribe(topic)
+
+    def preset(self, topic: str, subscribers: Sequence[ProcessId]) -> None:
+        if self.membership.name in subscribers:
+            self.subscribe(topic)
+
+
+class Snapshot(msgspec.Struct, array_like=True):
+    """The stored state of a node of `locamu`."""
+
+    view: View
+    log: Log
+    sent: dict[str, int]
+    topics: dict[str, bool]
+
+
+class LoCaMuProcess(TreeProcess):
+    """One node of `locamu`."""
+
+    membership: Neighbourhood
+    dissemination: LoCaMu
+
+    def snapshot(self) -> bytes:
+        state = Snapshot(self.membership.view, self.dissemination.log, self.ordering.sent, self.ordering.topics)
+        return msgspec.msgpack.encode(state)
+
+    def restore(self, snapshot: bytes) -> None:
+        state = msgspec.msgpack.decode(snapshot, type=Snapshot)
+        self.membership.view = state.view
+        self.ordering.sent, self.ordering.topics = state.sent, state.topics
+        self.dissemination.restore(state.log)
+
+
+class TreeStack(Stack):
+    """A stack whose nodes form a tree."""
+
+    @property
+    def f(self) -> int:
+        """How many nodes in a row may be down."""
+        return int(inspect.signature(self.membership).parameters["f"].default)
+
+    def of_topic(self, port: Port, roster: Roster) -> StackProcess:
+        membership = self.membership(port, roster)
+        dissemination = self.dissemination(port, membership)
+        kind = LoCaMuProcess if isinstance(dissemination, LoCaMu) else TreeProcess
+        return kind(membership, dissemination, self.ordering(port, membership, dissemination))
+
+
+LOCAMU: Final = TreeStack(
+    name="locamu",
+    summary="causal multicast over a tree whose nodes know only the nodes near them",
+    membership=Neighbourhood,
+    dissemination=LoCaMu,
+    ordering=Subscriptions,
+    wire_types=(*LoCaMu.wire_types, *Neighbourhood.wire_types),
+    promises=frozenset({"P1", "P2", "P3"}),
+    dynamic=True,
+    fifo_links=True,
+    topics=True,
+    suspects=True,
+    recovers=True,
+    message_cost="1 dot and its topic; 1 send per node in or near the topic's subtree",
+    process_cost="the messages of about 2 s; 1 row per active sender and near node",
+    source="Santos 2019, section III; identifiers, forgetting and joins are ours",
+)

@@ -1,0 +1,186 @@
+"""LoCaMu as printed, for the laboratory: identifiers that change at every node, safe paths, a dependency matrix.
+
+Source: Santos 2019, algorithm 1, with the corrections in docs/errata.md. A node numbers a message anew for each of its
+*targets*, the near nodes further on. A copy carries the numbers given by the last 2f + 1 nodes of its way, and the
+highest numbers that its sender had seen between any two nodes within 2f + 1 hops of the receiver.
+
+Messages only move away from their origin, so a crash can leave the survivors with different messages: no P2.
+The print leaves out garbage collection, and so does this: a node keeps every message.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
+
+from causalcast.protocols.layers import Dissemination
+from causalcast.protocols.port import WireMessage
+from causalcast.protocols.tree.baselines import WholeTree, laboratory_stack
+from causalcast.protocols.tree.messages import Copy
+from causalcast.protocols.tree.shape import distance, hops_to_scope, on_way
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId
+    from causalcast.protocols.port import BroadcastMessage, Port
+
+Numbers: TypeAlias = dict[str, dict[str, int]]
+"""Sequence numbers by source and target. Rows are shared between messages, and never changed."""
+
+
+class Renamed(WireMessage, frozen=True, array_like=True, gc=False, tag=99):
+    """A message with its identifiers and dependencies. The dot in `copy` is for the judges: no node reads it."""
+
+    copy: Copy
+    identifiers: Numbers
+    dependencies: Numbers
+    hops: int
+    """From the origin to the receiver, counted up to 2f + 1: a shorter way has fewer nodes that could be missing."""
+
+
+@dataclass(slots=True)
+class Forwarded:
+    """An entry of the print's `sent`."""
+
+    message: Renamed
+    sent: dict[ProcessId, int] = field(default_factory=dict)
+    """By target, how many nodes' identifiers it was sent."""
+
+
+class SuspectingTree(WholeTree):
+    """A fixed tree with a failure detector."""
+
+    above: Renaming
+
+    def suspect(self, peer: ProcessId) -> None:
+        if peer in self.view.near and peer not in self.view.suspects:
+            self.view.suspects.append(peer)
+            self.above.start()
+
+    def trust(self, peer: ProcessId) -> None:
+        if peer in self.view.suspects:
+            self.view.suspects.remove(peer)
+            self.above.start()
+
+
+class Renaming(Dissemination):
+    """The dissemination layer; see the module. Cost: O(nodes within 2f + 1 hops) for each copy."""
+
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Renamed,)
+
+    def __init__(self, port: Port, tree: WholeTree) -> None:
+        self._port = port
+        self._tree = tree
+        self._paths = tree.layout.paths
+        self.radius = 2 * tree.reach - 1
+        self._past: Numbers = {}
+        self._known: dict[tuple[ProcessId, ProcessId, int], Forwarded] = {}
+        self._whole: dict[ProcessId, int] = {}
+        """By source, up to which number all that it numbered for this node was processed. Merging can leave gaps."""
+        self._forwarded: list[Forwarded] = []
+        self._buffer: list[tuple[ProcessId, Renamed]] = []
+        self._active: dict[ProcessId, dict[ProcessId, str]] = {}
+        """The active connections, each with the safety neighbourhood of its other end."""
+        self._targets: dict[tuple[ProcessId, str], list[ProcessId]] = {}
+
+    def start(self) -> None:
+        """Work out the active connections, and retransmit what they were not sent."""
+        view, paths = self._tree.view, self._paths
+        live = [peer for peer in view.near if peer not in view.suspects]
+        self._active = {
+            peer: self._tree.layout.within(peer, self.radius)
+            for peer in live
+            if not any(other != peer and on_way(view.path, paths[other], paths[peer]) for other in live)
+        }
+        for entry in self._forwarded:
+            self._transmit(entry)
+
+    def broadcast(self, message: BroadcastMessage) -> None:
+        assert isinstance(message, Copy)
+        self._forward(self._port.name, Renamed(message, {}, {}, 0))
+
+    def receive(self, sender: ProcessId, message: WireMessage) -> None:
+        assert isinstance(message, Renamed)
+        self._buffer.append((sender, message))
+        while (ready := next((each for each in self._buffer if self._in_order(each[1])), None)) is not None:
+            self._buffer.remove(ready)
+            self._process(*ready)
+
+    def _in_order(self, message: Renamed) -> bool:
+        me, whole = self._port.name, self._whole
+        return all(row.get(me, 0) <= whole.get(source, 0) for source, row in message.dependencies.items())
+
+    def _process(self, sender: ProcessId, message: Renamed) -> None:
+        first = next((self._known[key] for key in _keys(message.identifiers) if key in self._known), None)
+        self._raise(message.dependencies)
+        if first is None:
+            self.upward(message.copy)
+            self._forward(sender, message)
+        else:
+            first.message.identifiers.update(message.identifiers)
+            self._note(first)
+
+    def _raise(self, numbers: Numbers) -> None:
+        past = self._past
+        for source, row in numbers.items():
+            mine = past.get(source)
+            if mine is None:
+                past[source] = row
+            elif mine != row:
+                past[source] = mine | {target: number for target, number in row.items() if number > mine.get(target, 0)}
+
+    def _forward(self, sender: ProcessId, message: Renamed) -> None:
+        me, view, topic = self._port.name, self._tree.view, message.copy.topic
+        if (sender, topic) not in self._targets:
+            self._targets[sender, topic] = [
+                peer
+                for peer, place in view.near.items()
+                if on_way(self._paths[sender], view.path, place.path) and not hops_to_scope(place.path, topic)
+            ]
+        counted = self._past.get(me, {})
+        own = {target: counted.get(target, 0) + 1 for target in self._targets[sender, topic]}
+        entry = Forwarded(Renamed(message.copy, message.identifiers | {me: own}, dict(self._past), message.hops))
+        self._forwarded.append(entry)
+        self._note(entry)
+
+    def _note(self, entry: Forwarded) -> None:
+        self._raise(entry.message.identifiers)
+        self._known.update(dict.fromkeys(_keys(entry.message.identifiers), entry))
+        for source in entry.message.identifiers:
+            while (source, self._port.name, number := self._whole.get(source, 0) + 1) in self._known:
+                self._whole[source] = number
+        self._transmit(entry)
+
+    def _transmit(self, entry: Forwarded) -> None:
+        message = entry.message
+        for target, around in self._active.items():
+            if target not in message.identifiers[self._port.name]:
+                continue
+            identifiers = {source: row for source, row in message.identifiers.items() if source in around}
+            hops = min(message.hops + distance(self._tree.view.path, self._paths[target]), self.radius)
+            # Two ways that each skip at most f of the last 2f + 1 nodes share one, whose number shows the duplicate.
+            safe = hops - len(identifiers) < self._tree.reach
+            if safe and entry.sent.get(target) != len(identifiers):
+                entry.sent[target] = len(identifiers)
+                dependencies = {source: row for source, row in message.dependencies.items() if source in around}
+                self._port.send((target,), Renamed(message.copy, identifiers, dependencies, hops))
+
+    def tables(self) -> dict[str, int]:
+        return {"past": sum(map(len, self._past.values())), "sent": len(self._forwarded), "buffer": len(self._buffer)}
+
+
+def _keys(identifiers: Numbers) -> list[tuple[ProcessId, ProcessId, int]]:
+    return [(source, target, number) for source, row in identifiers.items() for target, number in row.items()]
+
+
+RENAMING: Final = laboratory_stack(
+    name="locamu-renaming",
+    summary="LoCaMu as printed: identifiers that change at every node",
+    membership=SuspectingTree,
+    dissemination=Renaming,
+    wire_types=Renaming.wire_types,
+    fifo_links=True,
+    suspects=True,
+    message_cost="1 number per pair of near nodes within 2f + 1 hops",
+    process_cost="as a message, and every message",
+    source="Santos 2019, algorithm 1",
+)

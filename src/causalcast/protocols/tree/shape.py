@@ -1,0 +1,81 @@
+"""The shape of a tree, read from paths: `hq.2.door` is a child of `hq.2`, which is a child of the root `hq`.
+
+Two paths tell their distance and who lies between them, so no node needs a map of the tree.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+from causalcast.model import InvalidNameError
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId
+
+Path: TypeAlias = str
+
+CACHED_PAIRS: Final = 65_536
+
+
+def parent(path: Path) -> Path:
+    """The path one hop nearer to the root; empty for the root."""
+    return path.rpartition(".")[0]
+
+
+@lru_cache(CACHED_PAIRS)
+def distance(one: Path, other: Path) -> int:
+    """The hops between two nodes."""
+    first, second = one.split("."), other.split(".")
+    hops = len(first) + len(second)
+    for step, same in zip(first, second, strict=False):
+        if step != same:
+            break
+        hops -= 2
+    return hops
+
+
+def on_way(start: Path, node: Path, end: Path) -> bool:
+    """Whether the way from `start` to `end`, both included, passes `node`."""
+    return distance(start, node) + distance(node, end) == distance(start, end)
+
+
+@lru_cache(CACHED_PAIRS)
+def hops_to_scope(path: Path, topic: str) -> int:
+    """The hops from a node to the scope of a topic: the subtree at `PATH` for `NAME@PATH`, else the whole tree."""
+    _, at, top = topic.rpartition("@")
+    return 0 if not at or f"{path}.".startswith(f"{top}.") else distance(path, top)
+
+
+class Layout:
+    """A tree that is given whole, as the simulator and the explorer give it.
+
+    Names with dots are their own paths. Names without fill a tree level by level, `children` below each node.
+    Raises `InvalidNameError` unless the names form one tree.
+    """
+
+    def __init__(self, names: tuple[ProcessId, ...], children: int) -> None:
+        self.paths: dict[ProcessId, Path] = {name: name for name in names}
+        if not any("." in name for name in names):
+            for index, name in enumerate(names[1:]):
+                self.paths[name] = f"{self.paths[names[index // children]]}.{name}"
+        self.edges: dict[ProcessId, list[ProcessId]] = {name: [] for name in names}
+        named = {path: name for name, path in self.paths.items()}
+        for path in sorted(named, key=len)[1:]:
+            if parent(path) not in named:
+                raise InvalidNameError(f"{path!r} has no parent in the tree: name the nodes as in hq, hq.1, hq.1.a")
+            self.edges[named[path]].append(named[parent(path)])
+            self.edges[named[parent(path)]].append(named[path])
+
+    def within(self, name: ProcessId, hops: int) -> dict[ProcessId, Path]:
+        """The other nodes at most `hops` away, nearest first. Costs as much as there are of them."""
+        found, ring = {}, [name]
+        while ring and hops:
+            ring = [peer for each in ring for peer in self.edges[each] if peer != name and peer not in found]
+            found.update({peer: self.paths[peer] for peer in ring})
+            hops -= 1
+        return found
+
+
+layout: Final = lru_cache(4)(Layout)
+"""One layout for all nodes of a run."""

@@ -1,0 +1,126 @@
+"""Random trees under random schedules, and causal order between topics as a property."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+
+from causalcast.protocols import stack
+from causalcast.protocols.tree.shape import distance, on_way
+from causalcast.simulation import world as w
+
+
+def across_topics(history):
+    """No process delivers a message after one that it happened before, in whatever topics."""
+    logs = {
+        name: [(row.event, (row.origin, row.topic, row.counter)) for row in log] for name, log in history.logs.items()
+    }
+    past = {
+        message: {each for _, each in log[:index]}
+        for log in logs.values()
+        for index, (kind, message) in enumerate(log)
+        if kind == "broadcast"
+    }
+    for middle, before in past.items():
+        for known in past.values():
+            if middle in known:
+                known |= before  # noqa: PLW2901 - in place
+    for name, log in logs.items():
+        causes = set()
+        for _, message in log:
+            if message in causes:
+                yield name, f"{message} after its effect"
+            causes |= past[message]
+
+
+def topics_of(name):
+    steps = name.split(".")
+    return ["", *(f"t@{'.'.join(steps[:depth])}" for depth in range(2, len(steps) + 1))]
+
+
+class Play:
+    """A random tree with a topic for each subtree; its methods are the steps that a test mixes."""
+
+    def __init__(self, entry, seed, *, joiners=0, fifo=True):
+        self.random = source = random.Random(seed)
+        self.f = source.choice((1, 1, 2))
+        names, reach = ["r"], source.choice((1, 2, 9))
+        size = source.randint(1 if joiners else 3, 7)
+        for number in range(1, size + joiners):
+            names.append(f"{source.choice(names[-reach:])}.{number}")
+        self.world = w.World(stack(entry, f=self.f), names[:size], names[size:])
+        self.fifo = fifo
+        self.speeds = {}
+        self.suspicions = []
+        for name in names[:size]:
+            for topic in topics_of(name)[1:]:
+                self.do(w.Subscribe(name, topic))
+        self.world.settle()
+
+    def do(self, step):
+        with contextlib.suppress(w.ImpossibleStepError):
+            self.world.do(step)
+
+    def anyone(self):
+        return self.random.choice(self.world.roster.names)
+
+    def view(self, name):
+        return self.world.processes[name].membership.view
+
+    def run(self, steps, **weights):
+        for action in self.random.choices([*weights], [*weights.values()], k=steps):
+            getattr(self, action)()
+        return self
+
+    def step(self, kinds=(w.Receive, w.Take, w.Fire)):
+        if steps := [each for each in self.world.enabled(fifo=self.fifo) if isinstance(each, kinds)]:
+            speeds = [self.speeds.setdefault(each, self.random.choice((1, 8, 64))) for each in steps]
+            self.world.do(self.random.choices(steps, speeds)[0])
+        return bool(steps)
+
+    def arrive(self):
+        return self.step((w.Receive, w.Take))
+
+    def say(self):
+        name = self.anyone()
+        self.do(w.Broadcast(name, b"", self.random.choice(topics_of(name))))
+
+    def suspect(self):
+        self.suspicions.append((self.anyone(), self.anyone()))
+        self.do(w.Suspect(*self.suspicions[-1]))
+
+    def trust(self):
+        if self.suspicions:
+            self.do(w.Trust(*self.suspicions.pop(self.random.randrange(len(self.suspicions)))))
+
+    def restart(self):
+        self.do(w.Restart(self.anyone()))
+
+    def join(self):
+        name = self.anyone()
+        self.do(w.Join(name, name.rpartition(".")[0]))
+
+    def leave(self):
+        name = self.anyone()
+        below = [each for each in self.world.roster if each.startswith(f"{name}.")]
+        if not any(each in self.world.absent or self.view(each).phase == "joining" for each in below):
+            self.do(w.Leave(name))
+
+    def crash(self):
+        """For ever and with what it had in flight, unless more than f in a row would be down."""
+        name, nodes = self.anyone(), self.world.roster
+        down = {name, *self.world.crashed}
+        ends = [(one, other) for one in down for other in down if distance(one, other) == self.f]
+        if not any(all(each in down for each in nodes if on_way(one, each, other)) for one, other in ends):
+            self.do(w.Crash(name))
+            for peer in nodes:
+                self.do(w.Lose(name, peer))
+
+    def heal(self):
+        while self.suspicions:
+            self.trust()
+        while self.world.absent:
+            self.join()
+        while self.step():
+            pass
+        return self.world

@@ -1,0 +1,147 @@
+"""Every schedule of small lines of `locamu`, and the schedule that fails when one of its rules is taken out."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+
+import pytest
+
+from causalcast.protocols import stack
+from causalcast.protocols.tree.locamu import LoCaMu
+from causalcast.protocols.tree.process import LOCAMU
+from causalcast.protocols.tree.shape import distance, hops_to_scope, on_way
+from causalcast.simulation.explorer import Case, explore
+from causalcast.simulation.local import Promptness
+from causalcast.simulation.properties import own_tables
+from causalcast.simulation.steps import Broadcast, Join, Leave, Subscribe, Suspect, Trust
+from tests.protocols.tree.test_random import ACROSS
+
+LINE = stack(LOCAMU, children=1)
+SAFETY = frozenset({"P1", "P3"})
+
+
+def line(names, broadcasts, **more):
+    return Case(LINE, tuple(names), broadcasts, fifo=True, prompt=Promptness.ALL, **more)
+
+
+def doubt(by, *of):
+    return {by: (*(Suspect(by, each) for each in of), *(Trust(by, each) for each in of))}
+
+
+def assert_holds(case):
+    outcome = explore(case, limit=20_000_000)
+    assert outcome.found is None
+    assert outcome.exhausted
+
+
+def near_pairs(names):
+    return [(one, other) for one in names for other in names if 0 < abs(ord(one) - ord(other)) <= 2]
+
+
+@pytest.mark.parametrize("names", ["abc", "abcd"])
+def test_any_crash_with_any_suspicion_keeps_order_between_two_timers(names):
+    senders = (1, 0, 1, 0)[: len(names)]
+    for by, of in near_pairs(names):
+        for dead in names:
+            crash = tuple(int(each == dead) for each in names)
+            script = {by: (Suspect(by, of),)} if of == dead else doubt(by, of)
+            assert_holds(line(names, senders, crashes=crash, scripts=script, timers=0, properties=SAFETY))
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(0)
+def test_a_crash_and_a_suspicion_lose_nothing_whenever_timers_come():
+    """CAUSALCAST_TREE_EXHAUST=1 tries every crash with every suspicion."""
+    cases = [(dead, *pair) for dead in "abc" for pair in near_pairs("abc")]
+    for dead, by, of in cases if os.environ.get("CAUSALCAST_TREE_EXHAUST") else [("b", "a", "b")]:
+        crash = tuple(int(each == dead) for each in "abc")
+        assert_holds(line("abc", (1, 0, 0), crashes=crash, scripts=doubt(by, of)))
+
+
+def test_a_leaf_joins_speaks_and_leaves_while_others_speak():
+    script = {"c": (Join("c", "b"), Broadcast("c"), Leave("c"))}
+    assert_holds(line("abc", (1, 0, 0), scripts=script, timers=0, properties=SAFETY | {"P8"}))
+
+
+class NewestFirst(LoCaMu):
+    def _due(self, peer):
+        return super()._due(peer)[::-1]
+
+
+class TakesDuplicates(LoCaMu):
+    def _is_new(self, copy):
+        return True
+
+
+class OnlyOnwards(LoCaMu):
+    def _lacks(self, peer, copy):
+        view = self._around.view
+        origin = view.near.get(copy.origin, view).path
+        return super()._lacks(peer, copy) and on_way(origin, view.path, view.near[peer].path)
+
+
+class NoCatchUp(LoCaMu):
+    def reroute(self):
+        self._direct = self._first_live()
+        for link in self.log.links.values():
+            link.served = self.log.end
+
+
+class KeepsForNeighbours(LoCaMu):
+    def _kept_for(self, topic):
+        view = self._around.view
+        return [peer for peer, place in view.near.items() if distance(view.path, place.path) == 1]
+
+
+class ForgetsRowsEarly(LoCaMu):
+    def _nobody_keeps(self, row):
+        return True
+
+
+class NeverLate(LoCaMu):
+    def _serve_if_late(self, peer):
+        pass
+
+
+class NoTimer(LoCaMu):
+    def _wake(self):
+        pass
+
+
+class WritesLate(LoCaMu):
+    def restore(self, log):
+        log.seen = dict.fromkeys(log.seen, 0)
+        super().restore(log)
+
+
+class NoMargin(LoCaMu):
+    def _carries(self, peer, topic):
+        return not hops_to_scope(self._around.view.near[peer].path, topic)
+
+
+B_SHUNS_C = {"b": (Suspect("b", "c"),)}
+DETOUR = {
+    "b": (Subscribe("b", "t@a.b"),),
+    "c": (Suspect("c", "b"), Broadcast("c", b"1", "t@a.b"), Broadcast("c", b"2"), Trust("c", "b")),
+}
+RULES = {
+    "order": (NewestFirst, "P3", line("ab", (2, 0), scripts=doubt("a", "b"), timers=0)),
+    "duplicates": (TakesDuplicates, "P1", line("abc", (1, 0, 0), scripts=doubt("a", "b"), timers=0)),
+    "back": (OnlyOnwards, "P2", line("abc", (1, 0, 0), scripts={"a": (Suspect("a", "b"),)})),
+    "catch-up": (NoCatchUp, "P2", line("ab", (1, 0), scripts=doubt("a", "b"))),
+    "keep": (KeepsForNeighbours, "P2", line("abc", (1, 0, 0), scripts=B_SHUNS_C)),
+    "rows": (ForgetsRowsEarly, "P1", line("abc", (1, 0, 0), scripts=doubt("a", "b"), timers=1)),
+    "late": (NeverLate, "P2", line("abc", (1, 0, 0), scripts=B_SHUNS_C)),
+    "timer": (NoTimer, "P7", line("ab", (1, 0), sizes=own_tables)),
+    "disk": (WritesLate, "P1", line("abc", (1, 0, 0), scripts=doubt("a", "b"), restarts=1, timers=0)),
+    "margin": (NoMargin, ACROSS, line("abc", 0, scripts=DETOUR, timers=0)),
+}
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_each_rule_is_needed(rule):
+    without, broken, case = RULES[rule]
+    case = replace(case, properties=frozenset({broken}))
+    assert_holds(case)
+    assert explore(replace(case, stack=replace(LINE, dissemination=without))).found.violation.property == broken
