@@ -1,0 +1,43 @@
+"""The replicated cache, run as its docstring says."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.runtime.crowd import port
+
+CACHE = Path(__file__).parents[2] / "examples" / "cache.py"
+
+
+def ask(replica: subprocess.Popen[str], line: str) -> str:
+    print(line, file=replica.stdin, flush=True)
+    return replica.stdout.readline().strip()
+
+
+def test_the_cache_survives_a_kill_and_admits_a_joiner(tmp_path: Path) -> None:
+    at = {name: f"127.0.0.1:{asyncio.run(port())}" for name in "abc"}
+    with ExitStack() as exits:
+
+        def start(name: str) -> subprocess.Popen[str]:
+            command = [sys.executable, CACHE, name, at[name], at["a"], at["b"]]
+            replica = subprocess.Popen(command, cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            exits.enter_context(replica)
+            exits.callback(replica.kill)
+            return replica
+
+        a, b = start("a"), start("b")
+        assert [a.stdout.readline(), b.stdout.readline()] == ["a has 0 keys\n", "b has 0 keys\n"]
+        assert ask(a, "colour red") == "red"
+        a.kill()
+        a.wait()
+        assert ask(b, "size large") == "large"
+        for name in "ac":
+            replica = start(name)
+            assert replica.stdout.readline().startswith(f"{name} has")
+            while (ask(replica, "colour"), ask(replica, "size")) != ("red", "large"):
+                time.sleep(0.05)

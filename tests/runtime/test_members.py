@@ -1,0 +1,232 @@
+"""A group on the defaults outlives its members: one configuration, restarts, silence and votes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import shutil
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+import causalcast
+from causalcast import EvictedError, GroupClosedError, JoinError, MembershipChanged, member_name
+from causalcast.runtime.dynamic_mesh import DynamicMesh
+from causalcast.runtime.frames import LinkError
+from tests.runtime.cluster import run
+from tests.runtime.crowd import Crowd, audited, crowd, host_of, port
+from tests.runtime.test_sessions import until
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+@pytest.fixture
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {
+        "endpoint.HEARTBEAT_S": 0.05,
+        "dynamics.EVICT_AFTER_LEAST_S": 0.1,
+        "presence.SILENCE_S": 0.6,
+        "presence.SEARCH_S": 0.1,
+        "entrance.WELCOME_S": 0.1,
+    }.items():
+        monkeypatch.setattr(f"causalcast.runtime.{name}", value)
+
+
+async def configuration(kind: str, names: str = "abc") -> dict[str, dict[str, Any]]:
+    at = {name: f"127.0.0.1:{await port()}" for name in names}
+    if kind == "join":
+        return {name: {"listen": at[name], "join": list(at.values())} for name in names}
+    return {n: {"listen": at[n], "join": (), "peers": {p: at[p] for p in names if p != n}} for n in names}
+
+
+async def start(members: Crowd, settings: dict[str, dict[str, Any]], names: str) -> None:
+    await asyncio.gather(*(members.join(name, **settings[name]) for name in names))
+
+
+async def one_group(members: Crowd) -> None:
+    """Without anybody's help all agree on the members, and hear each other."""
+    groups = [app.group for app in members.apps.values()]
+    identities = tuple(sorted(group.identity for group in groups))
+    await until(lambda: all(group.members.names == identities for group in groups), 15)
+    await asyncio.gather(*(group.replicated(group.send(b"x"), len(groups)) for group in groups))
+    await members.at_rest()
+
+
+def cut_off(members: Crowd, monkeypatch: pytest.MonkeyPatch, side: str) -> set[str]:
+    """Split the network; clearing the result heals it."""
+    apart, introduced = set(side), DynamicMesh.introduced
+
+    def filtered(mesh: DynamicMesh, connection: Any, hello: Any) -> Any:
+        if (mesh.me.name in apart) != (hello.sender in apart):
+            connection.drop(LinkError("cut"))
+            raise LinkError("cut")
+        return introduced(mesh, connection, hello)
+
+    monkeypatch.setattr(DynamicMesh, "introduced", filtered)
+    for name in side:
+        for link, connection in list(host_of(members.apps[name].group).mesh._connections.items()):
+            if link.peer not in apart:
+                connection.drop(LinkError("cut"))
+    return apart
+
+
+@pytest.mark.parametrize("kind", ["join", "peers"])
+@pytest.mark.parametrize("end", ["leave", "kill"])
+def test_a_deploy_replaces_every_member_and_keeps_the_group(
+    tmp_path: Path, kind: str, end: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def main() -> None:
+        settings = await configuration(kind)
+        async with crowd("", trace=tmp_path) as members:
+            await start(members, settings, "cab")
+            await one_group(members)
+            group_id, used = members.apps["a"].group.id, set("abc")
+            for name in "abca":
+                await getattr(members, end)(name)
+                await start(members, settings, name)
+                await one_group(members)
+                group = members.apps[name].group
+                assert (group.id, member_name(group.identity)) == (group_id, name)
+                assert group.identity not in used
+                used.add(group.identity)
+
+    run(main(), 60)
+    audited(tmp_path)
+    if end == "leave":
+        assert [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING] == []
+
+
+@pytest.mark.usefixtures("quick")
+@pytest.mark.parametrize("kind", ["join", "peers"])
+def test_two_of_three_that_lost_everything_join_the_third(kind: str) -> None:
+    async def main() -> None:
+        settings = await configuration(kind)
+        async with crowd("") as members:
+            await start(members, settings, "abc")
+            await one_group(members)
+            await members.kill("a")
+            await members.kill("b")
+            await start(members, settings, "ab")
+            await one_group(members)
+
+    run(main())
+
+
+def test_replicas_wait_for_the_whole_list_until_they_are_told_to_found() -> None:
+    async def main() -> None:
+        settings = await configuration("join")
+        a, b = (causalcast.open(name, **settings[name]) for name in "ab")
+        entering = [asyncio.create_task(group.__aenter__()) for group in (a, b)]
+        await asyncio.sleep(0)
+        await until(lambda: settings["c"]["listen"] in b.status().waiting)
+        assert a.status().phase == "joining"
+        await a.close()
+        with pytest.raises(GroupClosedError):
+            await entering[0]
+        b.found()
+        await entering[1]
+        async with causalcast.open("a", **settings["a"]) as a:
+            assert a.members.names == ("a", "b")
+        await b.close()
+
+    run(main())
+
+
+@pytest.mark.usefixtures("quick")
+def test_a_second_group_of_one_name_is_reported_and_never_merged() -> None:
+    async def main() -> None:
+        async with crowd("ab") as members:
+            address = members.apps["a"].group.address
+            await members.kill("a")
+            groups = [(await members.join("a", listen=address, join=())).group, members.apps["b"].group]
+            await until(lambda: all("another group of the same name" in each.status().conflict for each in groups))
+            assert not any(each.evicted or each.status().connected for each in groups)
+            with pytest.raises(JoinError, match="there are two groups"):
+                await members.join("c", join=[each.address for each in groups])
+
+    run(main())
+
+
+@pytest.mark.usefixtures("quick")
+def test_the_majority_evicts_the_minority_which_is_told_when_they_meet(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        async with crowd("abc", grace_period=1.0) as members:
+            await one_group(members)
+            apart = cut_off(members, monkeypatch, "a")
+            alone = members.apps.pop("a")
+            await one_group(members)
+            await until(lambda: set(alone.group.status().silent) == {"b", "c"})
+            assert alone.group.members.names == ("a", "b", "c")
+            assert MembershipChanged(silent=("a",)) in members.apps["b"].news
+            apart.clear()
+            await alone.finished()
+            assert alone.eviction is not None
+
+    run(main())
+
+
+@pytest.mark.usefixtures("quick")
+@pytest.mark.parametrize("halves", [True, False], ids=["two halves", "one with a journal"])
+def test_without_a_majority_or_with_a_journal_the_silent_stay_members(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, halves: bool
+) -> None:
+    async def main() -> None:
+        async with crowd("abcd", journals=None if halves else tmp_path, grace_period=1.0) as members:
+            await one_group(members)
+            apart = cut_off(members, monkeypatch, "ab" if halves else "a")
+            d = members.apps["d"]
+            await until(lambda: d.group.status().silent.get("a", 0) > 1.5)
+            apart.clear()
+            await d.until(lambda _: any("a" in news.back for news in d.news))
+            await one_group(members)
+
+    run(main())
+
+
+@pytest.mark.usefixtures("quick")
+def test_members_with_journals_find_each_other_when_all_addresses_have_changed(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with crowd("abc", journals=tmp_path) as members:
+            await one_group(members)
+            for name in "abc":
+                await members.kill(name)
+            await start(members, await configuration("join"), "abc")
+            await one_group(members)
+            assert members.apps["a"].group.members.names == ("a", "b", "c")
+
+    run(main())
+
+
+@pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
+def test_a_restored_journal_is_found_out_even_after_it_has_sent_as_much_again(tmp_path: Path, stack: str) -> None:
+    async def main() -> None:
+        settings = await configuration("peers", "ab")
+
+        def member(name: str, journal: str) -> causalcast.Group:
+            return causalcast.open(name, stack=stack, journal=tmp_path / journal, **settings[name])
+
+        async with member("b", "b") as b:
+            for count in (2, 4):
+                async with member("a", "a") as a:
+                    a.send(b"x")
+                    await until(lambda count=count: b.untaken == count)
+                if count == 2:
+                    shutil.copy(tmp_path / "a", tmp_path / "backup")
+        async with member("a", "backup") as a:
+            a.send(b"under a number that is used")
+            async with member("b", "b") as b:
+                with pytest.raises(EvictedError, match="the journal of a is older"):
+                    _ = [event async for event in a]
+                assert not b.evicted
+
+    run(main())
+
+
+def test_a_journal_of_the_former_default_goes_on_with_its_stack(tmp_path: Path) -> None:
+    async def main() -> None:
+        for counter, stack in enumerate(("tcb", None), 1):
+            async with causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "j", stack=stack) as group:
+                assert (group.status().stack, group.send(b"x").counter) == ("tcb", counter)
+
+    run(main())

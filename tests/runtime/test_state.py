@@ -1,0 +1,272 @@
+"""`apply` and `state`: atomic in the journal, exact at joiners."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import TYPE_CHECKING, Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import causalcast
+from causalcast import ApplyError, EvictedError, JoinError, JournalError, Lost, NoRoomError, Stable, State
+from causalcast.runtime import admission
+from causalcast.runtime.state import Cut, Table
+from tests.runtime.cluster import run
+from tests.runtime.crowd import Crowd, audited, host_of
+from tests.runtime.test_sessions import until
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Iterator
+    from pathlib import Path
+
+    from causalcast import Event, Group, Message
+
+
+class Counters:
+    """Members that count how often each payload was applied."""
+
+    def __init__(self, exits: AsyncExitStack, folder: Path | None) -> None:
+        self._exits = exits
+        self._crowd = Crowd(exits, {"trace": folder and folder / "trace"}, folder)
+        self.kill = self._crowd.drop
+
+    async def open(self, name: str, *contacts: Group, **options: Any) -> Group:
+        def apply(message: Message) -> None:
+            key = message.payload.decode()
+            group.state[key] = b"%d" % (int(group.state.get(key, b"0")) + 1)
+            if key == f"poison for {name}":
+                raise ValueError("no such thing")
+
+        group = self._crowd.member(name, **{"join": [each.address for each in contacts], "apply": apply, **options})
+        return await self._exits.enter_async_context(group)
+
+
+@asynccontextmanager
+async def counters(folder: Path | None = None) -> AsyncIterator[Counters]:
+    async with AsyncExitStack() as exits:
+        yield Counters(exits, folder)
+
+
+WRITES = st.lists(st.tuples(st.sampled_from("abcdefgh"), st.none() | st.binary(max_size=2), st.booleans()))
+
+
+@given(WRITES, WRITES)
+def test_a_cut_is_the_state_of_its_moment_and_the_changes_lead_to_the_present(before: Any, during: Any) -> None:
+    table, model = Table(), {}
+    table.on_change = lambda: None
+    state = State(table)
+
+    def write(key: str, value: bytes | None) -> None:
+        for mapping in (state, model):
+            mapping.pop(key, None) if value is None else mapping.update({key: value})
+
+    for key, value, _ in before:
+        write(key, value)
+    expected, rows, read = dict(model), iter(Cut(table)), []
+    for key, value, reads in during:
+        write(key, value)
+        if reads and (row := next(rows, None)):
+            read.append(row)
+    assert sorted([*read, *rows]) == sorted(expected.items())
+    copy = Table()
+    copy.load(table.drain().items())
+    assert dict(state) == dict(State(copy)) == model
+
+
+def test_a_state_refuses_what_no_journal_could_hold() -> None:
+    state: Any = State(Table())
+    for key, value, error in ((1, b"", TypeError), ("a", "text", TypeError), ("\ud800", b"", ValueError)):
+        with pytest.raises(error):
+            state[key] = value
+    assert not state
+
+
+@pytest.mark.parametrize("killed", [False, True])
+def test_the_state_comes_back_without_apply_being_called_again(tmp_path: Path, killed: bool) -> None:
+    async def main() -> None:
+        async with counters(tmp_path) as members:
+            a = await members.open("a")
+            a.state["gone"] = a.state["odd \0 ÿ"] = b""
+            a.send(b"early")
+            b = await members.open("b", a)
+            del b.state["gone"]
+            await b.replicated(b.send(b"own"), 2)
+            members.kill(b) if killed else await b.close()
+            a.send(b"missed")
+            b = await members.open("b", a)
+            await until(lambda: "missed" in b.state)
+            assert b.identity == "b"
+            assert dict(b.state) == {"odd \0 ÿ": b"", "early": b"1", "own": b"1", "missed": b"1"}
+            await b.close()
+            with pytest.raises(JournalError, match="was written with apply="):
+                await members.open("b", a, apply=None)
+
+    run(main())
+
+
+def test_joiners_get_an_exact_state_from_a_contact_that_never_rests(tmp_path: Path) -> None:
+    async def main() -> None:
+        stop = asyncio.Event()
+
+        async def speak(group: Group) -> None:
+            while not stop.is_set():
+                await asyncio.wait_for(group.broadcast(group.name.encode()), 5)
+
+        async with counters(tmp_path) as members:
+            a = await members.open("a")
+            a.state.update({"large": bytes(range(256)) * 5_000, **{f"k{n}": b"v" for n in range(5_000)}})
+            b = await members.open("b", a)
+            tasks = [asyncio.create_task(speak(each)) for each in (a, b)]
+            groups = [a, b, *[await members.open(name, a) for name in "cde"]]
+            stop.set()
+            await asyncio.wait(tasks)
+            await until(lambda: not any(each.untaken + sum(each.status().tables.values()) for each in groups), 20)
+            assert int(a.state["b"]) == b.status().broadcasts > 0
+            assert all(each.state == a.state for each in groups)
+            assert not host_of(a).table.cuts
+
+    run(main(), 60)
+    audited(tmp_path / "trace")
+
+
+def test_a_joiner_whose_contact_dies_amid_the_state_takes_it_from_another(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        async with counters(tmp_path) as members:
+            a = await members.open("a")
+            a.state.update({f"k{n}": bytes(100_000) for n in range(20)})
+            b = await members.open("b", a)
+            chunks = admission._chunks
+
+            def dying(cut: Cut) -> Iterator[Any]:
+                monkeypatch.setattr(admission, "_chunks", chunks)
+                yield next(chunks(cut))
+                members.kill(a)
+
+            monkeypatch.setattr(admission, "_chunks", dying)
+            monkeypatch.setattr("causalcast.runtime.entrance.WELCOME_S", 0.1)
+            assert (await members.open("c", a, b)).state == b.state
+            assert a.status().phase == "closed"
+
+    run(main())
+
+
+def test_flush_completes_a_batch_before_a_message_is_taken_or_the_state_is_cut() -> None:
+    async def main() -> None:
+        batch: list[bytes] = []
+        tags = []
+
+        def flush() -> None:
+            while batch:
+                tags.append(a.send(batch.pop()))
+
+        async with counters() as members:
+            events: list[Event] = []
+            a = await members.open("a", flush=flush, observe=events.append)
+            batch.append(b"before the join")
+            b = await members.open("b", a)
+            assert "before the join" in b.state
+            await until(lambda: Stable(tags[0]) in events)
+            batch.append(b"carried out")
+            theirs = b.send(b"theirs", applied=True)
+            await until(lambda: "theirs" in a.state)
+            assert tags[1].concurrent_with(theirs)
+            assert "theirs" not in b.state
+
+    run(main())
+
+
+def test_a_callback_that_raises_stops_the_member_and_leaves_nothing_half_done(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with counters(tmp_path) as members:
+            a = await members.open("a")
+            b = await members.open("b", a)
+            with pytest.raises(ApplyError, match="no such thing"):
+                b.send(b"poison for b")
+            assert b.status().phase == "failed"
+            await b.close()
+            b = await members.open("b", a)
+            await b.replicated(b.send(b"well"), 2)
+            assert dict(a.state) == dict(b.state) == {"well": b"1"}
+            a.send(b"poison for b")
+            with pytest.raises(ApplyError):
+                _ = [event async for event in b]
+            await b.close()
+            again: list[Message] = []
+            b = await members.open("b", a, apply=again.append)
+            await until(lambda: bool(again))
+            assert [each.payload for each in again] == [b"poison for b"]
+            assert dict(b.state) == {"well": b"1"}
+
+    run(main())
+
+
+def test_joiners_that_cannot_use_the_state_stay_out(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with counters(tmp_path) as members:
+            a = await members.open("a")
+            with pytest.raises(JoinError, match="open this member with apply="):
+                await members.open("b", a, apply=None)
+            with pytest.raises(ApplyError, match="c cannot load the state"):
+                await members.open("c", a, load=lambda: 1 / 0)
+            await until(lambda: a.members.names == ("a",))
+            sender = await members.open("d", a, apply=None, send_only=True)
+            await a.replicated(a.send(b"discarded there"), 2)
+            with pytest.raises(JoinError, match="d has no state to give"):
+                await members.open("e", sender)
+
+    run(main())
+
+
+def test_an_evicted_member_comes_back_with_the_state_and_learns_what_was_lost(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with counters(tmp_path) as members:
+            a = await members.open("a")
+            b = await members.open("b", a)
+            b.send(b"arrived")
+            while "arrived" not in a.state:
+                await asyncio.sleep(0)
+            a.evict("b")
+            lost = b.send(b"too late", "news")
+            with pytest.raises(EvictedError) as raised:
+                _ = [event async for event in b]
+            assert raised.value.unconfirmed[-1].payload == b"too late"
+            await b.close()
+            events: list[Event] = []
+            b = await members.open("b", a, observe=events.append)
+            await until(lambda: any(isinstance(event, Lost) for event in events))
+            assert [event for event in events if isinstance(event, Lost)] == [Lost(lost.dot, b"too late", "news")]
+            assert dict(b.state) == {"arrived": b"1"}
+            # Evicted while it is away, it does not even begin with its old state.
+            await b.close()
+            a.evict("b")
+            a.send(b"meanwhile")
+            assert (await members.open("b", a)).state == a.state
+
+    run(main())
+
+
+def test_send_says_that_there_is_no_room_and_who_would_make_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("causalcast.runtime.host.UNSTABLE_MESSAGES", 3)
+
+    async def main() -> None:
+        async with counters() as members:
+            a = await members.open("a")
+            await members.open("b", a)
+            while a.has_room:
+                a.send(b"x")
+            with pytest.raises(NoRoomError, match="b must take them"):
+                a.send(b"x")
+            await a.wait_for_room()
+            assert a.send(b"x").counter == int(a.state["x"]) == 4
+
+    run(main())
+
+
+def test_apply_must_not_be_a_coroutine_function() -> None:
+    with pytest.raises(TypeError, match="apply is a plain function"):
+        causalcast.open("a", listen=":0", apply=asyncio.sleep)
