@@ -230,3 +230,18 @@ def test_a_journal_of_the_former_default_goes_on_with_its_stack(tmp_path: Path) 
                 assert (group.status().stack, group.send(b"x").counter) == ("tcb", counter)
 
     run(main())
+
+
+def test_a_founder_that_starts_while_another_closes_gets_its_messages(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("causalcast.runtime.group.LINGER_S", 20)
+
+    async def main() -> None:
+        settings = await configuration("peers", "ab")
+        async with causalcast.open("a", **settings["a"]) as a:
+            a.send(b"last words")
+            closing = asyncio.create_task(a.close())
+            async with causalcast.open("b", **settings["b"]) as b:
+                assert (await anext(b)).message.payload == b"last words"
+                await closing
+
+    run(main())

@@ -130,9 +130,14 @@ class Admission:
     def _answer(self, visit: Visit, question: Question) -> Answer:
         host, hello = self._host, visit.hello
         mesh, membership, me = host.mesh, host.membership, host.mesh.me
-        if not host.is_member:
-            return Answer(me.name, me.incarnation, "busy" if host.life.identity or host.life.begun else "seeking")
         name = question.name
+        expects = (
+            membership.accepts(name) and not mesh.book.incarnation(name) and not membership.ordering.delivered[name]
+        ) and name not in membership.gone
+        if not host.is_member:
+            # A founder that is leaving still waits to hand its messages to one that starts late.
+            begun = host.life.identity or host.life.begun
+            return Answer(me.name, me.incarnation, "busy" if begun else "seeking", expects=expects)
         present = membership.present()
         holders = [
             each
@@ -161,7 +166,7 @@ class Admission:
             group_id=me.roster,
             state=host.dynamics.gives,
             knows=any(_holds(each, name) for each in known),
-            expects=name in holders and not mesh.book.incarnation(name) and not membership.ordering.delivered[name],
+            expects=expects,
             namesake=min(heard, default=None),
             excluded=visit.peer in mesh.gone
             or visit.peer in membership.gone
