@@ -1,4 +1,4 @@
-"""Traces for the audit's benchmark: causally ordered runs of several shapes, all of which pass."""
+"""Traces for the audit's benchmark: runs of several shapes."""
 
 from __future__ import annotations
 
@@ -274,3 +274,28 @@ def write_hub(folder: Path, processes: int, events: int) -> int:
         )
         pq.write_table(table, folder / f"{name}.parquet", compression="zstd")
     return 2 * processes * (each + 1)
+
+
+def write_relay(folder: Path, senders: int, each: int) -> None:
+    """Write a run with few rows and a large clock, and some deliveries in the wrong order.
+
+    One sender after the other joins, delivers the messages of the one before it, broadcasts `each` and leaves; every
+    hundredth has two the wrong way round. An observer delivers all, one of them before its cause.
+    """
+    names = [f"p{sender:05d}" for sender in range(senders)]
+
+    def write(process: str, events: list[str], messages: NDArray[np.int64]) -> None:
+        columns = {"process": [process] * len(events), "seq": np.arange(1, len(events) + 1), "event": events}
+        dots = {"origin": _words(messages // each, names), "counter": messages % each + 1}
+        pq.write_table(pa.table(columns | dots), folder / f"{process}.parquet", compression="zstd")
+
+    for sender, name in enumerate(names):
+        messages = np.arange(max(sender - 1, 0) * each, (sender + 1) * each)
+        if sender % 100 == 1:
+            messages[[0, 1]] = messages[[1, 0]]
+        write(
+            name, ["join", *["deliver"] * (messages.size - each), *["broadcast"] * each, "leave"], np.pad(messages, 1)
+        )
+    messages, middle = np.arange(senders * each), senders // 2 * each
+    messages[[middle - 1, middle]] = middle, middle - 1
+    write("observer", ["deliver"] * messages.size, messages)

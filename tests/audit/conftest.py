@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 from typing import TYPE_CHECKING
+from unittest import mock
 
 import pytest
 
@@ -16,7 +19,10 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="session")
 def spark() -> Iterator[SparkSession]:
-    with spark_session("local[1]") as session:
+    with contextlib.ExitStack() as stack:
+        # Left-overs of other installations must not matter in local mode.
+        with mock.patch.dict(os.environ, SPARK_HOME="/nowhere", SPARK_REMOTE="sc://127.0.0.1:1", PYSPARK_PYTHON="none"):
+            session = stack.enter_context(spark_session("local[1]"))
         session.conf.set("spark.sql.shuffle.partitions", "1")
         session.conf.set("spark.sql.adaptive.enabled", "false")
         yield session

@@ -1,0 +1,49 @@
+"""A clock in blocks is the clock in one piece, and leads to the same result, where logs contradict each other too."""
+
+from __future__ import annotations
+
+import os
+import random
+from typing import TYPE_CHECKING
+
+import numpy as np
+import pytest
+
+from causalcast.audit.causality import blocks, clock
+from causalcast.audit.engine import depot
+from causalcast.audit.engine.base import LocalEngine
+from causalcast.audit.logs.bundles import bundle
+from causalcast.audit.reading.quarantine import NO_BAD_ROWS
+from causalcast.audit.stages import judge
+from tests.audit.local import table
+from tests.audit.test_agreement import history, spoil
+from tests.audit.test_together import trace
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+@pytest.mark.soak
+def test_blocks_of_any_width_give_the_same_clock_and_result(tmp_path: Path) -> None:
+    cycles = 0
+    for seed in range(int(os.environ.get("CAUSALCAST_BLOCK_SEEDS", "120"))):
+        rng = random.Random(seed)
+        rows, crashed = rng.choice((trace, history))(seed)
+        rows = spoil(rng, spoil(rng, rows)) if seed % 2 else rows
+        whole = judge(bundle(table(rows)), crashed=crashed)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(clock, "MANY_ORIGINS", 1)
+            patch.setattr(depot, "SMALL", 0)
+            patch.setattr(blocks, "LARGE", 0)
+            patch.setattr(blocks, "BLOCK", rng.randint(1, 40))
+            patch.setattr(blocks, "SPARSE", rng.choice((0, 8)))
+            spread = judge(bundle(table(rows)), LocalEngine(folder=rng.choice((None, tmp_path))), crashed=crashed)
+
+        for name, topic in spread.known.clock.topics.items():
+            if topic.messages:
+                assert isinstance(topic.past, blocks.BlockedPast)
+                assert np.array_equal(topic.past[:], whole.known.clock.topics[name].past), seed
+        one, other = (j.result(j.collect(j.known.findings), NO_BAD_ROWS, frozenset(), ()) for j in (whole, spread))
+        assert one == other, seed
+        cycles += any("contradict" in finding.detail for finding in one.findings)
+    assert cycles >= 5

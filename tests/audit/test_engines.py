@@ -1,0 +1,129 @@
+"""Both engines give the same results and write the same files; Spark is used as its users have it."""
+
+from __future__ import annotations
+
+import json
+import os
+import runpy
+import shutil
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from causalcast.audit import EnvironmentUnusable, InputUnusable, audit_in_session, intake, run_audit
+from causalcast.audit.carried import check
+from causalcast.audit.engine import progress, session
+from causalcast.audit.engine.base import LocalEngine
+from causalcast.trace.importers import ClockedEvent, write_import
+from tests.audit.foreign_traces import write_jsonl
+from tests.audit.test_agreement import marked
+from tests.audit.test_together import trace
+from tests.audit.test_trouble import PAIR
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+
+@pytest.mark.parametrize("shared", [True, False])
+def test_both_engines_write_the_same_files_on_random_histories(
+    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: bool
+) -> None:
+    """Sixty histories are one trace, each with names and topics of its own, beside a bad line and carried clocks."""
+    folder, rows, crashed = tmp_path / "trace", [], []
+    write_import([ClockedEvent(name, "log", 1, {name: 1, "z": 2}) for name in "xyz"], folder)
+    for seed in range(60 * shared, 60 * shared + 60):
+        some, fallen = marked(f"{seed}/", *trace(seed))
+        rows += [row | {"topic": f"{seed} {row.get('topic')}"} for row in some]
+        crashed += fallen
+    for part in range(3):
+        write_jsonl(rows[part::3], folder / f"{part}.jsonl")
+    write_jsonl([*PAIR, {"seq": 1}], folder / "bad.jsonl")
+    here = run_audit(folder, out=tmp_path / "local", report=True, engine="local", crashed=crashed)
+    monkeypatch.setattr(intake, "BYTES_PER_TASK", 1)
+    monkeypatch.setattr(intake, "_LEAST_ROWS", 1)
+    steps: list[str] = []
+
+    def note(step: str) -> None:
+        steps.append(step)
+        if not shared and step.startswith("Waiting"):
+            shutil.rmtree(tmp_path / "spark" / ".state", ignore_errors=True)  # as for executors on other machines
+
+    assert run_audit(folder, out=tmp_path / "spark", report=True, crashed=crashed, progress=note) == here
+
+    assert len(here.counts) >= 8
+    one, other = ({f.name: f.read_bytes() for f in (tmp_path / out).glob("[!.]*")} for out in ("local", "spark"))
+    assert (one, len(one)) == (other, 7)
+    assert steps[:2] == ["Starting Spark", "Waiting for Spark's executors"]
+    assert any("without a shared folder" in step for step in steps) != shared
+
+
+def test_carried_clocks_say_the_same_however_their_file_is_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    events = [ClockedEvent(name, "log", i, {"z": 3, name: i}) for name in "xyz" for i in (1, 2, 4)]
+    write_import(events, tmp_path)
+    whole = run_audit(tmp_path, engine="local")
+    for size in (7, len((tmp_path / "clocks.import").read_bytes().splitlines(keepends=True)[0]), 200):
+        monkeypatch.setattr(check, "BYTES_PER_TASK", size)
+        found = run_audit(tmp_path, engine="local")
+        assert (found.events, found.counts) == (9, whole.counts)
+
+
+def test_an_audit_from_another_thread_leaves_the_session_alone(spark: SparkSession) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(run_audit, PAIR).result().verdict == "pass"
+
+    assert spark.sparkContext.range(3).count() == 3
+
+
+def test_the_example_audits_a_dataframe(spark: SparkSession, capsys: pytest.CaptureFixture[str]) -> None:
+    settings = spark.conf.getAll
+
+    runpy.run_path(str(Path(__file__).parents[2] / "examples" / "audit" / "in_spark.py"), run_name="__main__")
+
+    assert "|causal-order|tokyo|london:1|paris:1|" in capsys.readouterr().out.replace(" ", "")
+    assert spark.conf.getAll == settings
+    assert audit_in_session(spark, PAIR).findings.collect() == []
+
+
+def test_spark_connect_is_refused_by_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    remote = type("SparkSession", (), {"__module__": "pyspark.sql.connect.session"})()
+    with pytest.raises(EnvironmentUnusable, match="Spark Connect"):
+        audit_in_session(remote, PAIR)
+    monkeypatch.setenv("SPARK_CONNECT_MODE_ENABLED", "1")  # as a session of Spark Connect does
+    with pytest.raises(EnvironmentUnusable, match="Spark Connect"):
+        run_audit(PAIR)
+
+
+def test_the_configuration_in_spark_home_counts_on_a_cluster_only(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "conf").mkdir()
+    monkeypatch.setenv("SPARK_HOME", str(tmp_path))
+    monkeypatch.delenv("SPARK_CONF_DIR", raising=False)
+    users = {"SPARK_HOME", "SPARK_CONF_DIR", "PYSPARK_PYTHON"}
+
+    assert users.isdisjoint(session._environment(False, tmp_path))
+    assert users.issubset(session._environment(True, tmp_path))
+
+
+def test_the_local_engine_needs_neither_java_nor_pyspark(tmp_path: Path) -> None:
+    script = "import sys; sys.modules['pyspark'] = sys.modules['py4j'] = None; from causalcast.cli import main; main()"
+    command = ["audit", str(write_jsonl(PAIR, tmp_path / "t.jsonl")), "--engine", "local", "--json"]
+
+    answer = subprocess.check_output([sys.executable, "-c", script, *command], env=os.environ | {"PATH": ""})
+
+    assert json.loads(answer)["verdict"] == "pass"
+    with pytest.raises(InputUnusable, match="the local engine has no master"):
+        run_audit(PAIR, engine="local", master="yarn")
+
+
+def test_a_step_that_lasts_has_figures(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(progress, "PERIOD", 0.01)
+    told = threading.Event()
+    engine = LocalEngine(lambda step: told.set() if step == "Waiting: 1 of 2 tasks" else None)
+
+    assert engine.run("Waiting", lambda seconds: [told.wait(seconds)], [0, 60]).results == [False, True]
