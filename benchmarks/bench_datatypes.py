@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 OPERATIONS = 100_000
 BETWEEN_STABLE = 5000
 """Operations between two rounds of stability."""
-ROUNDS = 3
 ROSTER = Roster(["paris", "tokyo"])
 
 
@@ -32,6 +31,7 @@ class Ours:
     """A writer and a reader."""
 
     name = "causalcast"
+    rounds = 3
 
     def __init__(self) -> None:
         self.messages: list[bytes] = []
@@ -70,6 +70,7 @@ class Ours:
 
 class Theirs:
     name = "pycrdt"
+    rounds = 1  # one takes many seconds
 
     def __init__(self) -> None:
         self.messages: list[bytes] = []
@@ -138,7 +139,7 @@ def once(pair: Any, operation: Callable[[Any], None], arguments: list[Any], batc
 
 
 def timed(name: str, library: Any, operation: Callable[[Any], Any], arguments: list[Any], batch: int) -> Case:
-    rounds = [once(pair, operation(pair), arguments, batch) for pair in (library() for _ in range(ROUNDS))]
+    rounds = [once(pair, operation(pair), arguments, batch) for pair in (library() for _ in range(library.rounds))]
     local, remote = map(min, zip(*rounds, strict=True))
     return Case(f"{name}, {batch} a batch: {library.name}", {"writer_us": local, "other_member_us": remote})
 

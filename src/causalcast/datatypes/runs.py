@@ -54,12 +54,13 @@ class Node:
 class Runs:
     """A ring of runs through the empty `head`, under a counted B-tree."""
 
-    __slots__ = ("head", "pages", "root")
+    __slots__ = ("_finger", "_finger_at", "head", "pages", "root")
 
     def __init__(self) -> None:
         self.head = Run("", 0, 1, None, 0)
         self.head.next = self.head.previous = self.head
         self.root = Node([self.head], None)
+        self._finger, self._finger_at = self.root, 0  # the node used last and its position: edits come in clusters
         self.pages: dict[tuple[str, int], list[Run]] = {("", 0): [self.head]}
 
     def __iter__(self) -> Iterator[Run]:
@@ -70,14 +71,18 @@ class Runs:
 
     def at(self, index: int) -> tuple[Run, int]:
         """The run of the visible element at `index`, which must exist, and its offset there."""
-        node: Any = self.root
+        node: Any = self._finger
+        offset = index - self._finger_at
+        if not 0 <= offset < node.size:
+            node, offset = self.root, index
         while type(node) is Node:
-            children = node.children
-            for node in children:
-                if index < node.size:
+            leaf, leaf_offset = node, offset
+            for node in leaf.children:
+                if offset < node.size:
                     break
-                index -= node.size
-        return node, index
+                offset -= node.size
+        self._finger, self._finger_at = leaf, index - leaf_offset
+        return node, offset
 
     def index(self, run: Run) -> int:
         """The number of visible elements before a run."""
@@ -132,11 +137,12 @@ class Runs:
             node.parent.children.remove(node)
             node = node.parent
 
-
-def resize(run: Run, change: int) -> None:
-    """Change the number of visible elements of a linked run."""
-    run.size += change
-    node: Node | None = run.parent
-    while node is not None:
-        node.size += change
-        node = node.parent
+    def resize(self, run: Run, change: int) -> None:
+        """Change the number of visible elements of a linked run."""
+        run.size += change
+        node: Node | None = run.parent
+        if node is not self._finger:
+            self._finger, self._finger_at = self.root, 0
+        while node is not None:
+            node.size += change
+            node = node.parent

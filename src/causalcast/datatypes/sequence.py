@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Self, TypeAlias
 import msgspec
 
 from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
-from causalcast.datatypes.runs import PAGE, Run, Runs, resize
+from causalcast.datatypes.runs import PAGE, Run, Runs
 from causalcast.datatypes.shared import Shared
 from causalcast.datatypes.timeline import MAX_EPOCH, Stamp, epoch_of
 from causalcast.datatypes.values import checked_integer, checked_text, pack, refusal, unpack
@@ -123,7 +123,7 @@ class Sequence(DataType):
                 run.end += size
             else:
                 self.runs.link(run, run := Run(context.origin, number, number + size, part, 0))
-            resize(run, size)
+            self.runs.resize(run, size)
             done += size
             number += size
 
@@ -153,7 +153,7 @@ class Sequence(DataType):
                         self._split(run, end)
                     if self.edits is not None:
                         self.edits.append(Edit(self.runs.index(run), run.size, self.joined(())))
-                    resize(run, -run.size)
+                    self.runs.resize(run, -run.size)
                     run.content = epoch
                     self.tombstones.setdefault(epoch, []).append(run)
                 number = run.end
@@ -191,7 +191,7 @@ class Sequence(DataType):
             if isinstance(content, int):
                 sequence.tombstones.setdefault(content, []).append(run)
             else:
-                resize(run, end - start)
+                sequence.runs.resize(run, end - start)
         return sequence
 
     def _split(self, run: Run, number: int) -> Run:

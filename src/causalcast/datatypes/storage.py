@@ -36,8 +36,10 @@ MIN_LOG_BYTES = 1 << 18
 """A busy replica writes no checkpoint for a shorter log; one at rest always rewrites so many bytes."""
 ROW_OVERHEAD_BYTES = 150
 """The memory of a row beside its content."""
-REWRITE_FACTOR = 2
-"""The bytes of large values that a checkpoint may rewrite for each byte of log."""
+LOG_RATIO = 4
+"""The memory that the log may take for each byte of large values that a checkpoint would rewrite."""
+STALLED_LOG_RATIO = 0.25
+"""The same while nothing becomes stable. Stamps then take memory too, so it counts for more than CPU."""
 LARGE_ROW_BYTES = 1024
 
 _HEAD, _END, _PREVIOUS, _PLAIN, _TAGGED, _LOG = "head", "end", "previous", "=", "~", "+"
@@ -83,6 +85,7 @@ class Storage:
         self._due_at = MIN_LOG_BYTES
         self.root = Map()
         self.timeline = Timeline.load(self._head.position.timeline)
+        self._epoch_at_checkpoint = self.timeline.epoch
         self.serial = self._head.serial
         if rows:
             self._load()
@@ -111,10 +114,12 @@ class Storage:
             return
         sizes = (len(self._stored(key) or b"") for key in self._dirty if self.root.holds(key))
         cost = sum(size for size in sizes if size > LARGE_ROW_BYTES)
-        if cost <= max(MIN_LOG_BYTES, self._log_bytes * REWRITE_FACTOR):
+        stalled = self.timeline.epoch == self._epoch_at_checkpoint
+        due_at = int(cost * (STALLED_LOG_RATIO if stalled else LOG_RATIO))
+        if self._log_bytes >= due_at or (at_rest and cost <= MIN_LOG_BYTES):
             self.checkpoint()
         else:
-            self._due_at = max(MIN_LOG_BYTES, cost // REWRITE_FACTOR)
+            self._due_at = max(MIN_LOG_BYTES, due_at)
 
     def checkpoint(self) -> None:
         """Rewrite the changed values, and drop the log that is not kept as history."""
@@ -133,6 +138,7 @@ class Storage:
         head.previous = head.position if self._history else None
         head.position = Position(self._end, self.timeline.dump())
         head.serial = self.serial
+        self._epoch_at_checkpoint = self.timeline.epoch
         self._write_head()
         self._dirty = set()
         self._log_bytes = self._writes = 0
@@ -199,7 +205,8 @@ class Storage:
         self.timeline.record(context)
         if batch.steps:
             self._writes += 1
-            self._dirty |= top_keys(batch)
+            for path, operations in batch.steps:
+                self._dirty.add(path[0] if path else operations[0][0])
 
     def _log(self, first: int) -> Iterator[tuple[Context, Batch]]:
         for number in range(first, self._end):
