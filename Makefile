@@ -23,6 +23,7 @@ demo-pubsub: $(VENV)/.has-audit $(VENV)/.has-java ## Sixteen processes, topics w
 SECONDS := 600
 chaos: $(VENV)/.has-audit $(VENV)/.has-java ## Members killed, stopped, cut off, joining, leaving, evicted for SECONDS=600, and the audit on Spark
 	@$(BIN)/python -m chaos --seconds $(SECONDS)
+	@$(BIN)/python -m chaos.replicas --seconds $$(( ($(SECONDS) + 2) / 3 ))
 
 fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network, SECONDS=60 for each of four targets
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)

@@ -11,7 +11,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from causalcast.datatypes.cell import Cell
 from causalcast.datatypes.errors import WrongTypeError
+from causalcast.datatypes.sequence import Sequence
+from causalcast.datatypes.timeline import Context
 from tests.datatypes.network import Member, Network
 
 
@@ -185,17 +188,18 @@ def test_numbers_that_overflow_together_still_apply() -> None:
 
 
 def test_an_addition_stays_after_a_patch_that_only_its_author_has_settled() -> None:
-    network = Network(2)
-    a, b = network.members
-    a.cell("x").append("text")
-    b.cell("x").set(1)
-    network.exchange()
-    for _ in range(5):
-        a.cell("x").increment()
-        b.catch_up()
-        a.stabilize()
-        a.document.tidy()
-    assert agreed(network) == {"x": 6}
+    class Digits(Cell):
+        patched = staticmethod(lambda value, digit: int(f"{value}{digit}"))
+
+    author, other = Digits(1), Digits(1)
+    for cell in (author, other):
+        cell.patch("0", Context("a", 1, 1, 0, {}))
+    later = Context("a", 4, 4, 3, {})
+    assert author.settle(later.horizon)
+    operation = author.addition(5)
+    for cell in (author, other):
+        cell.apply(operation, later)
+    assert author.value == other.value == 15
 
 
 @pytest.mark.parametrize("remove_wins", [False, True])
@@ -262,3 +266,19 @@ def test_erratum_a_clone_has_what_is_concurrent_with_the_earlier_cut() -> None:
     a.document.storage.checkpoint()  # clones now start from the lower cut
     assert a.document.storage.clone(lower, (), None).read() == {"s": {"x", "y"}}
     assert a.document.storage.clone(a.document.timeline.token(""), (), None).read() == {"s": {"x", "y", "z"}}
+
+
+def test_merging_after_a_long_cut_takes_linear_work(monkeypatch: pytest.MonkeyPatch) -> None:
+    network, rounds = Network(2), 300
+    for member in network.members * rounds:
+        with member.batch():
+            member.sequence("queue").append(1)
+            member.sequence("queue").pop()
+            member.sorted_set("scores").increment("m", 0.5)
+            assert member.sorted_set("scores").rank("m") == 0
+    steps = itertools.count(1)
+    for kind, name in ((Cell, "_edited"), (Sequence, "_later_sibling")):
+        real = getattr(kind, name)
+        monkeypatch.setattr(kind, name, lambda *given, real=real: next(steps) and real(*given))
+    assert agreed(network) == {"scores": [("m", rounds)]}
+    assert next(steps) < 20 * rounds

@@ -1,1 +1,53 @@
-"""Replicated data types on causal tags and stability."""
+"""Replicated data types (operation-based CRDTs) on causal tags and stability, and the replica that keeps them.
+
+    async with causalcast.datatypes.open("paris", listen="0.0.0.0:7400", journal="paris.journal") as replica:
+        replica.counter("visits").increment()
+
+The names below are public. From the bottom: `timeline` (order and stability of batches), `base` (the contract of a
+type), one module for each type, `storage` and `document` (one member's copy). Only `feed`, `host` and `replica` do I/O.
+"""
+
+from causalcast.datatypes.cell import SharedCell
+from causalcast.datatypes.changes import Change
+from causalcast.datatypes.counter import SharedCounter
+from causalcast.datatypes.errors import (
+    BatchError,
+    FormatError,
+    HistoryError,
+    InvalidValueError,
+    TokenError,
+    VersionError,
+    WrongTypeError,
+)
+from causalcast.datatypes.flag import SharedFlag
+from causalcast.datatypes.map import SharedMap
+from causalcast.datatypes.register import SharedMultiValueRegister, SharedRegister
+from causalcast.datatypes.replica import Replica, open
+from causalcast.datatypes.sequence import Edit, SharedSequence, SharedText
+from causalcast.datatypes.sets import SharedGrowOnlySet, SharedSet
+from causalcast.datatypes.sorted_set import SharedSortedSet
+
+__all__ = [
+    "BatchError",
+    "Change",
+    "Edit",
+    "FormatError",
+    "HistoryError",
+    "InvalidValueError",
+    "Replica",
+    "SharedCell",
+    "SharedCounter",
+    "SharedFlag",
+    "SharedGrowOnlySet",
+    "SharedMap",
+    "SharedMultiValueRegister",
+    "SharedRegister",
+    "SharedSequence",
+    "SharedSet",
+    "SharedSortedSet",
+    "SharedText",
+    "TokenError",
+    "VersionError",
+    "WrongTypeError",
+    "open",
+]

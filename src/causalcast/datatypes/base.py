@@ -7,17 +7,25 @@ function still needs: `apply` drops what has become redundant, `settle` drops st
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 import msgspec
 
 if TYPE_CHECKING:
+    from collections.abc import Sized
+
     from causalcast.datatypes.timeline import Context
 
 PACKED_ENTRIES = 16
 """A value of up to so many entries is kept as bytes while it is not in use."""
 
 encode = msgspec.msgpack.Encoder().encode
+
+
+def is_sparse(table: Sized) -> bool:
+    """Whether a dict or set has lost so many entries that a copy would free memory; they never shrink by themselves."""
+    return sys.getsizeof(table) > 1024 + 160 * len(table)
 
 
 class DataType(msgspec.Struct, array_like=True):

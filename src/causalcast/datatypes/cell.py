@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 import msgspec
 
 from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
 from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.timeline import Stamp, epoch_of
+from causalcast.datatypes.timeline import Stamp, epoch_of, series_of
 from causalcast.datatypes.values import checked_integer, checked_number, checked_text, refusal
 
 if TYPE_CHECKING:
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
 ASSIGN, PATCH = range(2)
 MAX_OFFSET = 1 << 24
 """The greatest offset of a range: a few bytes sent make every member allocate that much padding."""
+_STALE = ...
 _BIG_INTEGER = 1  # MessagePack extension: sums may outgrow its 64 bits
 
 
@@ -37,6 +40,16 @@ class RunningSum(msgspec.Struct, array_like=True, gc=False):
         return self.count > self.removed_count
 
 
+class _Stored(msgspec.Struct, array_like=True, gc=False):
+    base: Any
+    assigned: list[tuple[Stamp, Any]] = []
+    sums: list[RunningSum] = []
+    patches: list[tuple[Stamp, Any]] = []
+
+
+_decode = msgspec.msgpack.Decoder(_Stored, ext_hook=lambda _, digits: int(bytes(digits))).decode
+
+
 class Cell(DataType):
     """A variable. An operation is *live* unless an assignment or a reset has seen it.
 
@@ -45,19 +58,30 @@ class Cell(DataType):
     that one is unsettled. `None` is no value. An edit that does not fit the value, such as an addition to a string
     that was assigned concurrently, has no effect.
 
-    Additions take constant space for each author and epoch. Patches are kept until they are settled, and one that
-    arrives out of order replays them. Subclasses may replace `plus` and `patched`.
+    Additions take constant space for each author and epoch. Patches are kept until they are settled, and the first
+    read after one has arrived out of order replays them. Subclasses may replace `plus` and `patched`.
     """
 
     code: ClassVar[str] = "c"
     title: ClassVar[str] = "cell"
 
-    value: Any = None
+    cached: Any = None
+    """The value, or `_STALE`. A settled cell has nothing else."""
     assigned: list[tuple[Stamp, Any]] = msgspec.field(default_factory=list)
     sums: dict[bytes, RunningSum] = msgspec.field(default_factory=dict)
     base: Any = None
     """The settled value beneath `sums` and `patches`, while there are any."""
     patches: list[tuple[Stamp, Any]] = msgspec.field(default_factory=list)
+
+    @property
+    def value(self) -> Any:
+        """The current value."""
+        if self.cached is _STALE:
+            value = self._summed(self._start(), self.sums) if self.sums else self._start()
+            for _, patch in self.patches:
+                value = self._edited(value, patch)
+            self.cached = value
+        return self.cached
 
     @staticmethod
     def plus(value: Any, amount: int) -> Any:
@@ -104,7 +128,7 @@ class Cell(DataType):
         """Replace what `context` has seen by `value`."""
         self._remove(observed, context)
         self.assigned.append((context.stamp, value))
-        self._evaluate()
+        self.cached = _STALE
 
     def add(self, amount: int, context: Context) -> None:
         """Add to the author's running sum. An author whose cell has `patches` must use `patch` instead."""
@@ -118,23 +142,23 @@ class Cell(DataType):
             running.last = context.stamp
             running.count += 1
             running.total += amount
-        if type(self.value) is int and not self.patches:
-            self.value += amount
+        if type(self.cached) is int and not self.patches:
+            self.cached += amount
         else:
-            self._evaluate()
+            self.cached = _STALE
 
     def patch(self, patch: Any, context: Context) -> None:
         """Edit the value. An integer is added; anything else goes to `patched`."""
         self._keep_base()
         patches = self.patches
-        at = len(patches)
-        while at and patches[at - 1][0] > context.stamp and not context.saw(patches[at - 1][0]):
-            at -= 1
+        at = bisect_right(patches, context.stamp, key=itemgetter(0)) if context.missed else len(patches)
+        while at < len(patches) and context.saw(patches[at][0]):  # of the same batch, under another label
+            at += 1
         patches.insert(at, (context.stamp, patch))
-        if at == len(patches) - 1:
-            self.value = self._edited(self.value, patch)
+        if at == len(patches) - 1 and self.cached is not _STALE:
+            self.cached = self._edited(self.cached, patch)
         else:
-            self._evaluate()
+            self.cached = _STALE
 
     def observed(self) -> Any:
         if not self.sums:
@@ -143,7 +167,7 @@ class Cell(DataType):
 
     def reset(self, observed: Any, context: Context) -> None:
         self._remove(observed, context)
-        self._evaluate()
+        self.cached = _STALE
 
     def discard(self, unwanted: Callable[[Stamp], bool]) -> None:
         """Drop unsettled operations by their stamps. A running sum goes whole and must not be continued."""
@@ -151,7 +175,7 @@ class Cell(DataType):
         self.assigned = [entry for entry in self.assigned if not unwanted(entry[0])]
         self.patches = [entry for entry in self.patches if not unwanted(entry[0])]
         self.sums = {series: running for series, running in self.sums.items() if not unwanted(running.last)}
-        self._evaluate()
+        self.cached = _STALE
 
     def stamps(self) -> list[Stamp]:
         """The stamps of the live operations that are not settled; of a running sum, the last."""
@@ -178,7 +202,7 @@ class Cell(DataType):
             del self.patches[:folded]
         if self.sums or self.patches:
             return False
-        self.base = None
+        self.cached, self.base = self.value, None
         return True
 
     def read(self) -> Any:
@@ -196,24 +220,21 @@ class Cell(DataType):
         return msgspec.structs.replace(self, assigned=self.assigned[:], sums=sums, patches=self.patches[:])
 
     def dump(self) -> bytes:
-        cell = self
-        if self.assigned or self.sums or self.patches:
-            cell = msgspec.structs.replace(self, value=None)  # it follows from the rest
-        try:
-            return encode(cell)
-        except OverflowError:
-            cell = cell.copy()
-            cell.value, cell.base = _widened(cell.value), _widened(cell.base)
-            for running in cell.sums.values():
-                running.total, running.removed_total = _widened(running.total), _widened(running.removed_total)
-            return encode(cell)
+        if not (self.assigned or self.sums or self.patches):
+            return encode((_widened(self.value),))
+        sums = [
+            (each.last, each.count, _widened(each.total), each.removed_count, _widened(each.removed_total))
+            for each in self.sums.values()
+        ]
+        return encode((_widened(self.base), self.assigned, sums, self.patches))
 
     @classmethod
     def load(cls, data: bytes) -> Self:
-        cell = msgspec.msgpack.decode(data, type=cls, ext_hook=_big_integer)
-        if cell.assigned or cell.sums or cell.patches:
-            cell._evaluate()
-        return cell
+        stored = _decode(data)
+        if not (stored.assigned or stored.sums or stored.patches):
+            return cls(stored.base)
+        sums = {series_of(running.last): running for running in stored.sums}
+        return cls(_STALE, stored.assigned, sums, stored.base, stored.patches)
 
     def _keep_base(self) -> None:
         if not (self.assigned or self.sums or self.patches):
@@ -248,12 +269,6 @@ class Cell(DataType):
 
     def _edited(self, value: Any, patch: Any) -> Any:
         return self.plus(value, patch) if type(patch) is int else self.patched(value, patch)
-
-    def _evaluate(self) -> None:
-        value = self._summed(self._start(), self.sums) if self.sums else self._start()
-        for _, patch in self.patches:
-            value = self._edited(value, patch)
-        self.value = value
 
 
 class SharedCell(Shared[Cell]):
@@ -308,8 +323,5 @@ class SharedCell(Shared[Cell]):
 
 
 def _widened(value: Any) -> Any:
-    return msgspec.msgpack.Ext(_BIG_INTEGER, b"%d" % value) if type(value) is int else value
-
-
-def _big_integer(_code: int, digits: memoryview) -> int:
-    return int(bytes(digits))
+    too_big = type(value) is int and value.bit_length() > 63
+    return msgspec.msgpack.Ext(_BIG_INTEGER, b"%d" % value) if too_big else value

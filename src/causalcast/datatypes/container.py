@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 
-from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
+from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode, is_sparse
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context
@@ -118,6 +118,8 @@ class Container(DataType):
             if not isinstance(value, bytes) and value.compact():
                 self.tagged[key] = value.dump()
         self.opened.clear()
+        if is_sparse(self.plain):
+            self.plain = dict(self.plain)
         if len(self.plain) + len(self.tagged) > PACKED_ENTRIES:
             return False
         values = (*self.plain.values(), *self.tagged.values())

@@ -201,8 +201,13 @@ class Document:
         if self._unsettled or self._settled_to != horizon:
             return True
         if root.tagged and self.timeline.idle:
-            self._commit(self._begin())
+            self.send_empty()
         return False
+
+    def send_empty(self) -> None:
+        """Send a batch without operations."""
+        self.interrupt()
+        self._commit(self._begin())
 
     def _current(self) -> _Draft | None:
         """The caller's open batch. That of anybody else is undone, so that no part of it is seen."""

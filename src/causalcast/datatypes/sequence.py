@@ -47,7 +47,7 @@ class Sequence(DataType):
     and passes concurrent inserts only: settled elements need no tree, and settled deletions no tombstone.
 
     An insert is `(number, content, is_right_child, parent's author, parent's number)`, a deletion `(spans,)`. Each
-    costs O(log runs), an insert also O(concurrent inserts at the same spot).
+    costs O(log runs), plus one pass over what was inserted concurrently at the same spot.
     """
 
     code: ClassVar[str] = "s"
@@ -59,6 +59,8 @@ class Sequence(DataType):
     """By author, in the order of their numbers."""
     tombstones: dict[int, list[Run]] = msgspec.field(default_factory=dict)
     """By the epoch of their deletion."""
+    trails: dict[tuple[bool, str, int], list[tuple[Stamp, Run]]] = msgspec.field(default_factory=dict)
+    """By side and parent, the runs that the last insert passed. Without it, merging two queues would be quadratic."""
     edits: list[Edit] | None = None
     """Receives the changes by position, while somebody asks for them."""
 
@@ -159,6 +161,7 @@ class Sequence(DataType):
                 number = run.end
 
     def settle(self, horizon: int) -> bool:
+        self.trails = {}
         for epoch in [epoch for epoch in self.tombstones if epoch <= horizon]:
             for run in self.tombstones.pop(epoch):
                 self.runs.unlink(run)
@@ -209,27 +212,35 @@ class Sequence(DataType):
 
     def _pass_later_siblings(self, run: Run, insert: Insert) -> Run:
         """Move the gap after `run` away from the parent, and return the run before the gap."""
-        passed: set[Insert] = set()
-        if insert[2]:
-            while self._under_later_sibling(run.next.author, run.next.start, insert, passed):
-                run = run.next
-        else:
-            while self._under_later_sibling(run.author, run.end - 1, insert, passed):
-                run = run.previous
+        is_right = insert[2]
+        trail = self.trails.pop(insert[2:], [])
+        while trail and trail[-1][0] <= insert[1]:
+            trail.pop()
+        if trail:
+            run = trail[-1][1] if is_right else trail[-1][1].previous
+        known: dict[Insert, Stamp] = {}
+        while sibling := self._later_sibling(beyond := run.next if is_right else run, insert, known):
+            trail.append((sibling, beyond))
+            run = run.next if is_right else run.previous
+        if trail:
+            self.trails[insert[2:]] = trail
         return run
 
-    def _under_later_sibling(self, author: str, number: int, insert: Insert, passed: set[Insert]) -> bool:
+    def _later_sibling(self, run: Run, insert: Insert, known: dict[Insert, Stamp]) -> Stamp | None:
+        """The stamp of the later sibling of `insert` in whose subtree a run lies, if there is one."""
         # A descendant is later than its ancestor, and what is later than a new insert is concurrent, so unsettled.
+        author, number, climbed = run.author, run.start, []
         while inserts := self.inserts.get(author):
             at = bisect_right(inserts, number, key=_first)
             ancestor = inserts[at - 1]
             if not at or ancestor[1] <= insert[1]:
                 break
-            if ancestor in passed or ancestor[2:] == insert[2:]:
-                return True
-            passed.add(ancestor)  # never asked again if the answer turns out to be no
+            climbed.append(ancestor)
+            if sibling := ancestor[1] if ancestor[2:] == insert[2:] else known.get(ancestor):
+                known.update(dict.fromkeys(climbed, sibling))
+                return sibling
             author, number = ancestor[3:]
-        return False
+        return None
 
 
 class Text(Sequence):

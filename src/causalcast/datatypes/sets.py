@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
 
 import msgspec
 
-from causalcast.datatypes.base import PACKED_ENTRIES, DataType
+from causalcast.datatypes.base import PACKED_ENTRIES, DataType, is_sparse
 from causalcast.datatypes.shared import Shared
 from causalcast.datatypes.timeline import Stamp, epoch_of
 from causalcast.datatypes.values import checked_element
@@ -62,7 +62,9 @@ class AddWinsSet(DataType):
         return len(self) > 0
 
     def compact(self) -> bool:
-        return len(self) <= PACKED_ENTRIES
+        if is_sparse(self.plain):
+            self.plain = set(self.plain)
+        return len(self.plain) + len(self.added) <= PACKED_ENTRIES
 
     def _make_plain(self, elements: set[Any]) -> None:
         if elements:
@@ -123,7 +125,7 @@ class RemoveWinsSet(AddWinsSet):
         return bool(self.plain) or any(element not in self.removed for element in self.added)
 
     def compact(self) -> bool:
-        return super().__len__() + len(self.removed) <= PACKED_ENTRIES
+        return super().compact() and len(self.removed) <= PACKED_ENTRIES
 
 
 class SharedGrowOnlySet(Shared[AddWinsSet]):

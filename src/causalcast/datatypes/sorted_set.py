@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, ClassVar
 
+import msgspec
 from sortedcontainers import SortedList
 
 from causalcast.datatypes.cell import ASSIGN, Cell
@@ -29,29 +30,37 @@ class SortedSet(Container):
 
     index: Any = None
     """The pairs (score, member) in order; built at the first query."""
+    moved: set[str] = msgspec.field(default_factory=set)
+    """The members taken out of `index` until the next query, so that applying never has to compute a score."""
 
     def kind(self, key: str) -> type[Cell]:
         return Cell
 
     def apply(self, operation: Any, context: Context) -> None:
         member, is_removal, argument = operation
-        if self.index is not None and (score := self.peek(member).value) is not None:
-            self.index.remove((score, member))
+        if self.index is not None and member not in self.moved:
+            if (score := self.peek(member).value) is not None:
+                self.index.remove((score, member))
+            self.moved.add(member)
+            if len(self.moved) > len(self.index):
+                self.index, self.moved = None, set()
         if is_removal:
             self.reset_key(member, argument, context)
         else:
             self.open(member).apply(argument, context)
-        if self.index is not None and (score := self.peek(member).value) is not None:
-            self.index.add((score, member))
 
     def reset(self, observed: Any, context: Context) -> None:
-        self.index = None
+        self.index, self.moved = None, set()
         super().reset(observed, context)
 
     def ranking(self) -> Any:
         """The `SortedList` of (score, member)."""
         if self.index is None:
             self.index = SortedList((self.peek(member).value, member) for member in self.shown())
+        while self.moved:
+            member = self.moved.pop()
+            if (score := self.peek(member).value) is not None:
+                self.index.add((score, member))
         return self.index
 
     def read(self) -> list[tuple[str, float]]:

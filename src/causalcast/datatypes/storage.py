@@ -76,7 +76,7 @@ class Storage:
 
     def __init__(self, rows: MutableMapping[str, bytes], history: int) -> None:
         self._rows = rows
-        self._history = history
+        self.history = history
         self._head = _read_head(rows) if rows else Head()
         self._end = self._head.position.first
         self._dirty: set[str] = set()
@@ -110,7 +110,7 @@ class Storage:
 
     def checkpoint_if_due(self, *, at_rest: bool) -> None:
         """Write a checkpoint if the log pays for it, or if it is cheap and the replica is at rest."""
-        if self._log_bytes < (1 if at_rest else self._due_at) or (self._history and self._writes <= self._history):
+        if self._log_bytes < (1 if at_rest else self._due_at) or (self.history and self._writes <= self.history):
             return
         sizes = (len(self._stored(key) or b"") for key in self._dirty if self.root.holds(key))
         cost = sum(size for size in sizes if size > LARGE_ROW_BYTES)
@@ -124,18 +124,16 @@ class Storage:
     def checkpoint(self) -> None:
         """Rewrite the changed values, and drop the log that is not kept as history."""
         head, root = self._head, self.root
-        for number in range(
-            (head.previous or head.position).first, head.position.first if self._history else self._end
-        ):
+        for number in range((head.previous or head.position).first, head.position.first if self.history else self._end):
             del self._rows[f"{_LOG}{number}"]
         self._rows.pop(_END, None)
-        self._put(_PREVIOUS, encode({key: self._stored(key) for key in self._dirty}) if self._history else None)
+        self._put(_PREVIOUS, encode({key: self._stored(key) for key in self._dirty}) if self.history else None)
         root.compact()
         for key in self._dirty:
             for prefix, table in ((_PLAIN, root.plain), (_TAGGED, root.tagged)):
                 value = table.get(key)
                 self._put(prefix + key, value if value is None or isinstance(value, bytes) else value.dump())
-        head.previous = head.position if self._history else None
+        head.previous = head.position if self.history else None
         head.position = Position(self._end, self.timeline.dump())
         head.serial = self.serial
         self._epoch_at_checkpoint = self.timeline.epoch
@@ -165,7 +163,7 @@ class Storage:
             if not at.includes(*last) or (origin in without and not (since and since.includes(*last))):
                 raise HistoryError(
                     f"the batches up to {origin}:{count} are merged into the values and cannot be left out; "
-                    f"give a later token as at= or since=, or keep more than history={self._history} batches"
+                    f"give a later token as at= or since=, or keep more than history={self.history} batches"
                 )
         stored: dict[str, bytes | None] = {row[1:]: self._rows[row] for row in self._rows if row[0] in _PLAIN + _TAGGED}
         if self._head.previous:

@@ -58,6 +58,11 @@ def dot_of(stamp: Stamp) -> RawDot:
     return stamp[_ORIGIN_AT:].partition(_LABEL_MARK)[0].decode(), int.from_bytes(stamp[_COUNTER_AT:_EPOCH_AT])
 
 
+def series_of(stamp: Stamp) -> bytes:
+    """The `Context.series` of a stamp."""
+    return stamp[_EPOCH_AT:]
+
+
 def label_of(stamp: Stamp) -> bytes:
     """The label given by `Context.labelled`, or nothing."""
     return stamp[_ORIGIN_AT:].partition(_LABEL_MARK)[2]

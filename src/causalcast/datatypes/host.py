@@ -1,0 +1,157 @@
+"""Runs a document on a group: its messages, stability, timer and end."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from threading import get_ident
+from typing import TYPE_CHECKING, Any
+
+from causalcast import runtime
+from causalcast.datatypes.document import Document
+from causalcast.datatypes.errors import FormatError, VersionError
+from causalcast.datatypes.feed import Feed
+from causalcast.model import ApplyError, CausalcastError, GroupClosedError, Lost, NoRoomError, Stable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.datatypes.changes import Change
+    from causalcast.model import Event, Message, Tag
+
+TIDY_DELAY_S = 0.1
+"""Values are settled this long after something has happened, which bounds the rate of scans and of empty batches."""
+
+_log = logging.getLogger("causalcast.datatypes")
+
+
+class GroupHost:
+    """The `Host` of a replica's document."""
+
+    document: Document
+    loop: asyncio.AbstractEventLoop
+
+    def __init__(self, name: str, history: int, observe: Callable[[Event], object] | None, **options: Any) -> None:
+        self.group = runtime.open(name, apply=self._apply, observe=self._observe, load=self._load, **options)
+        self.feed = Feed()
+        self.progress = asyncio.Event()
+        """Set when a batch of another member is applied, and at the end."""
+        self.last_write: Tag | None = None
+        self.failure: CausalcastError | None = None
+        self.ended = False
+        self._history = history
+        self._observer = observe
+        self._thread = 0
+        self._timer: asyncio.Handle | None = None
+        self._watcher: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        """Enter the group."""
+        try:
+            await self.group.__aenter__()
+        except ApplyError as error:
+            raise _unwrapped(error) from None
+        self._watcher = asyncio.create_task(self._watch())
+        self._tidy_later()
+
+    async def stop(self, timeout: float | None, *, leave: bool) -> None:
+        """Close or leave the group."""
+        if self._watcher is not None:
+            self.check_thread()
+            self._watcher.cancel()
+        self._end(None)
+        await (self.group.leave if leave else self.group.close)(timeout)
+
+    def now_us(self) -> int:
+        return time.time_ns() // 1000
+
+    def check_thread(self) -> None:
+        """Raise `RuntimeError` on any thread but the loop's."""
+        if get_ident() != self._thread:
+            raise RuntimeError(f"{self.group.name} belongs to the thread of its event loop; use Replica.submit here")
+
+    def check_read(self) -> None:
+        self.check_thread()
+        if self.failure is not None:
+            raise self.failure.with_traceback(None)
+
+    def check_open(self) -> None:
+        """Raise if nothing will be sent or applied any more."""
+        self.check_read()
+        if self.ended:
+            raise GroupClosedError(f"the replica {self.group.name} is closed; open it again")
+
+    def check_write(self) -> None:
+        if self.ended or not self.group.has_room:
+            self.check_open()
+            if (status := self.group.status()).phase == "member":
+                raise NoRoomError(f"{status.name} waits for {status.obstacle}; await wait_for_room() before writing")
+
+    def send(self, payload: bytes, /) -> None:
+        self.last_write = self.group.send(payload, applied=True)
+        self._tidy_later()
+
+    def publish(self, change: Change) -> None:
+        """The document's `on_change`, until nobody listens."""
+        self.feed.publish(change)
+        if not (self.feed.callbacks or self.feed.iterators):
+            self.document.on_change = None
+
+    def _load(self) -> None:
+        self.loop, self._thread = asyncio.get_running_loop(), get_ident()
+        self.document = Document(self.group.identity, self.group.state, self, self._history)
+
+    def _apply(self, message: Message) -> None:
+        try:
+            self.document.receive(message.tag, message.payload)
+        except VersionError:
+            raise  # the member stops, and gets the batch again after its upgrade
+        except FormatError as error:
+            _log.error("%s ignores message %s: %r", self.group.name, message.tag.dot, error)
+        self.progress.set()
+        self._tidy_later()
+
+    def _observe(self, event: Event) -> None:
+        if type(event) is Stable:
+            if self.document.stable((event.tag.origin, event.tag.counter)):
+                self._tidy_later()
+        elif self._observer is not None:
+            self.loop.call_soon(self._observer, event)  # the first events come before the replica is entered
+        elif type(event) is Lost:
+            _log.warning("%s was evicted before the group had confirmed its batch %s", self.group.name, event.dot)
+
+    def _tidy_later(self) -> None:
+        if self._timer is None:
+            self._timer = self.loop.call_later(TIDY_DELAY_S, self._tidy)
+
+    def _tidy(self) -> None:
+        self._timer = None
+        if self.ended:
+            return
+        last_write = self.last_write
+        try:
+            if self.document.tidy():
+                self._timer = self.loop.call_soon(self._tidy)
+        except CausalcastError:  # no room or no disk for the empty batch; `_watch` learns of anything final
+            self._tidy_later()
+        self.last_write = last_write
+
+    async def _watch(self) -> None:
+        try:
+            async for _ in self.group:
+                pass
+        except CausalcastError as error:
+            self._end(_unwrapped(error))
+        else:
+            self._end(None)
+
+    def _end(self, failure: CausalcastError | None) -> None:
+        self.ended, self.failure = True, self.failure or failure
+        self.progress.set()
+        for iterator in self.feed.iterators:
+            iterator.end(failure or StopAsyncIteration())
+
+
+def _unwrapped(error: CausalcastError) -> CausalcastError:
+    return error.__cause__ if isinstance(error.__cause__, FormatError) else error

@@ -1,0 +1,227 @@
+"""The replica: named values that are kept equal at all members of a group."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, cast
+
+from causalcast.datatypes.errors import BatchError, HistoryError
+from causalcast.datatypes.feed import Changes
+from causalcast.datatypes.host import GroupHost
+from causalcast.datatypes.map import SharedMap
+from causalcast.datatypes.timeline import Token
+from causalcast.datatypes.values import checked_integer, refusal
+from causalcast.model import NotAMemberError
+from causalcast.runtime import member_name
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+    from concurrent.futures import Future
+
+    from causalcast.datatypes.changes import Change
+    from causalcast.datatypes.document import Document
+    from causalcast.model import Event
+    from causalcast.runtime import Group
+
+_T = TypeVar("_T")
+_OWN_OPTIONS = {"apply", "load", "flush", "give_state", "take_state", "redeliver", "send_only"}
+
+
+def open(
+    name: str, *, listen: str, history: int = 0, observe: Callable[[Event], object] | None = None, **options: Any
+) -> Replica:
+    """The replica at the member `name`. Use it with `async with`, which founds its group, joins it or comes back.
+
+    Args:
+        name: Unique among the running members.
+        listen: `host:port`.
+        history: `Replica.clone` can go back at least so many batches.
+        observe: Called with each `MembershipChanged` and `Lost` event of the group.
+        **options: Those of `causalcast.open`, such as `join`, `peers`, `journal`, `durability`, `group` and `tls`.
+
+    Raises:
+        FormatError: On entering, if the stored or received state is damaged, of another version, or no replica's.
+            All other errors are those of `causalcast.open`.
+    """
+    if taken := sorted(_OWN_OPTIONS & options.keys()):
+        raise TypeError(f"a replica keeps its own state and takes its own events; leave out {', '.join(taken)}")
+    if checked_integer(history, "a number of batches") < 0:
+        raise refusal(history, "a number of batches", "0 or more")
+    return Replica(GroupHost(name, history, observe, listen=listen, **options))
+
+
+class _NotEntered:
+    def __getattr__(self, name: str) -> NoReturn:
+        raise RuntimeError("enter the replica first: async with causalcast.datatypes.open(...) as replica")
+
+
+class Replica(SharedMap):
+    """The top-level map at one member. Made by `open`; it belongs to the event loop that entered it.
+
+    Reads and writes never wait. A write outside `batch` is a batch of its own. Writes raise `NoRoomError`,
+    `PayloadTooLargeError`, `JournalError` or `GroupClosedError` with nothing changed. After an eviction everything
+    but `clone` and `close` raises `EvictedError`: open the replica again to get the group's values.
+    """
+
+    def __init__(self, host: GroupHost) -> None:
+        super().__init__(cast("Document", _NotEntered()), ())
+        self._host = host
+        self._group_id = ""
+
+    def __repr__(self) -> str:
+        return f"<Replica {self.group.name!r}>"
+
+    async def __aenter__(self) -> Self:
+        await self._host.start()
+        self._document = self._host.document
+        self._group_id = f"{self.group.status().group}/{self.group.id}"
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    @property
+    def group(self) -> Group:
+        """The member beneath, for `address`, `members`, `status` and `evict`. Do not send through it or iterate it."""
+        return self._host.group
+
+    @contextmanager
+    def batch(self) -> Iterator[None]:
+        """Make the block atomic: every member sees all of its writes or none, and its reads see one state.
+
+        If the block raises or its message cannot be sent, its writes are undone. It must not `await`: that undoes it
+        too, with `BatchError`. Batches of different members are not isolated from each other; they merge.
+        """
+        with self._document.batch():
+            awaited = self._host.loop.call_soon(self._document.interrupt)
+            try:
+                yield
+            finally:
+                awaited.cancel()
+
+    def submit(self, function: Callable[[], _T]) -> Future[_T]:
+        """From another thread: run `function` as one batch on the replica's loop, once there is room to send."""
+        batch = self._document.batch
+        _require_plain(function)
+
+        async def run() -> _T:
+            await self.wait_for_room()
+            with batch():
+                return function()
+
+        return asyncio.run_coroutine_threadsafe(run(), self._host.loop)
+
+    def token(self) -> str:
+        """A short, URL-safe text that stands for all that this replica has seen and written."""
+        self._require_no_batch("token")
+        return str(self._document.timeline.token(self._group_id))
+
+    async def wait_for(self, token: str, timeout: float | None = None) -> None:
+        """Wait until this replica has all that a token of any member stands for.
+
+        Raises `TokenError`, `GroupClosedError`, and `TimeoutError` after `timeout` seconds. Set one: the last writes
+        of an evicted member may never come.
+        """
+        self._require_no_batch("wait_for")
+        cut, timeline = Token.parse(token, self._group_id), self._document.timeline
+        try:
+            async with asyncio.timeout(timeout):
+                while not timeline.covers(cut):
+                    self._host.check_open()
+                    self._host.progress.clear()
+                    await self._host.progress.wait()
+        except TimeoutError:
+            if late := [origin for origin, count in cut.counts.items() if timeline.seen.get(origin, 0) < count]:
+                raise TimeoutError(f"after {timeout} s {self.group.name} lacks batches of {', '.join(late)}") from None
+
+    async def replicated(self, members: int = 1) -> None:
+        """Wait until this member's writes are in its journal, if it has one, and applied at so many members."""
+        self._require_no_batch("replicated")
+        while self._host.last_write is None:  # those before a restart have no tag at hand; a later batch implies them
+            await self.wait_for_room()
+            self._document.send_empty()
+        await self.group.replicated(self._host.last_write, members)
+
+    async def wait_for_room(self) -> None:
+        """Wait until the next batch can be sent. Await it between the batches of a bulk load."""
+        self._require_no_batch("wait_for_room")
+        await asyncio.sleep(0)  # such a loop would otherwise keep the member from sending and receiving
+        await self.group.wait_for_room()
+
+    def changes(self) -> AsyncIterator[Change]:
+        """The batches applied from this call on, own ones too. Iteration ends at `close`.
+
+        It raises `NoRoomError` when it is 65,536 changes behind.
+        """
+        self._listen("changes")
+        changes = Changes()
+        self._host.feed.iterators.add(changes)
+        return changes
+
+    def subscribe(self, callback: Callable[[Change], object]) -> Callable[[], None]:
+        """Call `callback` right after each batch; it may read and write, and its exceptions are logged.
+
+        Returns the function that unsubscribes.
+        """
+        _require_plain(callback)
+        self._listen("subscribe")
+
+        def unsubscribe() -> None:
+            self._host.feed.callbacks.pop(unsubscribe, None)
+
+        self._host.feed.callbacks[unsubscribe] = callback
+        return unsubscribe
+
+    def clone(self, at: str | None = None, *, without: Iterable[str] = (), since: str | None = None) -> dict[str, Any]:
+        """All values as plain data, at a causal cut or without some members' operations (Younes 2023, figure 39).
+
+        It costs O(values + history), and changes nothing.
+
+        Args:
+            at: A token of any member; by default the present.
+            without: Names or identities of members whose operations are left out.
+            since: A token. Their operations that it stands for stay in.
+
+        Raises:
+            HistoryError: If that needs batches older than `history`, or ones that have not arrived.
+            TokenError: For a damaged token, or one of another group.
+            NotAMemberError: For a name that is no member's and has never written.
+        """
+        timeline, storage = self._document.timeline, self._document.storage
+        self._host.check_thread()
+        cut = timeline.token(self._group_id) if at is None else Token.parse(at, self._group_id)
+        if not timeline.covers(cut):
+            raise HistoryError(f"{self.group.name} does not have all batches of the token yet; await wait_for(token)")
+        origins: set[str] = set()
+        known = {*timeline.seen, *self.group.members}
+        for name in [without] if isinstance(without, str) else without:
+            if not (lives := {origin for origin in known if name in (origin, member_name(origin))}):
+                raise NotAMemberError(f"{name!r} has never written here; known are {', '.join(sorted(known))}")
+            origins |= lives
+        if (at is not None or origins) and not storage.history:
+            raise HistoryError(f"{self.group.name} keeps no earlier batches; open it with history=, such as 10_000")
+        return storage.clone(cut, origins, None if since is None else Token.parse(since, self._group_id)).read()
+
+    async def close(self, timeout: float | None = None) -> None:
+        """Close as `Group.close` does: with a journal the others expect this member back. Values can still be read."""
+        await self._host.stop(timeout, leave=False)
+
+    async def leave(self, timeout: float | None = None) -> None:
+        """Leave the group for good, and close."""
+        await self._host.stop(timeout, leave=True)
+
+    def _listen(self, method: str) -> None:
+        self._require_no_batch(method)
+        self._host.check_open()
+        self._document.on_change = self._host.publish
+
+    def _require_no_batch(self, method: str) -> None:
+        if self._document.in_batch:
+            raise BatchError(f"{method}() cannot be used inside a batch, which is not sent yet; call it afterwards")
+
+
+def _require_plain(function: object) -> None:
+    if inspect.iscoroutinefunction(function) or not callable(function):
+        raise TypeError(f"{function!r} is not a plain function; pass one that does not await")
