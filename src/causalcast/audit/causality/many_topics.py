@@ -2,7 +2,7 @@
 
 Most topics have nothing odd: each origin's numbers run without a gap, all that anybody saw was broadcast, and no two
 logs contradict each other. Their clocks are made together, with as many array operations as one of them takes. What is
-odd in any way, and what is large, is left to `clocks`, one topic at a time.
+odd in any way, and what is large, is left to `one_topic`, one topic at a time.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def _small(seen: Overview, many_origins: int) -> Bools:
 
 
 def _with_gaps(logs: Sequence[LogIndex], members: Mapping[str, Member], seen: Overview) -> Bools:
-    """Mark the topics in which an origin skipped a number; see `clocks` for what is a gap."""
+    """Mark the topics in which an origin skipped a number; see `one_topic` for what is a gap."""
     found = np.zeros(len(seen.names), dtype=bool)
     late = np.array([members[log.process].joined_late for log in logs], dtype=bool)
     for source in seen.sources:

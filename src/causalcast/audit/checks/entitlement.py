@@ -1,4 +1,4 @@
-"""Which messages a process must deliver: the rules of `members`, applied to one topic."""
+"""Which messages a process must deliver: the rules of `membership`, applied to one topic."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def entitle(view: View) -> None:
-    """Find, per origin, the ranges of numbers that the process is entitled to; see `members`."""
+    """Find, per origin, the ranges of numbers that the process is entitled to; see `membership`."""
     topic = view.topic
     for span in view.spans:
         if span.start == 0 and span.end == FOREVER and view.member.correct:

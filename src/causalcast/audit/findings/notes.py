@@ -93,8 +93,8 @@ def notes(
         yield f"Named as crashed, but not in the trace: {listed(unknown)}."
     if holes := [process for process, member in members.items() if member.holes]:
         yield (
-            f"Rows are missing from the logs of {listed(holes)}: what is absent there proves nothing, so "
-            f"{unproven} messages that they do not show as delivered are not held against them."
+            f"Rows are missing or in doubt in the logs of {listed(holes)}: what is absent there proves nothing, "
+            f"so {unproven} messages that they do not show as delivered are not held against them."
         )
     if excused:
         yield f"{excused} deliveries did not take place and were not owed: those processes were not entitled to them."

@@ -70,7 +70,7 @@ class Window:
     explicit: set[tuple[str, str]] = field(default_factory=set)
     """Processes, by topic, that log their own deliveries."""
     counts: dict[str, int] = field(default_factory=dict)
-    """Findings on completed messages, of each kind and step at most `findings.SAMPLE`."""
+    """Findings on completed messages, of each kind and step at most `collection.SAMPLE`."""
     shown: set[tuple[str, str | None, str | None, str]] = field(default_factory=set)
     doubts: list[str] = field(default_factory=list)
     """Why the verdict needs the batch audit; empty in all ordinary runs."""

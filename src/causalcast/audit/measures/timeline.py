@@ -91,7 +91,7 @@ class Grid:
 
 
 def spread_keys(slices: Ints, bins: NDArray[np.int32]) -> Ints:
-    """Return the key in `Spread` of each duration; `bins` are those of `metrics.logarithm`."""
+    """Return the key in `Spread` of each duration; `bins` are those of `histogram.logarithm`."""
     coarse = np.clip(np.rint(bins / _COARSE).astype(np.int64), -_BINS + 1, _BINS - 1)
     keys: Ints = slices * _STRIDE + coarse + _BINS
     return keys
@@ -106,7 +106,7 @@ class Spread:
 
     @classmethod
     def of(cls, slices: Ints, bins: NDArray[np.int32]) -> Spread:
-        """Count durations; `bins` are those of `metrics.logarithm`."""
+        """Count durations; `bins` are those of `histogram.logarithm`."""
         if slices.size == 0:
             return cls()
         keys, numbers = np.unique(spread_keys(slices, bins), return_counts=True)
