@@ -17,6 +17,8 @@ SAID = {
         "paris hears 'Good morning!'\n  which was said while paris spoke",
         "tokyo knows that everyone has all",
     ],
+    "shared_text.py": ["all agree: True", "the draft was: Buy.", "without tokyo: Buy milk."],
+    "shopping_cart.py": [f"{site} ends with {{'cups': 4, 'tea': 1}}" for site in ("paris", "london", "tokyo")],
     "simulated.py": [
         "tcb: {'broadcast': 200, 'deliver': 600, 'stable': 800}",
         "unordered: {'broadcast': 200, 'deliver': 600}",
