@@ -33,6 +33,7 @@ _EVENTS = pa.schema(
         ("clock", pa.map_(pa.string(), pa.int64())),
         ("sends", pa.string()),
         ("receives", pa.list_(pa.string())),
+        ("gaps", pa.bool_()),
         ("exact", pa.bool_()),
         ("execution", pa.string()),
     ]
@@ -51,12 +52,12 @@ def breaches(events: Iterable[Any]) -> Counter[str]:
 
     def only(*kinds: str) -> Any:
         chosen = [kind in kinds for kind in rows.column("row").to_pylist()]
-        return iter(rows.filter(pa.array(chosen)).to_batches())
+        return iter(rows.filter(pa.array(chosen, pa.bool_())).to_batches())
 
     found = [*logs, *stages.answer(only("log", "ask")), *stages.pair(only("send", "receive"))]
     counts: Counter[str] = Counter()
     for row in pa.Table.from_batches(found, schema=stages.ROWS).to_pylist():
-        if row["row"] == "count":
+        if row["row"] == "count" and row["kind"] not in (stages.MISSING, stages.REPEATED):
             counts[row["kind"]] += row["number"]
     return counts
 
@@ -109,7 +110,10 @@ def test_what_an_import_set_aside_or_lost_is_never_a_pass(tmp_path: Path) -> Non
     assert answer["verdict"] == "fail"
     assert answer["counts"] == {"absent-log": 3, "clock-gap": 1}
     assert answer["quarantine"] == [{"file": "log", "line": 3, "reason": "bad"}]
-    assert any("goes from 1 to event 3: 1 event is missing (log:2)" in f["detail"] for f in answer["findings"])
+    assert any(
+        f"goes from 1 to event 3: 1 event is missing; {stages.ON_PURPOSE} (log:2)" in f["detail"]
+        for f in answer["findings"]
+    )
 
 
 def test_clocks_without_an_event_and_imports_that_were_killed_are_refused(tmp_path: Path) -> None:

@@ -8,6 +8,8 @@ The audit derives its order from logs and never trusts a clock. Here the clocks 
   names; where sends and receptions are logged, a reception contains its send and learns nothing else. A clock that
   passes names exactly the events that happened before.
 
+In a log that holds only some events (`gaps`), a clock must contain that of every logged event that it covers.
+
 What carries no clocks but names its causes (spans) is checked for causes that are absent, identifiers that are
 given twice, and causes that form a cycle.
 
@@ -58,8 +60,9 @@ _EVENTS: Final = pa.schema(
         "execution": pa.string(),
     }
 )
+_EXCUSED: Final = "excused"
+"""Counted like a kind of violation: causes that are not logged, in logs that may have gaps."""
 _PROPERTY: Final = {"absent-log": "trace", "unlogged-send": "trace", "reused-identifier": "trace"}
-_CLOCK_KINDS: Final = ("clock-malformed", "clock-gap", "clock-order")
 
 
 @dataclass(slots=True)
@@ -106,8 +109,9 @@ def _check(engine: Engine, paths: Sequence[str], gaps: bool, carried: Carried) -
         elif described[row["kind"]] < stages.SAMPLE:
             described[row["kind"]] += 1
             carried.findings.append(row.get("finding") or _clock_finding(row))
+    missing, repeated = (carried.counts.pop(kind, 0) for kind in (stages.MISSING, stages.REPEATED))
     if clocked := [log for log in known if log["clocked"]]:
-        carried.notes.extend(_clock_notes(clocked, carried))
+        carried.notes.extend(_clock_notes(clocked, carried, missing, repeated))
     if number := sum(log["events"] for log in known if not log["clocked"]):
         _cycle([edge for edges, _ in across for edge in edges], carried)
         carried.notes.append(
@@ -115,6 +119,8 @@ def _check(engine: Engine, paths: Sequence[str], gaps: bool, carried: Carried) -
             "and none follows itself. Not judged: order within a process, time stamps, and whether a cause was left "
             "out."
         )
+    if excused := carried.counts.pop(_EXCUSED, 0):
+        carried.notes.append(f"Causes: {excused} are not logged, which --gaps allows.")
 
 
 def _read(gaps: bool, partitions: int, span: tuple[str, int]) -> Iterator[int | Keep]:
@@ -211,11 +217,15 @@ def _clock_finding(row: Any) -> Finding:
     )
 
 
-def _clock_notes(logs: list[Any], carried: Carried) -> Iterator[str]:
+def _clock_notes(logs: list[Any], carried: Carried, missing: int, repeated: int) -> Iterator[str]:
     executions = len({row["execution"] for row in logs})
     among = f" in {executions} executions" if executions > 1 else ""
-    broken = [kind for kind in _CLOCK_KINDS if carried.counts[kind]]
-    verdict = f"not valid ({', '.join(broken)})" if broken else "well-formed, gap-free and equal to the implied order"
+    wrong = {kind: carried.counts[kind] for kind in ("clock-malformed", "clock-order")} | {"clock-gap": repeated}
+    verdict = "well-formed, gap-free and equal to the implied order"
+    if broken := [kind for kind, number in wrong.items() if number]:
+        verdict = f"not valid ({', '.join(broken)})"
+    elif missing:
+        verdict = "well-formed and in order; the events that are missing from the logs were not judged"
     yield f"Clocks: {sum(row['events'] for row in logs)} vectors of {len(logs)} logs{among} are {verdict}."
     if not any(row["told"] for row in logs):
         yield (
@@ -235,7 +245,7 @@ def _clock_notes(logs: list[Any], carried: Carried) -> Iterator[str]:
 def _mentions(events: pa.Table) -> Iterator[dict[str, Any]]:
     """Yield a row for each event's own identifier, and for each that it names as a cause."""
     for event in events.to_pylist():
-        where = {"process": event["process"], "at": f"{event['file']}:{event['line']}"}
+        where = {"process": event["process"], "gaps": event["gaps"], "at": f"{event['file']}:{event['line']}"}
         if event["sends"] is not None:
             yield where | {"name": event["sends"], "own": True, "effect": ""}
         for name in event["receives"] or ():
@@ -248,18 +258,23 @@ def _causes(mentions: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
     for row in mentions:
         named.setdefault(row["name"], []).append(row)
     counts: Counter[FindingKind] = Counter()
+    excused = 0
     for name, rows in named.items():
         own = [row for row in rows if row["own"]]
+        if not own and all(row["gaps"] for row in rows):
+            excused += 1
+            continue
         if len(own) == 1:
             continue
         kind: FindingKind = "reused-identifier" if own else "unlogged-send"
         counts[kind] += 1
-        said = f"{name} is named as a cause {len(rows)} times and is not logged"
+        said = f"{name} is named as a cause {len(rows)} times and is not logged; {stages.ON_PURPOSE}"
         said = f"{len(own)} events have the identifier {name}" if own else said
         if counts[kind] <= stages.SAMPLE:
             first = (own or rows)[0]
             finding = Finding("trace", kind, first["process"], name, None, f"{said} ({first['at']})")
             yield {"row": stages.BREACH, "kind": kind, "finding": finding}
+    yield {"row": stages.COUNT, "kind": _EXCUSED, "number": excused}
     yield from ({"row": stages.COUNT, "kind": kind, "number": number} for kind, number in counts.items())
 
 

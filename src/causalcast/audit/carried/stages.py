@@ -1,4 +1,4 @@
-"""The Spark stages that check carried vector clocks; each is given a partition and works on it as a whole.
+"""The stages that check carried vector clocks; each is given a partition and works on it as a whole.
 
 `check_logs` has all events of a process: it looks at each clock and at the one before it. An entry that grew names
 an event of another process, so it also writes a *question* for that process. `answer` has a process's events and
@@ -28,6 +28,11 @@ if TYPE_CHECKING:
 SAMPLE: Final = 200
 """Violations of one kind that a partition describes; all are counted."""
 LOG, ASK, SEND, RECEIVE, BREACH, COUNT = "log", "ask", "send", "receive", "breach", "count"
+MISSING: Final = "missing"
+"""Counted like a kind of violation: the places where events are missing, whether that is a finding or not."""
+REPEATED: Final = "repeated"
+"""Counted too: those of `clock-gap` that are wrong clocks, not missing events."""
+ON_PURPOSE: Final = "if only some events are logged, --gaps judges the order of those"
 _CLOCK: Final = pa.map_(pa.string(), pa.int64())
 ROWS: Final = pa.schema(
     [
@@ -40,6 +45,7 @@ ROWS: Final = pa.schema(
         ("clock", _CLOCK),
         ("news", _CLOCK),
         ("exact", pa.bool_()),
+        ("gaps", pa.bool_()),
         ("file", pa.string()),
         ("line", pa.int64()),
         ("kind", pa.string()),
@@ -48,10 +54,6 @@ ROWS: Final = pa.schema(
     ]
 )
 """What all stages write. `target` is the process that a question is about, or the message of a send or reception."""
-ROWS_SCHEMA: Final = (
-    "row string, execution string, target string, number long, process string, own long, clock map<string,long>, "
-    "news map<string,long>, exact boolean, file string, line long, kind string, cause string, detail string"
-)
 
 
 def check_logs(batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
@@ -123,6 +125,8 @@ class _Logs:
         self.own = self.clocks.values(np.arange(self.count), self.process)
         self.table = table.append_column("own", pa.array(self.own))
         self.report = _Report(self.table)
+        self.exact = _flags(table, "exact")
+        """Whether an event alone explains how its clock grew. It does not where events are missing before it."""
 
     def rows(self) -> Iterator[pa.RecordBatch]:
         good = self._well_formed()
@@ -160,19 +164,24 @@ class _Logs:
         """Report where own entries do not run 1, 2, 3, ...; return the rows that repeat one."""
         own = np.append(self.own, 0)
         step = own[order] - own[before]
-        gaps = np.flatnonzero(step > 1)
+        self.exact[order[step > 1]] = False
+        self.report.counts[MISSING] += int((step > 1).sum())
+        gaps = np.flatnonzero((step > 1) & ~_flags(self.table, "gaps")[order])
         for i in self.report.some("clock-gap", gaps.size):
             at = int(gaps[i])
             row, missing = int(order[at]), int(step[at]) - 1
             since = "begins with" if first[at] else f"goes from {int(own[before[at]])} to"
             events = "1 event is" if missing == 1 else f"{missing} events are"
-            detail = f"the log of {self._name(row)} {since} event {int(own[row])}: {events} missing"
+            detail = f"the log of {self._name(row)} {since} event {int(own[row])}: {events} missing; {ON_PURPOSE}"
             self.report.describe("clock-gap", row, detail)
         again: Mask = (step == 0) & ~first
         twice = order[again]
+        self.report.counts[REPEATED] += twice.size
         for i in self.report.some("clock-gap", twice.size):
             row = int(twice[i])
             detail = f"two events of {self._name(row)} have the number {int(own[row])} in their clocks"
+            if own[row] == 1:
+                detail += "; if the log holds several executions, import it with --delimiter"
             self.report.describe("clock-gap", row, detail)
         return again
 
@@ -191,7 +200,7 @@ class _Logs:
         other = process != self.process[order[at]]
         at, process, value = at[other], process[other], value[other]
         silent = np.asarray(pc.fill_null(pc.list_value_length(_column(self.table, "receives")), -1)) == 0
-        silent &= np.asarray(pc.fill_null(_column(self.table, "exact"), False))
+        silent &= self.exact
         unheard = np.flatnonzero(silent[order[at]])
         for i in self.report.some("clock-order", unheard.size):
             j = int(unheard[i])
@@ -222,7 +231,7 @@ class _Logs:
         news: list[list[tuple[str, int]]] = [[] for _ in range(self.count)]
         for i, process in zip(grown[0].tolist(), range(value.size), strict=True):
             news[int(order[i])].append((names[int(grown[1][process])], int(value[process])))
-        single = np.asarray(pc.fill_null(_column(self.table, "exact"), False)) & (size == 1)
+        single = self.exact & (size == 1)
         yield from self._write(
             RECEIVE,
             rows[parent],
@@ -234,7 +243,7 @@ class _Logs:
         if rows.size == 0:
             return
         columns["row"] = pa.array([kind] * rows.size)
-        for name in ("execution", "process", "own", "clock", "exact", "file", "line"):
+        for name in ("execution", "process", "own", "clock", "exact", "gaps", "file", "line"):
             columns[name] = self._column(name, rows)
         whole = [columns.get(field.name, pa.nulls(rows.size, field.type)) for field in ROWS]
         yield from pa.Table.from_arrays(whole, schema=ROWS).to_batches(max_chunksize=50_000)
@@ -261,7 +270,9 @@ def _answers(table: pa.Table) -> Iterator[pa.RecordBatch]:
     log, ask = np.flatnonzero(is_log), np.flatnonzero(~is_log)
     order = log[np.lexsort((number[log], group[log]))]
     place = _places(group, number, order, ask)
-    missing = ask[place < 0]
+    missing = ask[(place < 0) | (number[place] != number[ask])]
+    report.counts[MISSING] += missing.size
+    missing = missing[~_flags(table, "gaps")[missing]]
     _, distinct = np.unique(np.stack((group[missing], number[missing])), axis=1, return_index=True)
     distinct.sort()
     logged = set(group[log].tolist())
@@ -269,29 +280,34 @@ def _answers(table: pa.Table) -> Iterator[pa.RecordBatch]:
         row = int(missing[distinct[i]])
         event = f"{targets[row]}:{int(number[row])}"
         why = "is not in its log" if int(group[row]) in logged else f"has no log: no event is of {targets[row]!r}"
-        report.describe("absent-log", row, f"{_event_of(table, row)} knows {event}, which {why}", event)
+        report.describe("absent-log", row, f"{_event_of(table, row)} knows {event}, which {why}; {ON_PURPOSE}", event)
     asked, found = ask[place >= 0], place[place >= 0]
     at, process, value, there = clocks.exceeding(found, clocks, asked)
     for i in report.some("clock-order", at.size):
         row = int(asked[at[i]])
-        event = f"{targets[row]}:{int(number[row])}"
+        event = _event_of(table, int(found[at[i]]))
         of, knew = known[process[i]], int(value[i])
         knows = f"only {int(there[i])}" if there[i] else "none"
         detail = f"{_event_of(table, row)} knows {event}, which knew {knew} events of {of}; it knows {knows} itself"
         report.describe("clock-order", row, detail, f"{of}:{knew}")
+    askers = np.array([names[name] for name in _column(table, "process").take(asked).to_pylist()], dtype=np.int64)
+    mutual = np.flatnonzero(clocks.values(found, askers) == np.asarray(_column(table, "own"))[asked])
+    for i in report.some("clock-order", mutual.size):
+        row, event = int(asked[mutual[i]]), _event_of(table, int(found[mutual[i]]))
+        report.describe("clock-order", row, f"{_event_of(table, row)} and {event} each know the other", event)
     yield from report.batches()
 
 
 def _places(group: Ints, number: Ints, order: Ints, ask: Ints) -> Ints:
-    """Return the row of the event that each question is about, -1 where there is none."""
+    """Return the row of the event that each question is about, else of the last one logged before it, else -1."""
     if order.size == 0:
         return np.full(ask.size, -1, dtype=np.int64)
     # Group and number as one rank each, so that one search finds both.
     pairs = np.stack((np.concatenate((group[order], group[ask])), np.concatenate((number[order], number[ask]))))
     rank = np.unique(pairs, axis=1, return_inverse=True)[1].reshape(-1)
     have, want = rank[: order.size], rank[order.size :]
-    at = np.minimum(np.searchsorted(have, want), have.size - 1)
-    place: Ints = np.where(have[at] == want, order[at], -1)
+    at = np.searchsorted(have, want, side="right") - 1
+    place: Ints = np.where((at >= 0) & (group[order[at]] == group[ask]), order[at], -1)
     return place
 
 
@@ -304,7 +320,7 @@ def _pairs(table: pa.Table) -> Iterator[pa.RecordBatch]:
     messages = _column(table, "target").to_pylist()
     group = _codes(table, "execution") * (table.num_rows + 1) + _codes(table, "target")
     own = np.asarray(_column(table, "own"))
-    exact = np.asarray(pc.fill_null(_column(table, "exact"), False))
+    exact, gaps = _flags(table, "exact"), _flags(table, "gaps")
     is_send = np.asarray(pc.equal(_column(table, "row"), SEND))
     order = np.lexsort((own, ~is_send, group))
     bounds = np.flatnonzero(np.r_[True, group[order][1:] != group[order][:-1], True])
@@ -316,13 +332,17 @@ def _pairs(table: pa.Table) -> Iterator[pa.RecordBatch]:
         if receives.size == 0:
             continue
         channel = bool(exact[receives[0]])
+        if gaps[receives[0]] and (channel or sends.size == 0):
+            continue  # its send may be among the missing events, even where one of the same content is logged
         if sends.size == 0 or (channel and receives.size > sends.size):
             extra = int(receives.size - sends.size)
             logged = f"logged {int(sends.size)} times" if sends.size else "not logged"
             times = f"received {int(receives.size)} times" if receives.size > 1 else "received"
             row = int(receives[-1])
             if report.some("unlogged-send", extra):
-                report.describe("unlogged-send", row, f"{messages[row]} is {times} and its send is {logged}")
+                report.describe(
+                    "unlogged-send", row, f"{messages[row]} is {times} and its send is {logged}; {ON_PURPOSE}"
+                )
         elif sends.size == 1 or (channel and sends.size == receives.size):
             sent.extend(np.broadcast_to(sends, receives.shape).tolist())
             received.extend(receives.tolist())
@@ -350,6 +370,10 @@ def _event_of(table: pa.Table, row: int) -> str:
 def _column(table: pa.Table, name: str) -> Any:
     column = table.column(name)
     return column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
+
+
+def _flags(table: pa.Table, name: str) -> Mask:
+    return np.array(pc.fill_null(_column(table, name), False))
 
 
 def _codes(table: pa.Table, name: str) -> Ints:
