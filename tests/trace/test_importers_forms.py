@@ -81,6 +81,12 @@ def test_an_event_behind_other_output_is_not_taken_for_text(tmp_path: Path) -> N
     assert [line for line, _ in rejections(found)] == [5]
 
 
+def test_a_log_with_the_text_first_needs_no_expression() -> None:
+    path = EXCERPTS / "shiviz_voldemort.log"
+
+    assert list(shiviz(path)) == list(shiviz(path, patterns=ShivizPatterns(EVENT_FIRST)))
+
+
 def test_a_log_brings_its_expression_and_delimiter(tmp_path: Path) -> None:
     text = f'{EVENT_FIRST}\n== (?<trace>.*) ==\n== x ==\none\na {{"a":1}}\n== y ==\ntwo\na {{"a":1}}\n'
 

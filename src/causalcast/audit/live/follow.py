@@ -15,7 +15,7 @@ import msgspec
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading import rotation, storage, text
-from causalcast.audit.reading.formats import HEAD, TRACE_NAME, File, sniff
+from causalcast.audit.reading.formats import HEAD, TRACE_NAME, File, head_of, sniff
 from causalcast.audit.reading.json_rows import parsed
 from causalcast.audit.reading.sources import find_inputs
 from causalcast.audit.reading.values import Refused
@@ -107,6 +107,8 @@ def _was_read(file: File, state: _Offsets) -> bool:
     if state.done.get(file.path) == file.look:
         return True
     with contextlib.suppress(InputUnusable, Refused):
+        if file.headless and not head_of(file.path, file.compression).partition(b"\n")[2]:
+            return True  # all of it belongs to the file before it
         position = state.positions.get(_identity(file)) if file.form == "lines" else None
         found = None if position is None else _behind(file, position)
         return found is not None and not found[1]
@@ -119,7 +121,7 @@ def _follow(files: list[File], state: _Offsets, found: list[Lines]) -> None:
     if len(files) > 1:
         earlier = rotation.earlier_runs(files)
         files = [file for file in files if file.path not in earlier]
-        if any(keys.get(file.path) and keys[file.path] not in state.positions for file in files):
+        if any(file.path in keys and keys[file.path] not in state.positions for file in files):
             files = rotation.mended(files)
     for file in sorted(files, key=rotation.age):
         if not (key := keys.get(file.path)):
@@ -131,8 +133,10 @@ def _follow(files: list[File], state: _Offsets, found: list[Lines]) -> None:
         if read is None:
             continue
         checked, new, ended = read
-        completed = ended and new and file.completion
-        taken = new if completed else new[: new.rfind(b"\n") + 1]
+        last = new[new.rfind(b"\n") + 1 :]
+        closed = file.completion or (rotation.is_rotated(file.path) and isinstance(parsed(last), dict))
+        completed = ended and last and closed
+        taken = new if completed else new.removesuffix(last)
         data = taken + file.completion + b"\n" if completed else taken
         if file.headless and not at.offset:
             data = data[data.find(b"\n") :]

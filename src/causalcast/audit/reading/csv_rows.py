@@ -59,7 +59,7 @@ def is_event(line: str) -> bool:
 
 
 def csv_chunks(text: Iterable[bytes], partition: Mapping[str, str]) -> Iterator[Chunk]:
-    """Yield the rows below the header. Titles above it, empty rows and repetitions of the header are skipped.
+    """Yield the rows below the header. Titles and empty rows are skipped; a further header begins another table.
 
     Raises:
         Refused: there is no header, it lacks a column, or quotes do not match.
@@ -88,11 +88,15 @@ def csv_chunks(text: Iterable[bytes], partition: Mapping[str, str]) -> Iterator[
     done = header.line
     try:
         for cells in reader:
-            rows.add(done + 1, cells)
+            if rows.is_header(cells):
+                yield rows.chunk(done)
+                rows = _Rows(Header(done + 1, header.separator, cells), partition)
+            else:
+                rows.add(done + 1, cells)
             done = header.line + reader.line_num
             if len(rows.lines) + len(rows.rejects) >= _ROWS:
                 yield rows.chunk(done)
-                rows = _Rows(header, partition)
+                rows = _Rows(rows.header, partition)
     except csv.Error as error:
         raise Refused(done + 1, f"not CSV ({error}): check the quotes of this row") from None
     yield rows.chunk(done)
@@ -109,9 +113,15 @@ class _Rows:
         self.lines: list[int] = []
         self.rejects: list[Reject] = []
 
+    def is_header(self, cells: list[str]) -> bool:
+        at = self.columns.get("seq", 0)
+        if at < len(cells) and cells[at][:1].isdigit():
+            return False
+        return {*map(field_named, cells), *self.partition}.issuperset(REQUIRED)
+
     def add(self, line: int, cells: list[str]) -> None:
         titles = self.header.titles
-        if not "".join(cells).strip() or (cells[-1] == titles[-1] and cells[1:] == titles[1:]):
+        if not "".join(cells).strip():
             return
         if len(cells) != len(titles):
             if "".join(cells[len(titles) :]).strip():

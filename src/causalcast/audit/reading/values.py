@@ -226,7 +226,7 @@ def _literal(text: str) -> Any:
     with contextlib.suppress(msgspec.MsgspecError, RecursionError):
         return msgspec.json.decode(text)
     listed = re.sub(r"\}\s+\{", "}, {", text.strip())  # NumPy prints no commas
-    for spelling in (listed, _BARE_NAME.sub(lambda found: found[1] + repr(found[2]), listed)):
+    for spelling in (_BARE_NAME.sub(lambda found: found[1] + repr(found[2]), listed), listed):
         failures = (ValueError, TypeError, SyntaxError, RecursionError, MemoryError)
         with contextlib.suppress(*failures), warnings.catch_warnings(action="ignore"):
             return [_textual(dot) for dot in ast.literal_eval(spelling)]

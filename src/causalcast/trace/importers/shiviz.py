@@ -36,23 +36,17 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 GOVECTOR: Final = r"(?<host>\S*) (?<clock>{.*})\n(?<event>.*)"
-"""What GoVector writes, and ShiViz's own default."""
+"""The expression of GoVector's logs. It stands for all their variants, and for logs with the text first."""
 _TIMED: Final = rf"(?<timestamp>\d+) {GOVECTOR}"
-_GOVECTOR_EVENT: Final = re.compile(
-    rb"""
-    ^[ \t]*+ (?:\d++[ ])? (?P<host>\S++) [ ] (?P<clock>\{.*\}) [ \t]*$
-    (?:\n (?!(?:\d++[ ])? (?P<next>\S++) [ ]\{.*"(?P=next)\\?":)      # its text, unless the next event follows at once
-        (?P<event>.*
-            (?:\n                                                    # more lines of it, but none that
-                (?!(?:\d++[ ])? \S++[ ]\{ (?:.*\}[ \t]*$ | \\?"))    # begins an event, even a torn one,
-                (?!.*[ ]\{\\?"[^"\n]++":\d++[,}])                    # or has a clock behind other output
-            .*)*
-        )
-    )?
-    """,
-    re.MULTILINE | re.VERBOSE,
-)
-"""GoVector's events as it really writes them: with or without a timestamp, and with text of any number of lines."""
+_HEAD: Final = rb"^[ \t]*+(?:\d++ )?(?P<host>\S++) (?P<clock>\{.*\})[ \t]*$"
+"""The line with an event's host and clock, behind a timestamp or not."""
+_FIRST_TEXT: Final = rb'(?!(?:\d++ )?(?P<next>\S++) \{.*"(?P=next)\\?":).*'
+"""Any line but one with a host and a clock that names it."""
+_MORE_TEXT: Final = rb'(?!(?:\d++ )?\S++ \{(?:.*\}[ \t]*$|\\?"))(?!.* \{\\?"[^"\n]++":\d++[,}]).*'
+"""A line that does not begin an event, even a torn one, and has no clock behind other output."""
+_CLOCK_FIRST: Final = re.compile(rb"%s(?:\n(?P<event>%s(?:\n%s)*))?" % (_HEAD, _FIRST_TEXT, _MORE_TEXT), re.MULTILINE)
+_TEXT_FIRST: Final = re.compile(rb"^(?P<event>(?:%s\n){0,100})%s" % (_MORE_TEXT, _HEAD), re.MULTILINE)
+"""ShiViz's own default. The bound keeps the search linear where no clock follows."""
 _APPENDED: Final = re.compile(rb"^(?:\d* +\n)?(?:[A-Z]+ )?=== Execution #.*  ===$", re.MULTILINE)
 """The line with which GoVector begins each run in a log that it appends to."""
 _GROUP: Final = re.compile(r"\(\?<(?=[A-Za-z_$])")
@@ -144,6 +138,8 @@ class _Log:
         self._refuse_long_lines()
         self._start, given = self._header(given)
         self.patterns = _compile(path, given)
+        if given.event == GOVECTOR and self._has_text_first():
+            self.patterns = replace(self.patterns, event=_TEXT_FIRST)
         self._begun: set[str] | None = None
         """The hosts with an event since a line began an appended run; `None` before such a line."""
 
@@ -180,6 +176,12 @@ class _Log:
         if delimiter and given.delimiter is None:
             given = replace(given, delimiter=f"^{delimiter}$")
         return len(first) + len(second), given
+
+    def _has_text_first(self) -> bool:
+        """Return whether the log begins with one line of text before a clock, and ends with a clock."""
+        top = (self.patterns.delimiter or _APPENDED).sub(b"", self.text[self._start : self._start + MAX_LINE_BYTES])
+        lines = [*top.lstrip().split(b"\n", 2)[:2], self.text[-MAX_LINE_BYTES:].rstrip().rpartition(b"\n")[2]]
+        return [re.match(_HEAD, line) is not None for line in lines] == [False, True, True]
 
     def _between(self, start: int, end: int) -> Iterator[Rejected]:
         """Yield what stands between events, where nobody said by an expression that it is none."""
@@ -299,7 +301,7 @@ def _schema_rows(told: dict[str, list[_Told]], prefix: str) -> Iterator[TraceEve
 
 
 def _compile(path: Path, patterns: ShivizPatterns) -> _Compiled:
-    event = _GOVECTOR_EVENT if patterns.event == GOVECTOR else _expression(path, patterns.event, ("host", "clock"))
+    event = _CLOCK_FIRST if patterns.event == GOVECTOR else _expression(path, patterns.event, ("host", "clock"))
     kinds = []
     for kind, text, needed in (
         ("broadcast", patterns.broadcast, ("message",)),

@@ -1,0 +1,122 @@
+"""Paths and URIs are searched, read and written alike: on a mock for every scheme, and on MinIO if installed."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import os
+import shutil
+import socket
+import subprocess
+import time
+from typing import TYPE_CHECKING
+
+import pytest
+from pyarrow import fs
+
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.reading import storage
+from tests.audit.local import run_audit
+from tests.audit.reading.test_folders import THIRD
+from tests.audit.reading.test_rows import parquet
+from tests.audit.reading.writers import json_lines, outcome, sheet
+from tests.audit.test_trouble import PAIR
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+FILES = {
+    "run 1/a.jsonl": json_lines(PAIR[2:3]).encode(),
+    "run 1/a.jsonl.1.gz": gzip.compress(json_lines(PAIR[:2]).encode()),
+    "run 1/deep/er/b#?%20.csv": sheet(PAIR[3:]).encode(),
+    "run 1/process=c/part-0.parquet": parquet([{k: v for k, v in row.items() if k != "process"} for row in THIRD]),
+    "run 1/_SUCCESS": b"",
+    "import/clocks.import": b'{"process":"a","file":"f","line":1,"clock":{"a":1}}\n',
+    "import/rejected.import": b'{"file":"f","line":2,"reason":"torn","text":""}\n',
+}
+
+
+def check_storage(system: fs.FileSystem, root: str, uri: str) -> None:
+    for name, data in FILES.items():
+        system.create_dir(os.path.dirname(f"{root}/{name}"))
+        with system.open_output_stream(f"{root}/{name}", None) as file:
+            file.write(data)
+    clean = outcome([*PAIR, *THIRD])
+
+    assert outcome(f"{uri}/run*") == clean
+    for _ in range(2):
+        assert outcome(f"{uri}/run 1/", out=f"{uri}/run 1/out", report=True) == clean
+    assert json.loads(system.open_input_file(f"{root}/run 1/out/audit.json").read())["counts"] == {"causal-order": 1}
+    assert system.get_file_info(f"{root}/run 1/out/report.html").size
+    imported = run_audit(f"{uri}/import")
+    assert (imported.events, imported.quarantined) == (1, 1)
+    with pytest.raises(InputUnusable, match="absent: no such file or folder"):
+        run_audit(f"{uri}/absent")
+
+
+def test_file_uris(tmp_path: Path) -> None:
+    check_storage(fs.LocalFileSystem(), str(tmp_path), tmp_path.as_uri())
+
+
+@pytest.mark.parametrize("uri", ["s3://bucket", "s3a://bucket", "gs://bucket", "hdfs://namenode:8020"])
+def test_every_scheme_on_a_mock(uri: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    if uri.startswith("hdfs"):  # its paths are absolute, and have no bucket
+        system, top, root, uri = fs.LocalFileSystem(), "/", str(tmp_path), f"{uri}{tmp_path}"
+    else:
+        system, top, root = fs.SubTreeFileSystem(str(tmp_path), fs.LocalFileSystem()), "bucket", "bucket"
+    monkeypatch.setattr(storage, "_connect", lambda *_: (system, top))
+
+    check_storage(system, root, uri)
+
+
+@pytest.mark.parametrize(
+    ("uri", "said"),
+    [("ftp://x/y", "ftp:// is not read"), ("file://run/a", "three slashes"), ("s3://a:b@c/d", "^write s3://BUCKET")],
+)
+def test_a_uri_that_cannot_work_is_refused_at_once(uri: str, said: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(storage, "_connect")
+
+    with pytest.raises(InputUnusable, match=said):
+        run_audit(uri)
+
+
+@pytest.fixture
+def minio(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[fs.FileSystem]:
+    """A server on loopback. Endpoint, region and keys are explicit, so the client asks no other host."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    key = "only-for-this-test"
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    client = {"ENDPOINT_URL": f"http://{address}", "REGION": "us-east-1", "EC2_METADATA_DISABLED": "true"}
+    for name, value in (client | {"ACCESS_KEY_ID": key, "SECRET_ACCESS_KEY": key}).items():
+        monkeypatch.setenv(f"AWS_{name}", value)
+    for name, value in {"ROOT_USER": key, "ROOT_PASSWORD": key, "UPDATE": "off", "BROWSER": "off"}.items():
+        monkeypatch.setenv(f"MINIO_{name}", value)
+    command = ["minio", "server", "--quiet", "--address", address, "--certs-dir", "certs", "data"]
+    with subprocess.Popen(command, cwd=tmp_path) as server:
+        try:
+            system = fs.S3FileSystem(
+                endpoint_override=f"http://{address}", region="us-east-1", allow_bucket_creation=True
+            )
+            while server.poll() is None:
+                try:
+                    system.create_dir("bucket")
+                    break
+                except OSError:
+                    time.sleep(0.2)
+            yield system
+        finally:
+            server.kill()
+
+
+@pytest.mark.skipif(shutil.which("minio") is None, reason="needs MinIO's server (conda-forge: minio-server)")
+def test_a_bucket_of_minio(minio: fs.FileSystem, monkeypatch: pytest.MonkeyPatch) -> None:
+    check_storage(minio, "bucket", "s3a://bucket")
+
+    with pytest.raises(InputUnusable, match="s3://other/out: cannot be written"):
+        run_audit("s3://bucket/run 1", out="s3://other/out")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "mistyped")
+    with pytest.raises(InputUnusable, match=r"cannot be read: .*check AWS_ACCESS_KEY_ID"):
+        run_audit("s3://bucket/run 1")

@@ -1,0 +1,62 @@
+"""Every writer's table is the same table: the same verdict, counts, findings and measures."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING
+
+import polars as pl
+import pytest
+from hypothesis import Phase, given, settings
+from hypothesis import strategies as st
+
+from tests.audit.reading.writers import NAMES, TEXTS, WRITERS, flat, json_lines, outcome, structs, trace
+from tests.trace.test_importers_forms import SAVED
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from pyspark.sql import SparkSession
+
+SEEDS = st.integers(0, 2**20)
+UNSHRUNK = (Phase.reuse, Phase.generate)
+
+
+@pytest.mark.parametrize("names", NAMES)
+@settings(max_examples=2, deadline=None, phases=UNSHRUNK)
+@given(seed=SEEDS)
+def test_libraries(tmp_path_factory: pytest.TempPathFactory, names: str, seed: int) -> None:
+    rows, folder = trace(seed, names), tmp_path_factory.mktemp("written")
+    clean = outcome(rows)
+
+    for name, write in WRITERS.items():
+        write(rows, folder / name)
+        assert outcome(folder / name) == clean, name
+    assert outcome(pl.DataFrame(structs(rows), infer_schema_length=None)) == clean
+
+
+@pytest.mark.parametrize("name", TEXTS)
+@settings(max_examples=2, deadline=None, phases=UNSHRUNK)
+@given(seed=SEEDS, names=st.sampled_from(list(NAMES)))
+def test_text_however_it_is_saved(tmp_path_factory: pytest.TempPathFactory, name: str, seed: int, names: str) -> None:
+    rows, folder = trace(seed, names), tmp_path_factory.mktemp("saved")
+    clean = outcome(rows)
+
+    for form, saved in SAVED.items():
+        path = folder / (name + {"gzip": ".gz", "zstd": ".zst", "bzip2": ".bz2"}.get(form, ""))
+        path.write_bytes(saved(TEXTS[name](rows)))
+        assert outcome(folder) == clean, form
+        path.unlink()
+
+
+def test_spark_partitioned_by_process(spark: SparkSession, tmp_path: Path) -> None:
+    # Java names folders in the locale's encoding, which may be ASCII.
+    rows = json.loads(json.dumps(trace(1, "awkward")).replace("\\u", "%"))
+    clean = outcome(rows)
+
+    for form, shape in (("parquet", list), ("json", list), ("csv", flat)):
+        (tmp_path / "source").write_text(json_lines(shape(rows)), encoding="utf-8")
+        frame = spark.read.json(str(tmp_path / "source"))
+        frame.write.partitionBy("process").save(str(tmp_path / form), format=form, header=True)
+        assert outcome(tmp_path / form) == clean, form
+    assert outcome(tmp_path / "csv", engine="spark") == clean
