@@ -140,6 +140,11 @@ def test_a_tla_trace_with_other_fields_asks_for_them(tmp_path: Path) -> None:
         list(tla(write(tmp_path / "log", '{"pid": 1, "vc": {"1": 1}}')))
 
 
+def test_an_indented_array_is_refused_with_the_way_out(tmp_path: Path) -> None:
+    with pytest.raises(ImportUnusable, match="one object a line"):
+        list(tla(write(tmp_path / "log", json.dumps([{"node": 1}], indent=1))))
+
+
 def test_spans_sent_again_and_other_signals_are_counted(tmp_path: Path) -> None:
     other = span("store", "02", 8, parentSpanId="01")
     lines = ['{"resourceMetrics":[{}]}', document(PARENT, CHILD), document(CHILD, other), '{"resourceLogs":[]}', "{}"]

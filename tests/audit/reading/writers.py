@@ -26,7 +26,7 @@ NAMES: dict[str, list[Any]] = {
     "plain": ["paris", "london", "tokyo", "lima", "oslo"],
     "numbers": [0, 1, 2, 30, 400],
     "awkward": ["São Paulo", "a,b;c", "東京", "10.0.0.1:80/x", "d'Or"],
-    "decimals": ["1.0", "1.1", "1.10", "2.0", "01"],
+    "decimals": ["1.0", "1.1", "1.10", "2.0", "01.5"],
 }
 
 

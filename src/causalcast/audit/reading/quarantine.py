@@ -1,7 +1,8 @@
-"""The account of what was read: rows that were set aside, with file, line and reason, and implausible times."""
+"""The account of what was read: rows that were set aside, with file, line and reason, odd times and names."""
 
 from __future__ import annotations
 
+import unicodedata
 from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -99,6 +100,16 @@ def time_notes(spans: Iterable[tuple[str, Facts]]) -> list[str]:
         "Times never decide the verdict."
         for doubt, paths in doubts.items()
     ]
+
+
+def name_notes(names: Iterable[str]) -> list[str]:
+    """Return a note on names that differ only in letter case, Unicode form, or spaces and full stops around them."""
+    spellings: dict[str, list[str]] = {}
+    for name in sorted(names):
+        spellings.setdefault(unicodedata.normalize("NFKC", name).casefold().strip().rstrip("."), []).append(name)
+    alike = [" and ".join(map(ascii, same[:2])) for same in spellings.values() if len(same) > 1]
+    more = f" (and {len(alike) - 1} more such pairs)" if alike[1:] else ""
+    return [f"{alike[0]} count as two processes{more}: if they are one, spell it alike in all rows."] if alike else []
 
 
 def _doubt(low: int, high: int) -> str | None:

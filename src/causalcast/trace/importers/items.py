@@ -90,6 +90,14 @@ def lines_of(path: Path, file: IO[bytes], most: int = MAX_LINE_BYTES) -> Iterato
             yield number, line
 
 
+def json_lines_of(path: Path, file: IO[bytes]) -> Iterator[tuple[int, bytes] | Rejected]:
+    """Yield the lines of a file as `lines_of` does, or raise `ImportUnusable` for an array that spans lines."""
+    for line in lines_of(path, file):
+        if line == (1, b"[\n"):
+            raise ImportUnusable(path, "a JSON array of many lines; write one object a line, as jq -c '.[]' does")
+        yield line
+
+
 def rejected(path: Path, line: int, reason: str, text: bytes | str) -> Rejected:
     """Return the row set aside; its text is cut to what a person wants to see."""
     shown = text[: 4 * MAX_TEXT].decode("utf-8", "replace") if isinstance(text, bytes) else text

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.trace.importers.items import ImportUnusable, Item, Rejected, lines_of, rejected
+from causalcast.trace.importers.items import ImportUnusable, Item, Rejected, json_lines_of, rejected
 from causalcast.trace.importers.text import open_log
 from causalcast.trace.reader import TraceReadError, read_parquet, refusal_of
 from causalcast.trace.schema import EVENTS, MESSAGE_EVENTS, TraceEvent
@@ -41,7 +41,7 @@ def schema1(*paths: str | os.PathLike[str]) -> Iterator[Item]:
 def _lines(path: Path) -> Iterator[Item]:
     decode = msgspec.json.Decoder(TraceEvent, strict=False).decode
     with open_log(path) as file:
-        for line in lines_of(path, file):
+        for line in json_lines_of(path, file):
             if isinstance(line, Rejected):
                 yield line
                 continue

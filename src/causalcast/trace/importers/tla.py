@@ -21,7 +21,7 @@ from causalcast.trace.importers.items import (
     ImportUnusable,
     Item,
     Rejected,
-    lines_of,
+    json_lines_of,
     process_name,
     rejected,
     whole_clock,
@@ -90,7 +90,7 @@ class _Row:
 def _rows(path: Path, file: IO[bytes], names: TlaFields) -> Iterator[_Row | Rejected]:
     """Yield the objects of a file that are events. A line may hold an array of them."""
     file.seek(0)
-    for line in lines_of(path, file):
+    for line in json_lines_of(path, file):
         if isinstance(line, Rejected):
             yield line
             continue
