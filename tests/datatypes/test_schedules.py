@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from causalcast.datatypes import runs, sequence
+from causalcast.datatypes import document, runs, sequence, storage
 from causalcast.datatypes.errors import InvalidValueError, WrongTypeError
 from tests.datatypes.network import Member, Network
 from tests.datatypes.specification import value_of
@@ -92,8 +92,10 @@ WRITES["map"] = [
 
 
 @pytest.fixture(autouse=True)
-def small_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Short texts cross pages and split nodes, too."""
+def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Small values cross pages, split nodes and rows, and are settled in several steps, too."""
+    monkeypatch.setattr(document, "SETTLED_AT_ONCE", 2)
+    monkeypatch.setattr(storage, "MAX_ROW_BYTES", 64)
     monkeypatch.setattr(runs, "FANOUT", 4)
     monkeypatch.setattr(runs, "PAGE", 8)
     monkeypatch.setattr(sequence, "PAGE", 8)
@@ -157,7 +159,8 @@ def test_the_value_is_the_specified_one_after_every_step(kind: str) -> None:
         network.rest()
         for member in network.members:
             assert member.value == network.expected(-1), f"seed {seed}"
-            assert all(row == "head" or row.startswith("=") for row in member.rows)
+            assert len(member) == len(member.value)
+            assert all(row == "head" or row.lstrip("&0123456789").startswith("=") for row in member.rows)
     assert settled_under_way > SCHEDULES / 2
 
 

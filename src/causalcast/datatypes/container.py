@@ -9,6 +9,8 @@ import msgspec
 from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode, is_sparse
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from causalcast.datatypes.timeline import Context
 
 PACKED_BYTES = 4096
@@ -94,20 +96,32 @@ class Container(DataType):
         self.drop(key)
 
     def settle(self, horizon: int) -> bool:
-        for key in list(self.tagged):
-            self.settle_key(key, horizon)
+        for _ in self.settling(horizon):
+            pass
         return not self.tagged
 
-    def settle_key(self, key: str, horizon: int) -> None:
-        """Settle the value at a key of `tagged`."""
-        value = self.peek(key)
-        if not value.settle(horizon):
-            return
-        self.drop(key)
-        if value.exists():
-            self.plain[key] = value.dump() if value.compact() else value
-        if not self.tagged:
-            self.tagged, self.opened = {}, set()  # deletions alone never shrink them
+    def settling(self, horizon: int) -> Iterator[str | None]:
+        """`settle` in short steps, between which anything may happen. Yields the key whose state may have changed."""
+        for key in list(self.tagged):
+            if key not in self.tagged:
+                continue
+            value = self.peek(key)
+            if isinstance(value, Container) and value is self.tagged[key]:
+                for _ in value.settling(horizon):
+                    yield None
+                if value is not self.tagged.get(key) and key in self.tagged:
+                    value = self.peek(key)  # it was packed or replaced meanwhile
+                    value.settle(horizon)
+                settled = key in self.tagged and not value.tagged
+            else:
+                settled = value.settle(horizon)
+            if settled:
+                self.drop(key)
+                if value.exists():
+                    self.plain[key] = value.dump() if value.compact() else value
+            yield None if isinstance(self.tagged.get(key), bytes) else key
+        if is_sparse(self.tagged):
+            self.tagged, self.opened = dict(self.tagged), set(self.opened)
 
     def exists(self) -> bool:
         return bool(self.plain) or any(map(self.shows, self.tagged))

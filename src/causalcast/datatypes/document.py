@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from contextvars import ContextVar
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Protocol
 
 from causalcast.datatypes.batch import Batch, parse
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId, RawDot, Tag
 
 SETTLED_AT_ONCE = 2000
-"""Top-level values that one call of `tidy` settles."""
+"""Values that one call of `tidy` settles."""
 UNPACKED_OPERATIONS = 8192
 """Values are packed again after so many operations."""
 
@@ -76,7 +77,7 @@ class Document:
         self._draft: _Draft | None = None
         self._callers_draft: ContextVar[_Draft | None] = ContextVar("batch", default=None)
         self._settled_to: int | None = None
-        self._unsettled: list[str] = []
+        self._settling: Iterator[str | None] | None = None
         self._operations = 0
 
     @property
@@ -189,16 +190,15 @@ class Document:
         """
         self.interrupt()
         root, horizon = self.root, self.timeline.horizon
-        if not self._unsettled and self._settled_to != horizon:
-            self._settled_to, self._unsettled = horizon, list(root.tagged)
-        for key in self._unsettled[-SETTLED_AT_ONCE:]:
-            if key in root.tagged:
-                root.settle_key(key, horizon)
-                if not isinstance(root.tagged.get(key), bytes):
-                    self.storage.settled(key)
-        del self._unsettled[-SETTLED_AT_ONCE:]
+        if self._settling is None and self._settled_to != horizon:
+            self._settled_to, self._settling = horizon, root.settling(horizon)
+        steps = list(islice(self._settling or (), SETTLED_AT_ONCE))
+        if len(steps) < SETTLED_AT_ONCE:
+            self._settling = None
+        for key in filter(None, steps):
+            self.storage.settled(key)
         self.storage.checkpoint_if_due(at_rest=not root.tagged)
-        if self._unsettled or self._settled_to != horizon:
+        if self._settling is not None or self._settled_to != horizon:
             return True
         if root.tagged and self.timeline.idle:
             self.send_empty()

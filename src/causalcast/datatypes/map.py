@@ -58,12 +58,16 @@ class Map(Container):
     def apply(self, operation: Any, context: Context) -> None:
         self.reset_key(operation[0], operation[1], context)
 
-    def shown_key(self, name: str) -> str | None:
-        """The key of the value that a name shows."""
+    def occurring(self) -> str:
+        """The `codes`."""
         if self.codes is None:
             found = {key[0] for table in (self.plain, self.tagged) for key in table}
             self.codes = "".join(filter(found.__contains__, TYPES))
-        for code in self.codes:
+        return self.codes
+
+    def shown_key(self, name: str) -> str | None:
+        """The key of the value that a name shows."""
+        for code in self.occurring():
             if self.shows(code + name):
                 return code + name
         return None
@@ -128,7 +132,10 @@ class SharedMap(Shared[Map]):
         return iter(self.keys())
 
     def __len__(self) -> int:
-        return len({key[1:] for key in self._state().shown()})
+        state = self._state()
+        if len(state.occurring()) == 1:
+            return len(state.plain) + sum(map(state.shows, state.tagged))
+        return len({key[1:] for key in state.shown()})
 
     def __bool__(self) -> bool:
         return self._state().exists()

@@ -8,6 +8,7 @@ undoing of a failed batch.
 |---|---|
 | `head` | the version, then `Head` |
 | `=KEY`, `~KEY` | a top-level value at the checkpoint: settled, or with stamps |
+| `&NROW` | the Nth continuation of a long row |
 | `+N` | a `Record` of the log |
 | `end` | the number of the next record, if any follows the checkpoint |
 | `previous` | with history: the values at the checkpoint before, where they differ |
@@ -38,11 +39,13 @@ ROW_OVERHEAD_BYTES = 150
 """The memory of a row beside its content."""
 LOG_RATIO = 4
 """The memory that the log may take for each byte of large values that a checkpoint would rewrite."""
-STALLED_LOG_RATIO = 0.25
-"""The same while nothing becomes stable. Stamps then take memory too, so it counts for more than CPU."""
+SHORT_LOG_RATIO = 0.25
+"""The same when memory counts for more than CPU: at rest, and while nothing becomes stable."""
 LARGE_ROW_BYTES = 1024
+MAX_ROW_BYTES = 1 << 26
+"""Part of the format. The rows of a group's state are bounded, and a value is not."""
 
-_HEAD, _END, _PREVIOUS, _PLAIN, _TAGGED, _LOG = "head", "end", "previous", "=", "~", "+"
+_HEAD, _END, _PREVIOUS, _PLAIN, _TAGGED, _LOG, _MORE = "head", "end", "previous", "=", "~", "+", "&"
 _T = TypeVar("_T")
 
 
@@ -115,7 +118,7 @@ class Storage:
         sizes = (len(self._stored(key) or b"") for key in self._dirty if self.root.holds(key))
         cost = sum(size for size in sizes if size > LARGE_ROW_BYTES)
         stalled = self.timeline.epoch == self._epoch_at_checkpoint
-        due_at = int(cost * (STALLED_LOG_RATIO if stalled else LOG_RATIO))
+        due_at = int(cost * (SHORT_LOG_RATIO if stalled or at_rest else LOG_RATIO))
         if self._log_bytes >= due_at or (at_rest and cost <= MIN_LOG_BYTES):
             self.checkpoint()
         else:
@@ -165,9 +168,9 @@ class Storage:
                     f"the batches up to {origin}:{count} are merged into the values and cannot be left out; "
                     f"give a later token as at= or since=, or keep more than history={self.history} batches"
                 )
-        stored: dict[str, bytes | None] = {row[1:]: self._rows[row] for row in self._rows if row[0] in _PLAIN + _TAGGED}
+        stored: dict[str, bytes | None] = {row[1:]: self._get(row) for row in self._rows if row[0] in _PLAIN + _TAGGED}
         if self._head.previous:
-            stored.update(_decoded(self._rows[_PREVIOUS], dict[str, bytes | None]))
+            stored.update(_decoded(self._get(_PREVIOUS), dict[str, bytes | None]))
         root = Map(tagged={key: value for key, value in stored.items() if value is not None})
         for context, batch in self._log(position.first):
             place = context.origin, context.counter, context.epoch
@@ -185,10 +188,10 @@ class Storage:
                 self._log_bytes += len(content) + ROW_OVERHEAD_BYTES
             elif row not in (_HEAD, _END):
                 checksum ^= _checksum(row, content)
-                if row != _PREVIOUS:
-                    (self.root.plain if row.startswith(_PLAIN) else self.root.tagged)[row[1:]] = content
         if checksum != self._head.checksum:
             raise _damaged("its checksum is wrong")
+        self.root.plain = {row[1:]: self._get(row) for row in self._rows if row.startswith(_PLAIN)}
+        self.root.tagged = {row[1:]: self._get(row) for row in self._rows if row.startswith(_TAGGED)}
         self._end = (self._head.previous or self._head.position).first + records
         if self._rows.get(_END, encode(self._head.position.first)) != encode(self._end):
             raise _damaged("a part of its log is missing")
@@ -213,17 +216,29 @@ class Storage:
             yield Context(record.origin, record.counter, batch.clock, batch.epoch, record.missed), batch
 
     def _stored(self, key: str) -> bytes | None:
-        return self._rows.get(_PLAIN + key) or self._rows.get(_TAGGED + key)
+        return self._get(_PLAIN + key) or self._get(_TAGGED + key) or None
+
+    def _parts(self, row: str) -> list[str]:
+        """The rows that hold a content. A full row is always followed by another."""
+        parts = [row] if row in self._rows else []
+        while parts and len(self._rows[parts[-1]]) == MAX_ROW_BYTES:
+            parts.append(f"{_MORE}{len(parts)}{row}")
+        return parts
+
+    def _get(self, row: str) -> bytes:
+        content = self._rows[row] if row in self._rows else b""  # noqa: SIM401 - `Mapping.get` raises for a miss
+        return content if len(content) < MAX_ROW_BYTES else b"".join(self._rows[part] for part in self._parts(row))
 
     def _put(self, row: str, content: bytes | None) -> None:
-        old = self._rows.get(row)
-        if old is not None:
-            self._head.checksum ^= _checksum(row, old)
+        for part in self._parts(row):
+            self._head.checksum ^= _checksum(part, self._rows[part])
+            if content is None or part != row:
+                del self._rows[part]
         if content is not None:
-            self._head.checksum ^= _checksum(row, content)
-            self._rows[row] = content
-        elif old is not None:
-            del self._rows[row]
+            for start in range(0, len(content) + 1, MAX_ROW_BYTES):
+                part = f"{_MORE}{start // MAX_ROW_BYTES}{row}" if start else row
+                self._rows[part] = piece = content[start : start + MAX_ROW_BYTES]
+                self._head.checksum ^= _checksum(part, piece)
 
     def _write_head(self) -> None:
         self._rows[_HEAD] = bytes([VERSION]) + encode(self._head)
