@@ -1,10 +1,4 @@
-"""The asyncio host: a member of a group on real TCP. `docs/runtime.md` tells how it works.
-
-From the bottom: `frames` (bytes), `link` (one peer, reliable and in order, no input or output), `connection` (one TCP
-connection), `mesh` (all links of a process), `session`, `sessions` and `book` (links that come and go, and who listens
-where), `journal` and `recovery` (what a process that was killed comes back with), `host`, `dynamic_host` and
-`session_host` (run the protocol), `group` and `opening` (what an application uses).
-"""
+"""The asyncio host: a member of a group on real TCP. `docs/runtime.md` tells how it works."""
 
 from causalcast.runtime.address import InvalidAddressError
 from causalcast.runtime.endpoint import LinkState

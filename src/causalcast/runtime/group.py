@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections import deque
 from threading import get_ident
-from typing import TYPE_CHECKING, get_args
+from typing import TYPE_CHECKING
 
 from causalcast.model import (
     Delivered,
@@ -34,8 +33,8 @@ from causalcast.runtime.limits import (
     QUEUED_EVENTS,
     STALL_WARNING_S,
     TRACE_FLUSH_S,
-    TURN_S,
 )
+from causalcast.runtime.receiver import Receiver
 from causalcast.runtime.state import State
 from causalcast.runtime.status import Phase, Status
 from causalcast.runtime.topic import Topic
@@ -59,7 +58,7 @@ if TYPE_CHECKING:
     from causalcast.trace import TraceSink
 
 
-class Group:
+class Group(Receiver):
     """One member of a group. Made by `causalcast.open`; it lives inside `async with`.
 
     Iterating gives what happens, in causal order. Iterate in a task of its own if you broadcast long bursts: messages
@@ -83,8 +82,7 @@ class Group:
         contacts: Sequence[str] = (),
         dynamics: Dynamics = NO_DYNAMICS,
     ) -> None:
-        self.name = name
-        """The name of this member."""
+        super().__init__(name)
         self._launch = Launch(
             name, listen, peers, stack_name, group, frame_limit, tls, journal, durability, contacts, dynamics
         )
@@ -92,37 +90,15 @@ class Group:
         """The largest payload in bytes that `broadcast` takes."""
         self._stack = self._launch.stack
         self._apply = dynamics.apply
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._thread = 0
         self._entering: asyncio.Timeout | None = None
-        self._entered = False
         self._state: State | None = None
-        self._applier: Applier | None = None
-        self._redelivery: Redelivery | None = None
-        self._idleness: Idleness | None = None
         self._trace = trace
-        self._tracer: Tracer | None = None
         self._flushing: asyncio.TimerHandle | None = None
-        self._host: Host | SessionHost | None = None
-        self._queue: deque[Event] = deque()
-        """That of the host while events can be taken from it, by `_take`; empty before and after."""
-        self._take: Callable[[], Event] = self._queue.popleft
-        self._first: Event | None = None
-        """What the application is told first, and knows already: that it has joined."""
         self._turn = asyncio.Lock()
         self._queued = 0
         """Broadcasts that wait for their turn or for room, in order of arrival."""
-        self._in_turn = 0
-        """Events taken and messages sent since the clock was last looked at."""
-        self._turn_began = 0.0
-        """When the event loop last got a turn from here, or nothing was there to take."""
-        self._counts: dict[type, int] = dict.fromkeys((*get_args(Event), Tag), 0)
-        """Events taken, and messages broadcast, by type."""
-        self._closing = False
-        self._over = False
-        """Its links are closed."""
         self._closed = asyncio.Event()
-        """For those who wait for that."""
+        """Set once links and journal are closed."""
 
     @property
     def address(self) -> str:
@@ -349,73 +325,6 @@ class Group:
             self._check_loop()
             self._redelivery.done(event)
 
-    def __aiter__(self) -> Self:
-        if self._redelivery is not None:
-            self._check_loop()
-            self._redelivery.rewind()
-            self._leave_fast_path()
-        return self
-
-    async def __anext__(self) -> Event:
-        if not self._queue or (self._in_turn >= EVENTS_AT_ONCE and self._ends_turn()) or get_ident() != self._thread:
-            other = await self._wait_for_event(self._running)
-            if other is not None:
-                return other
-        self._in_turn += 1
-        # `_take_one`, without a call more for each event.
-        event = self._take()
-        self._counts[type(event)] += 1
-        if self._tracer is not None:
-            self._tracer.take(event)
-        return event
-
-    def _take_one(self) -> Event:
-        event = self._take()
-        self._counts[type(event)] += 1
-        if self._tracer is not None:
-            self._tracer.take(event)
-        return event
-
-    def _leave_fast_path(self) -> None:
-        self._queue = deque()
-
-    async def _wait_for_event(self, host: Host | SessionHost) -> Event | None:
-        """Give the event loop its turn, if it is due, and wait for an event; `None` if it is in the host's queue.
-
-        Raises `StopAsyncIteration`, `EvictedError` or `ApplyError` if nothing comes any more.
-        """
-        if self._first is not None:
-            event, self._first = self._first, None
-            return event
-        if not self._over:
-            self._check_loop()
-        applier, idleness, redelivery = self._applier, self._idleness, self._redelivery
-        queue, arrived = (host.queue, host.arrived) if applier is None else (applier.news, applier.changed)
-        while not self._over:
-            if self._in_turn < EVENTS_AT_ONCE:
-                self._in_turn += 1
-                if redelivery is not None and redelivery.due:
-                    return redelivery.next()
-                if idleness is not None and idleness.runs and (stable := idleness.unfold()) is not None:
-                    if self._tracer is not None:
-                        self._tracer.take(stable)
-                    return stable
-                if queue:
-                    if applier is None and not (idleness and idleness.runs):
-                        self._queue = queue
-                    return None if applier is None else queue.popleft()
-                if host.failure or ((host.over or host.left) and not host.queue):
-                    self._check_alive(host, closing=False)
-                    break
-                host.between_events()
-                arrived.clear()
-                await arrived.wait()
-            else:
-                host.between_events()
-                await asyncio.sleep(0)
-            self._begin_turn()
-        raise StopAsyncIteration
-
     async def close(self, timeout: float | None = None) -> None:
         """Wait until the others have all that was sent, at most `timeout` seconds (default 5), then close the links.
 
@@ -533,59 +442,10 @@ class Group:
         folds = not dynamics.redeliver and dynamics.give_state is None
         self._idleness = Idleness(host, self._counts, self._leave_fast_path if folds else None)
 
-    def _end(self) -> None:
-        self._over = True
-        self._leave_fast_path()
-
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, where: TracebackType | None
     ) -> None:
         await self.close()
-
-    @property
-    def _running(self) -> Host | SessionHost:
-        if self._host is None:
-            raise RuntimeError("enter the group first: async with causalcast.open(...) as group")
-        return self._host
-
-    @property
-    def _open(self) -> Host | SessionHost:
-        host = self._running
-        if self._closing:
-            raise GroupClosedError(f"{self.name} has closed its group")
-        self._check_loop()
-        return host
-
-    def _check_loop(self, *, entered: bool = True) -> None:
-        if asyncio._get_running_loop() is not self._loop:
-            raise RuntimeError(
-                f"{self.name} belongs to the event loop that entered it, and this call comes from elsewhere; use "
-                "asyncio.run_coroutine_threadsafe with that loop, or causalcast.SyncGroup in a threaded program"
-            )
-        if entered and not self._entered:
-            raise RuntimeError(f"{self.name} has not entered its group yet: wait until `async with` has")
-
-    def _is_stopped(self, host: Host | SessionHost) -> bool:
-        return self._closing or host.over or host.failure is not None
-
-    def _check_alive(self, host: Host | SessionHost, *, closing: bool = True) -> None:
-        if closing and self._closing:
-            raise GroupClosedError(f"{self.name} has closed its group; nothing was sent")
-        if host.failure is not None:
-            raise host.failure.with_traceback(None)
-        if host.over:
-            raise host.eviction()
-
-    def _begin_turn(self) -> None:
-        self._in_turn = 0
-        self._turn_began = time.monotonic()
-
-    def _ends_turn(self) -> bool:
-        """After `EVENTS_AT_ONCE`: whether the event loop must get its turn now. If not, as many may follow."""
-        if time.monotonic() - self._turn_began >= TURN_S:
-            return True
-        self._in_turn = 0
-        return False
 
     async def _wait_for_room(self, host: Host | SessionHost) -> None:
         self._queued += 1
