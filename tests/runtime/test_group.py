@@ -269,7 +269,7 @@ def test_the_event_loop_gets_its_turn_while_events_are_taken_and_messages_sent(
             while a.untaken < 1_000:
                 await asyncio.sleep(0.01)
             monkeypatch.setattr(
-                "causalcast.runtime.group.time", SimpleNamespace(monotonic=lambda: done * TURN_S / per_ms)
+                "causalcast.runtime.receiver.time", SimpleNamespace(monotonic=lambda: done * TURN_S / per_ms)
             )
             watching = asyncio.create_task(turns())
             async for _ in a:

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 import causalcast
 from causalcast import ApplyError, EvictedError, JoinError, JournalError, Lost, NoRoomError, Stable, State
 from causalcast.runtime import admission
-from causalcast.runtime.state import Cut, Table
+from causalcast.runtime.state import Copy, Table
 from tests.runtime.cluster import run
 from tests.runtime.crowd import Crowd, audited, host_of
 from tests.runtime.test_sessions import until
@@ -54,7 +54,7 @@ WRITES = st.lists(st.tuples(st.sampled_from("abcdefgh"), st.none() | st.binary(m
 
 
 @given(WRITES, WRITES)
-def test_a_cut_is_the_state_of_its_moment_and_the_changes_lead_to_the_present(before: Any, during: Any) -> None:
+def test_a_copy_is_the_state_at_its_close_and_the_changes_lead_to_the_present(before: Any, during: Any) -> None:
     table, model = Table(), {}
     table.on_change = lambda: None
     state = State(table)
@@ -65,12 +65,21 @@ def test_a_cut_is_the_state_of_its_moment_and_the_changes_lead_to_the_present(be
 
     for key, value, _ in before:
         write(key, value)
-    expected, rows, read = dict(model), iter(Cut(table)), []
+    following = Copy(table)
+    rows, read = following.rows(), []
     for key, value, reads in during:
         write(key, value)
         if reads and (row := next(rows, None)):
             read.append(row)
-    assert sorted([*read, *rows]) == sorted(expected.items())
+    read += [*rows, *following.changes()]
+    for key, value, _ in before:
+        write(key, value)
+    following.close()
+    expected = dict(model)
+    write("a", b"too late")
+    copy = Table()
+    copy.load([*read, *following.changes()])
+    assert dict(State(copy)) == expected
     copy = Table()
     copy.load(table.drain().items())
     assert dict(state) == dict(State(copy)) == model
@@ -126,7 +135,7 @@ def test_joiners_get_an_exact_state_from_a_contact_that_never_rests(tmp_path: Pa
             await until(lambda: not any(each.untaken + sum(each.status().tables.values()) for each in groups), 20)
             assert int(a.state["b"]) == b.status().broadcasts > 0
             assert all(each.state == a.state for each in groups)
-            assert not host_of(a).table.cuts
+            assert not host_of(a).table.copies
 
     run(main(), 60)
     audited(tmp_path / "trace")
@@ -142,9 +151,9 @@ def test_a_joiner_whose_contact_dies_amid_the_state_takes_it_from_another(
             b = await members.open("b", a)
             chunks = admission._chunks
 
-            def dying(cut: Cut) -> Iterator[Any]:
+            def dying(rows: Any) -> Iterator[Any]:
                 monkeypatch.setattr(admission, "_chunks", chunks)
-                yield next(chunks(cut))
+                yield next(chunks(rows))
                 members.kill(a)
 
             monkeypatch.setattr(admission, "_chunks", dying)
@@ -270,3 +279,24 @@ def test_send_says_that_there_is_no_room_and_who_would_make_it(monkeypatch: pyte
 def test_apply_must_not_be_a_coroutine_function() -> None:
     with pytest.raises(TypeError, match="apply is a plain function"):
         causalcast.open("a", listen=":0", apply=asyncio.sleep)
+
+
+def test_rows_that_change_during_the_copy_arrive_and_the_group_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        async with counters() as members:
+            a = await members.open("a")
+            a.state.update(deleted=b"x", emptied=b"x", large=bytes(600_000))
+            chunks = admission._chunks
+
+            def changing(rows: Any) -> Iterator[Any]:
+                monkeypatch.setattr(admission, "_chunks", chunks)
+                yield from chunks(rows)
+                del a.state["deleted"]
+                a.state["emptied"] = b""
+                a.send(b"new")
+                assert not a.status().unstable
+
+            monkeypatch.setattr(admission, "_chunks", changing)
+            assert dict((await members.open("b", a)).state) == {"emptied": b"", "new": b"1", "large": bytes(600_000)}
+
+    run(main())

@@ -1,7 +1,8 @@
 """The contact's side of a join: it answers visitors, admits joiners, and streams its state to them.
 
-A joiner is admitted at a moment when the application has taken all that was delivered, and the state is cut in the same
-step. So that such a moment comes under load, the links are not read while the application works off its queue.
+A joiner copies the state before it is a member, so that no message waits for that to become stable. It is admitted at
+a moment when the application has taken all that was delivered; in the same step its copy stops following the changes.
+So that such a moment comes under load, the links are not read while the application works off its queue.
 """
 
 from __future__ import annotations
@@ -14,12 +15,12 @@ from typing import TYPE_CHECKING
 from causalcast.runtime.frames import LinkError
 from causalcast.runtime.identity import member_name
 from causalcast.runtime.inputs import Admitted, Refused, Suspected
-from causalcast.runtime.limits import CUT_S, DRAIN_S, HANDSHAKE_S, SETTLE_S, STATE_CHUNK_BYTES, STATE_CHUNK_ROWS
-from causalcast.runtime.state import Cut, Table
-from causalcast.runtime.visits import REQUEST, Answer, Question, Rows
+from causalcast.runtime.limits import COPY_S, DRAIN_S, HANDSHAKE_S, SETTLE_S, STATE_CHUNK_BYTES, STATE_CHUNK_ROWS
+from causalcast.runtime.state import Copy, Table
+from causalcast.runtime.visits import REQUEST, Answer, Fetch, Question, Rows
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from causalcast.model import ProcessId
     from causalcast.runtime.dynamic_host import DynamicHost
@@ -38,8 +39,8 @@ class Admission:
         self._taken = 0
         self._took_at = 0.0
         self._due: asyncio.Handle | None = None
-        self._cuts: dict[ProcessId, tuple[Cut, float]] = {}
-        """By joiner, the state that it has not asked for yet, and when that was cut."""
+        self._copies: dict[tuple[ProcessId, int], tuple[Copy, float]] = {}
+        """By identity and incarnation of a joiner, its copy between two fetches, and since when it lies there."""
 
     def took(self) -> None:
         """The application takes an event while a joiner waits."""
@@ -53,10 +54,10 @@ class Admission:
 
     def tick(self) -> None:
         """Drop the states that nobody has come for."""
-        for name, (cut, made) in list(self._cuts.items()):
-            if time.monotonic() - made > CUT_S:
-                del self._cuts[name]
-                cut.close()
+        for joiner, (copy, since) in list(self._copies.items()):
+            if time.monotonic() - since > COPY_S and not self._host.joins.waits(joiner[0]):
+                del self._copies[joiner]
+                copy.close()
 
     def stop(self) -> None:
         """Admit nobody any more."""
@@ -84,28 +85,34 @@ class Admission:
     def _admit(self) -> None:
         host = self._host
         host.flush_application()
-        joiners = list(host.joins.requests)
+        joiners = [(name, host.mesh.book.incarnation(name)) for name in host.joins.requests]
         try:
-            table = self._state()
+            state = self._given_state()
         except Exception as error:
             host.log(logging.ERROR, "cannot give its state to a new member, which is refused", error)
-            for name in joiners:
+            for name, _ in joiners:
                 host.perform(Refused(name, f"{host.name} cannot give its state: {error}"))
             return
-        host.perform(Admitted(with_state=table is not None))
-        if table is not None:
-            self._cuts.update((name, (Cut(table), time.monotonic())) for name in joiners)
+        host.perform(Admitted(with_state=bool(host.dynamics.gives)))
+        for joiner in joiners:
+            if state is not None:
+                copy = Copy(Table())
+                copy.changed[""] = state
+            elif joiner in self._copies:
+                copy, _ = self._copies[joiner]
+            else:
+                continue
+            copy.close()
+            self._copies[joiner] = copy, time.monotonic()
 
-    def _state(self) -> Table | None:
-        dynamics = self._host.dynamics
-        if dynamics.give_state is None:
-            return self._host.table if dynamics.gives else None
-        state = dynamics.give_state()
+    def _given_state(self) -> bytes | None:
+        give_state = self._host.dynamics.give_state
+        if give_state is None:
+            return None
+        state = give_state()
         if not isinstance(state, bytes):
             raise TypeError(f"give_state must return bytes, not {type(state).__name__}")
-        table = Table()
-        table.write("", state)
-        return table
+        return state
 
     # ------------------------------------------------------------------ visitors
 
@@ -115,17 +122,30 @@ class Admission:
             request = await visit.read(REQUEST)
         if isinstance(request, Question):
             await visit.write(self._answer(visit, request))
-        elif visit.peer in self._cuts:
-            cut, _ = self._cuts.pop(visit.peer)
-            try:
-                for rows in _chunks(cut):
-                    await visit.write(rows)
-                    await asyncio.sleep(0)
-            finally:
-                cut.close()
         else:
-            raise LinkError(f"{self._host.name} holds no state for {visit.peer}")
+            await self._stream(visit, request)
         await visit.until(lambda: not visit.unacknowledged)
+
+    async def _stream(self, visit: Visit, fetch: Fetch) -> None:
+        host, joiner = self._host, (visit.peer, visit.hello.incarnation)
+        if joiner in self._copies:
+            copy, _ = self._copies.pop(joiner)
+        elif fetch.part == "rows" and host.is_member:
+            copy = Copy(host.table)
+        else:
+            raise LinkError(f"{host.name} holds no state for {visit.peer}")
+        try:
+            if copy.closed != (fetch.part == "rest"):
+                raise LinkError(f"{visit.peer} cannot fetch the {fetch.part} of the state now")
+            for rows in _chunks(copy.rows() if fetch.part == "rows" else copy.changes()):
+                await visit.write(rows)
+                await asyncio.sleep(0)
+        except BaseException:
+            copy.close()
+            raise
+        if not copy.closed:
+            self._copies[joiner] = copy, time.monotonic()
+        await visit.write(Rows([], last=True))
 
     def _answer(self, visit: Visit, question: Question) -> Answer:
         host, hello = self._host, visit.hello
@@ -181,14 +201,15 @@ def _holds(identity: ProcessId, name: str) -> bool:
     return identity.startswith(name) and name in (identity, member_name(identity))
 
 
-def _chunks(cut: Cut) -> Iterator[Rows]:
+def _chunks(rows: Iterable[tuple[str, bytes | None]]) -> Iterator[Rows]:
     parts, size = [], 0
-    for key, value in cut:
-        for start in range(0, len(value) or 1, STATE_CHUNK_BYTES):
-            part = value[start : start + STATE_CHUNK_BYTES]
-            parts.append((key, part, start + STATE_CHUNK_BYTES < len(value)))
-            size += len(key) + len(part)
+    for key, value in rows:
+        length = len(value or b"")
+        for start in range(0, length or 1, STATE_CHUNK_BYTES):
+            part = value and value[start : start + STATE_CHUNK_BYTES]
+            parts.append((key, part, start + STATE_CHUNK_BYTES < length))
+            size += len(key) + length - start
             if size >= STATE_CHUNK_BYTES or len(parts) >= STATE_CHUNK_ROWS:
                 yield Rows(parts)
                 parts, size = [], 0
-    yield Rows(parts, last=True)
+    yield Rows(parts)

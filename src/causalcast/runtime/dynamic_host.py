@@ -281,7 +281,7 @@ class DynamicHost(Host):
         if self.joins.requests:
             self.admission.consider()
 
-    def load_rows(self, rows: Sequence[tuple[str, bytes]]) -> None:
+    def load_rows(self, rows: Sequence[tuple[str, bytes | None]]) -> None:
         """Rows of the contact's state have come."""
         self.table.load(rows)
 

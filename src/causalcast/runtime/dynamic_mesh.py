@@ -35,7 +35,7 @@ from causalcast.runtime.frames import (
     PeerClosedError,
 )
 from causalcast.runtime.identity import member_name
-from causalcast.runtime.limits import BOOK_ENTRIES, REDIAL_FIRST_S, REDIAL_MOST_S, SESSIONS
+from causalcast.runtime.limits import BOOK_ENTRIES, REDIAL_FIRST_S, REDIAL_MOST_S, SESSIONS, STATE_UNREAD_CHUNKS
 from causalcast.runtime.member_link import MemberLink
 from causalcast.runtime.mesh import BaseMesh, MeshHost
 from causalcast.runtime.visits import ANSWER, Answer, Fetch, Question, Visit
@@ -402,6 +402,8 @@ class DynamicMesh(BaseMesh[MemberLink]):
             visit.inbox.extend(bodies)
             if visit.remote_host and len(visit.inbox) > 1:
                 raise LinkError("a visit has one request")
+            if not self._may_read(visit):
+                self._connections[visit].pause_reading()
             self.flush_soon()
         visit.changed.set()
 
@@ -419,7 +421,7 @@ class DynamicMesh(BaseMesh[MemberLink]):
             connection.end(LinkError(reason or f"{self._name} has ended the visit", PARTED))
 
     def _may_read(self, link: MemberLink) -> bool:
-        return isinstance(link, Visit) or super()._may_read(link)
+        return len(link.inbox) < STATE_UNREAD_CHUNKS if isinstance(link, Visit) else super()._may_read(link)
 
     def _new(self, name: ProcessId) -> MemberLink:
         link = MemberLink(self._me, name, self._meet)

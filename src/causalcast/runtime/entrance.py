@@ -25,8 +25,10 @@ from causalcast.runtime.joining import JoinError
 from causalcast.runtime.limits import (
     ASK_AGAIN_S,
     ASK_S,
+    COPY_ROUNDS,
     JOIN_S,
     REDIAL_FIRST_S,
+    STATE_CHUNK_BYTES,
     STATE_SAVE_BYTES,
     SUSPECT_S,
     WELCOME_S,
@@ -173,6 +175,12 @@ class Entrance:
             if isinstance(answer, LinkError):
                 raise answer
             host.perform(Assumed(identity, answer.group_id, [], answer.gone, host.dynamics.apply is not None))
+            if host.dynamics.apply is not None:
+                self._wait_for(f"the state is coming from {answer.identity}")
+                size = await self._fetch(address, Fetch("rows"))
+                for _ in range(COPY_ROUNDS):
+                    if size > STATE_CHUNK_BYTES:
+                        size = await self._fetch(address, Fetch("changes"))
             contact = await host.mesh.introduce(address)
             host.perform(Asked(contact, bool(host.dynamics.takes)))
             # Welcomes come by the links, which must be read although nobody takes events yet.
@@ -181,7 +189,8 @@ class Entrance:
             if host.dynamics.takes:
                 giver = host.joins.contact
                 self._wait_for(f"the state is coming from {giver}")
-                await self._fetch(address if giver == contact else host.mesh.address_of(giver) or address)
+                there = address if giver == contact else host.mesh.address_of(giver) or address
+                await self._fetch(there, Fetch("rest"))
             host.add_waiting(-1)
         except LinkError as error:
             raise self._error(error.reason, ContactLostError) from None
@@ -228,33 +237,36 @@ class Entrance:
         if host.over:
             raise LinkError(host.joins.refusal or "the group does not let it in: its contact has left or failed")
 
-    async def _fetch(self, address: Address) -> None:
+    async def _fetch(self, address: Address, fetch: Fetch) -> int:
+        """Load a part of the state, and bring it to the disk; returns its size in bytes."""
         host = self._host
         parts: list[bytes] = []
-        unsaved, last = 0, False
-        async with host.mesh.visit(address, Fetch()) as visit:
+        size, saved, last = 0, 0, False
+        async with host.mesh.visit(address, fetch) as visit:
             while not last:
                 reply = await visit.read(ROWS)
+                host.mesh.update_reading()
                 rows, last = [], reply.last
                 for key, part, more in reply.parts:
-                    parts.append(part)
-                    unsaved += len(key) + len(part)
+                    parts.append(part or b"")
+                    size += len(key) + len(parts[-1])
                     if not more:
-                        rows.append((key, b"".join(parts)))
+                        rows.append((key, part and b"".join(parts)))
                         parts.clear()
                 self._take(rows)
-                if unsaved >= STATE_SAVE_BYTES or last:
-                    unsaved = 0
+                if size - saved >= STATE_SAVE_BYTES or last:
+                    saved = size
                     await host.save()
                 await asyncio.sleep(0)
+        return size
 
-    def _take(self, rows: list[tuple[str, bytes]]) -> None:
+    def _take(self, rows: list[tuple[str, bytes | None]]) -> None:
         host = self._host
         if host.dynamics.take_state is None:
             host.load_rows(rows)
         elif rows:
             try:
-                host.dynamics.take_state(rows[0][1])
+                host.dynamics.take_state(rows[0][1] or b"")
             except Exception as error:
                 raise self._error(f"it cannot take the state that it was given: {error}") from error
 

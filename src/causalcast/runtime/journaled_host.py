@@ -128,7 +128,7 @@ class JournaledHost(DynamicHost):
             self.table.unsaved = {}
         return accepted
 
-    def load_rows(self, rows: Sequence[tuple[str, bytes]]) -> None:
+    def load_rows(self, rows: Sequence[tuple[str, bytes | None]]) -> None:
         super().load_rows(rows)
         self.table.unsaved.update(rows)
 

@@ -166,8 +166,11 @@ DRAIN_S: Final = 2.0
 SETTLE_S: Final = 0.03
 """How long broadcasts pause before `give_state` is called."""
 
-CUT_S: Final = 120.0
+COPY_S: Final = 120.0
 """How long a state is held for a joiner that does not ask for it."""
+
+COPY_ROUNDS: Final = 4
+"""How often a joiner fetches what has changed during its last fetch, while that is much, before it is admitted."""
 
 STATE_CHUNK_BYTES: Final = 256 * 1024
 """Bytes of a state that are sent in one turn of the event loop."""
@@ -175,8 +178,11 @@ STATE_CHUNK_BYTES: Final = 256 * 1024
 STATE_CHUNK_ROWS: Final = 2_048
 """The same in rows."""
 
-STATE_WINDOW_BYTES: Final = 4 * 2**20
+STATE_WINDOW_BYTES: Final = 2 * 2**20
 """Bytes of a state that a joiner has not acknowledged."""
+
+STATE_UNREAD_CHUNKS: Final = 32
+"""Chunks that a joiner has not loaded; at this number it reads no more."""
 
 STATE_SAVE_BYTES: Final = 32 * 2**20
 """Bytes of a state that a joiner writes to its journal at once."""

@@ -1,4 +1,4 @@
-"""The application's state, with its changes for the journal and consistent cuts for joiners. No input or output."""
+"""The application's state, with its changes for the journal and for joiners. No input or output."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Table:
     def __init__(self) -> None:
         self.shards: list[dict[str, bytes]] = [{} for _ in range(SHARDS)]
         self._thread = get_ident()
-        self.cuts: list[Cut] = []
+        self.copies: list[Copy] = []
         self.changed: Changes = {}
         """Since the journal's last record."""
         self.unsaved: Changes = {}
@@ -44,18 +44,16 @@ class Table:
                 shards[hash(key) % SHARDS][key] = value
 
     def write(self, key: str, value: bytes | None) -> None:
-        """Set a row, or delete one that is there. O(open cuts)."""
+        """Set a row, or delete one that is there. O(open copies)."""
         if get_ident() != self._thread:
             raise RuntimeError(f"{key!r} cannot be changed from this thread: use the event loop that opened the group")
         if self.on_change is not None:
             if not self.changed:
                 self.on_change()
             self.changed[key] = value
-        index = hash(key) % SHARDS
-        shard = self.shards[index]
-        for cut in self.cuts:
-            if index < len(cut.undo):
-                cut.undo[index].setdefault(key, shard.get(key))
+        for copy in self.copies:
+            copy.changed[key] = value
+        shard = self.shards[hash(key) % SHARDS]
         if value is None:
             del shard[key]
         else:
@@ -68,25 +66,36 @@ class Table:
         return changed
 
 
-class Cut:
-    """The rows of a table at one moment, readable once while the table changes. Costs what changes meanwhile."""
+class Copy:
+    """Copies a table that keeps changing: `rows` first, then `changes` as often as needed, the last time after `close`.
+
+    Loaded in that order they give the table exactly as it was at `close`. This is the pre-copy of live migration.
+    """
 
     def __init__(self, table: Table) -> None:
         self._table = table
-        self.undo: list[Changes] = [{} for _ in range(SHARDS)]
-        """For each shard that is not read yet, the old values of the keys that have changed."""
-        table.cuts.append(self)
+        self.changed: Changes = {}
+        table.copies.append(self)
 
-    def __iter__(self) -> Iterator[tuple[str, bytes]]:
-        while self.undo:
-            undo = self.undo.pop()
-            for key, value in {**self._table.shards[len(self.undo)], **undo}.items():
-                if value is not None:
-                    yield key, value
+    def rows(self) -> Iterator[tuple[str, bytes]]:
+        """All rows, each as it is when its shard's turn comes."""
+        for shard in self._table.shards:
+            yield from shard.copy().items()
+
+    def changes(self) -> Iterator[tuple[str, bytes | None]]:
+        """The rows that have changed since the copy began, or since the last call."""
+        changed, self.changed = self.changed, {}
+        return iter(changed.items())
+
+    @property
+    def closed(self) -> bool:
+        """Whether it follows the table no more."""
+        return self not in self._table.copies
 
     def close(self) -> None:
         """Stop following the table's changes."""
-        self._table.cuts.remove(self)
+        if not self.closed:
+            self._table.copies.remove(self)
 
 
 class State(MutableMapping[str, bytes]):

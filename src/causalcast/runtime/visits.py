@@ -41,7 +41,10 @@ class Question(msgspec.Struct, frozen=True, tag=1):
 
 
 class Fetch(msgspec.Struct, frozen=True, tag=2):
-    """Send the state that was cut when I was admitted."""
+    """Send a part of your state, see `Copy`."""
+
+    part: Literal["rows", "changes", "rest"]
+    """The rest is what had changed when the visitor was admitted."""
 
 
 class Answer(msgspec.Struct, frozen=True):
@@ -71,8 +74,8 @@ class Answer(msgspec.Struct, frozen=True):
 class Rows(msgspec.Struct, frozen=True):
     """One of the replies to a `Fetch`."""
 
-    parts: list[tuple[str, bytes, bool]]
-    """Key, a part of its value, and whether more of that value follows."""
+    parts: list[tuple[str, bytes | None, bool]]
+    """Key, a part of its value or `None` if it is deleted, and whether more of that value follows."""
     last: bool = False
 
 
