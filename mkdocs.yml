@@ -24,6 +24,10 @@ nav:
   - Use:
       - Quickstart: quickstart.md
       - The command: cli.md
+      - The library: library.md
+      - Members of a group: members.md
+      - Operations: operations.md
+      - The journal: journal.md
       - Python interface: api.md
       - Your own protocol: tutorial.md
   - Understand:

@@ -128,7 +128,7 @@ def test_one_that_is_evicted_while_it_is_stopped_says_so_and_ends_with_status_4(
         assert stopped.process.wait(15) == 4
         assert stopped.process.stderr is not None
         assert stopped.process.stderr.read().decode().splitlines()[-1] == (
-            "causalcast: c was evicted: the other members took it for crashed; it can join again under a new name"
+            "causalcast: c was evicted: the other members took it for crashed; start it again to have it join anew"
         )
         stopped._reader.join(5)
         assert stopped.of("membership")[-1]["evicted"] == ["c"]
@@ -157,10 +157,11 @@ def test_nodes_with_journals_come_back_leave_and_learn_that_they_were_evicted(tm
         evicted = nodes.start_with_journal("c")
         assert evicted.process.wait(15) == 4
         nodes.nodes.pop("c")
-        for name, how in (("a", "has left its group"), ("c", "was evicted from its group")):
-            options = ("--stack", "tcb-dynamic", "--journal", str(tmp_path / f"{name}.journal"))
-            again = run("node", name, "--listen", f":{nodes.ports[name]}", *options)
-            assert_one_line(again, 2, f"of no use any more: {name} {how}")
+        again = nodes.start_with_journal("c")
+        again.say(b"anew")
+        nodes.nodes["b"].wait_for(lambda events: any(event.get("origin", "").startswith("c+") for event in events))
+        assert run("evict", "c", "--control", nodes.control("b")).stdout == "c is evicted\n"
+        assert nodes.nodes.pop("c").process.wait(15) == 4
         nodes.at_rest()
         nodes.end()
     logs = nodes.audit()
@@ -185,5 +186,5 @@ def test_what_cannot_be(tmp_path: Path) -> None:
         assert_one_line(run("evict", "x", "--control", control), 2, "'x' is no member; a knows a")
         assert_one_line(run("leave", "--control", str(tmp_path / "none")), 2, "no node answers")
         used = run("node", "a", "--listen", "127.0.0.1:0", "--stack", "tcb-dynamic", "--join", f":{nodes.ports['a']}")
-        assert_one_line(used, 2, "the name 'a' is another member's: take one that is new to the group")
+        assert_one_line(used, 2, "the name 'a' is another member's, which is running")
     assert_one_line(run("node", "a", "--listen", ":0", "--stack", "tcb-dynamic", "--evict-after", "1"), 2, "4 seconds")

@@ -50,7 +50,7 @@ def test_a_node_tells_how_it_is_doing(pair: Pair) -> None:
     done = run("status", str(pair.control), "--json")
     assert (done.returncode, done.stderr) == (0, "")
     status = json.loads(done.stdout)
-    assert (status["name"], status["stack"], status["members"]) == ("paris", "tcb", ["london", "paris"])
+    assert (status["name"], status["stack"], status["members"]) == ("paris", "tcb-dynamic", ["london", "paris"])
     assert (status["deliveries"], status["broadcasts"], status["stable"], status["pending"]) == (1, 0, 1, 0)
     assert status["tables"]["graph"] == 0
     assert [(link["peer"], link["connected"]) for link in status["links"]] == [("london", True)]

@@ -14,6 +14,7 @@ from causalcast.cli.console import forget_stdout, open_standard_streams
 from causalcast.cli.errors import CommandError
 from causalcast.cli.evict import evict
 from causalcast.cli.explore import explore
+from causalcast.cli.found import found
 from causalcast.cli.history import history
 from causalcast.cli.importing import import_
 from causalcast.cli.lab import lab
@@ -48,6 +49,7 @@ app = typer.Typer(
 app.command()(node)
 app.command()(status)
 app.command()(members)
+app.command()(found)
 app.command()(evict)
 app.command()(leave)
 app.command()(simulate)

@@ -15,9 +15,10 @@ import msgspec
 from causalcast.cli.errors import CommandError
 from causalcast.model import CausalcastError
 from causalcast.protocols import stack
+from causalcast.runtime.identity import member_name
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Callable
     from pathlib import Path
 
     from causalcast.runtime import Group
@@ -25,8 +26,8 @@ if TYPE_CHECKING:
 ANSWER_SECONDS: Final = 5.0
 """How long a question may take, and how long the node waits for one."""
 QUESTION_BYTES: Final = 512
-EVICTION_SECONDS: Final = 4.0
-"""How long an answer about an eviction waits for the members to agree."""
+AGREEMENT_SECONDS: Final = 4.0
+"""How long an answer about an eviction or a founding waits for the members to agree."""
 LEAVE_SECONDS: Final = 10.0
 """How long `ask_to_leave` waits for the end of the node."""
 POLL_SECONDS: Final = 0.02
@@ -91,8 +92,10 @@ def _handler(group: Group, leave: asyncio.Event) -> Any:
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
                 question = await reader.readline()
-            async with asyncio.timeout(ANSWER_SECONDS):
+            try:
                 answer = await _answer(group, leave, question.strip().decode(errors="replace"))
+            except (CausalcastError, RuntimeError) as error:
+                answer = Answer(error=str(error))
             writer.write(msgspec.json.encode(answer) + b"\n")
             async with asyncio.timeout(ANSWER_SECONDS):
                 await writer.drain()
@@ -111,23 +114,36 @@ async def _answer(group: Group, leave: asyncio.Event, question: str) -> Answer:
     word, _, name = question.partition(" ")
     if question == "status":
         return Answer(status=msgspec.to_builtins(group.status()))
+    if question == "found":
+        group.found()
+        await _soon(lambda: group.status().phase != "joining")
+        return Answer(status=msgspec.to_builtins(group.status()))
     if word == "evict" and name:
-        try:
-            group.evict(name)
-        except CausalcastError as error:
-            return Answer(error=str(error))
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(EVICTION_SECONDS):
-                while name in group.members:
-                    await asyncio.sleep(POLL_SECONDS)
-        return Answer(evicted=name not in group.members)
+        # Operators know names; a member in a later life has a longer identity.
+        lives = [each for each in group.members if member_name(each) == name]
+        identity = lives[0] if len(lives) == 1 else name
+        group.evict(identity)
+        return Answer(evicted=await _soon(lambda: identity not in group.members))
     if question == "leave":
         kind = group.status().stack
         if not stack(kind).dynamic:
             return Answer(error=f"the members of {kind!r} are fixed: {group.name} cannot leave")
         leave.set()
         return Answer(leaves=True)
-    return Answer(error=f"{question[:80]!r} is no question; ask for status, to evict NAME, or to leave")
+    return Answer(error=f"{question[:80]!r} is no question; ask for status, to found, to evict NAME, or to leave")
+
+
+async def _soon(condition: Callable[[], bool]) -> bool:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(AGREEMENT_SECONDS):
+            while not condition():
+                await asyncio.sleep(POLL_SECONDS)
+    return condition()
+
+
+def ask_to_found(path: Path) -> dict[str, Any]:
+    """Have the node whose control socket is `path` found its group; its status then. Raises `CommandError`."""
+    return _ask(path, "found").status or {}
 
 
 def ask_status(path: Path) -> dict[str, Any]:

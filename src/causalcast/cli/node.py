@@ -6,11 +6,12 @@ import asyncio
 import base64
 import contextlib
 import logging
+import math
 import os
 import signal
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final, cast
+from typing import TYPE_CHECKING, Annotated, Final, Literal, cast
 
 import msgspec
 import typer
@@ -18,11 +19,14 @@ import typer
 import causalcast
 from causalcast.cli.control import answering
 from causalcast.cli.errors import CommandError
+from causalcast.cli.health import notifying, serving
 from causalcast.cli.lines import LineError, Publish, Subscribe, Unsubscribe, parse_line
 from causalcast.cli.pipes import LineReader, LineWriter
+from causalcast.cli.settings import Config  # noqa: TC001 - Typer reads annotations
 from causalcast.model import (
     CausalcastError,
     Delivered,
+    EvictedError,
     Lost,
     MembershipChanged,
     NotAMemberError,
@@ -33,15 +37,15 @@ from causalcast.model import (
     Unsubscribed,
     UnsupportedByStackError,
 )
-from causalcast.protocols import DEFAULT_STACK, stack
+from causalcast.protocols import stack
 from causalcast.protocols.topics import MAX_TOPIC_BYTES
 from causalcast.runtime import Tls
 from causalcast.runtime.address import Address
 from causalcast.runtime.journal import DURABILITIES
+from causalcast.runtime.launch import PRODUCTION_STACK
+from causalcast.runtime.limits import BACKLOG_BYTES, GRACE_S
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-
     from causalcast.model import Dot, Event, Tag
     from causalcast.runtime import Durability, Group
 
@@ -61,13 +65,11 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     name: Annotated[str, typer.Argument(metavar="NAME", help="This member's name, unique in the group.")],
     listen: Annotated[str, typer.Option(metavar="HOST:PORT", help="Where the other members reach this one.")],
     peers: Annotated[
-        str, typer.Option(metavar="NAME=HOST:PORT,...", help="All other members and where they listen.")
+        str, typer.Option(metavar="NAME=HOST:PORT,...", help="The other founders and where they listen.")
     ] = "",
     join: Annotated[
         str,
-        typer.Option(
-            metavar="HOST:PORT,...", help="Where a member listens, to join through; where members come and go."
-        ),
+        typer.Option(metavar="HOST:PORT,...", help="Members to join through; replicas can all have the same list."),
     ] = "",
     advertise: Annotated[
         str,
@@ -77,11 +79,23 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         float | None,
         typer.Option(
             metavar="SECONDS",
-            help="Evict a member of which nothing was heard for so long; on tcb-dynamic. Without it nobody is evicted "
-            "unless `causalcast evict` says so.",
+            help="Evict a member that is silent for so long, without a vote. This can split a group.",
         ),
     ] = None,
-    stack_name: Annotated[str, typer.Option("--stack", help="One of `causalcast stacks`.")] = DEFAULT_STACK,
+    grace_period: Annotated[
+        float,
+        typer.Option(
+            metavar="SECONDS",
+            help="Silence after which a majority evicts a member without journal or --peers; `inf`: never.",
+        ),
+    ] = GRACE_S,
+    backlog_limit: Annotated[
+        int, typer.Option(metavar="BYTES", min=1, help="What is kept for absent members at most.")
+    ] = BACKLOG_BYTES,
+    stack_name: Annotated[
+        str | None,
+        typer.Option("--stack", help="One of `causalcast stacks`; tcb-dynamic, or tcb for a journal of that."),
+    ] = None,
     topics: Annotated[
         bool, typer.Option("--topics", help="Lines are `sub TOPIC`, `unsub TOPIC` and `pub TOPIC TEXT`.")
     ] = False,
@@ -109,12 +123,18 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         Path | None,
         typer.Option(
             metavar="PATH",
-            help="A socket for `causalcast status`, `members`, `evict`, `leave`; only this user may ask.",
+            help="A socket for `causalcast status`, `members`, `found`, `evict`, `leave`; only this user may ask.",
         ),
     ] = None,
     metrics: Annotated[
-        str, typer.Option(metavar="HOST:PORT", help="Serve Prometheus metrics there, at /metrics.")
+        str, typer.Option(metavar="HOST:PORT", help="Serve Prometheus metrics at /metrics, and the probes.")
     ] = "",
+    health: Annotated[str, typer.Option(metavar="HOST:PORT", help="Serve the probes /livez and /readyz.")] = "",
+    log_level: Annotated[
+        Literal["debug", "info", "warning", "error"],
+        typer.Option(case_sensitive=False, help="What standard error gets."),
+    ] = "warning",
+    config: Config = None,
 ) -> None:
     """Take part in a group: lines on standard input are broadcast, events leave on standard output as JSON lines.
 
@@ -122,8 +142,8 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     `pub TOPIC TEXT`.
 
     An event is an object a line: `{"event":"delivered","origin":"london","counter":1,"payload":"hello","context":[]}`.
-    Others are `broadcast` (a line of this member), `stable` and `membership`. A payload that is not UTF-8 comes as
-    `payload_base64`. At the end of its input the node goes on delivering; SIGINT or SIGTERM ends it.
+    Others are `broadcast` (a line of this member), `stable`, `membership` and `lost`. A payload that is not UTF-8 comes
+    as `payload_base64`. At the end of its input the node goes on delivering; SIGINT or SIGTERM ends it.
 
     Examples, one terminal each:
 
@@ -131,22 +151,20 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
 
     - `causalcast node london --listen 127.0.0.1:7402 --peers paris=127.0.0.1:7401`
 
-    On stacks whose members come and go, the first one begins and the others join through any that is there:
+    Others join through any member:
 
-    - `causalcast node paris --listen 127.0.0.1:7401 --stack cptcast`
+    - `causalcast node rome --listen 127.0.0.1:7403 --join 127.0.0.1:7401`
 
-    - `causalcast node london --listen 127.0.0.1:7402 --stack cptcast --join 127.0.0.1:7401`
-
-    On `tcb-dynamic` a member that crashed is evicted, by `causalcast evict` or by `--evict-after`. One that is evicted
-    although it is alive ends with status 4.
+    A member that crashed is evicted by a majority, see `--grace-period`, or by `causalcast evict`. One that is evicted
+    although it is alive ends with status 4; started again, it joins anew.
 
     With `--journal` a node that is killed or ended goes on where it was when it is started again, without joining
     again; `causalcast leave` has it leave for good.
     """
-    chosen = stack(stack_name)
+    chosen = stack(stack_name or PRODUCTION_STACK)
     if topics and not chosen.topics:
         raise CommandError(f"--topics: {stack_name!r} has no topics; `causalcast stacks` says which stacks have", 2)
-    logging.basicConfig(level=logging.WARNING, format="causalcast: %(message)s")
+    logging.basicConfig(level=log_level.upper(), format="causalcast: %(message)s")
     given = (tls_certificate, tls_key, tls_authority)
     if any(given) and not all(given):
         raise CommandError("TLS takes all three of --tls-certificate, --tls-key and --tls-authority", 2)
@@ -157,7 +175,7 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         name,
         listen=listen,
         peers=parse_peers(peers),
-        join=tuple(filter(None, join.split(","))),
+        join=tuple(filter(None, map(str.strip, join.split(",")))),
         stack=stack_name,
         group=group,
         trace=trace,
@@ -166,11 +184,13 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         durability=cast("Durability", durability),
         advertise=advertise or None,
         evict_after=evict_after,
+        grace_period=None if grace_period == math.inf else grace_period,
+        backlog_limit=backlog_limit,
     )
     # Where topics are all that there is, nobody is subscribed to the group itself.
-    by_topic = topics or (chosen.topics and chosen.topic_message is None)
-    extras = (control, Address.parse(metrics) if metrics else None)
-    asyncio.run(_run(member, listen, *extras, by_topic=by_topic))
+    by_topic = topics or (chosen.topics and chosen.topic_message is None and not chosen.one_order)
+    servers = {Address.parse(text): full for text, full in ((health, False), (metrics, True)) if text}
+    asyncio.run(_run(member, listen, control, servers, by_topic=by_topic))
 
 
 def parse_peers(text: str) -> dict[str, str]:
@@ -186,25 +206,30 @@ def parse_peers(text: str) -> dict[str, str]:
     return peers
 
 
-async def _run(member: Group, listen: str, control: Path | None, metrics: Address | None, *, by_topic: bool) -> None:
+async def _run(
+    member: Group, listen: str, control: Path | None, servers: dict[Address, bool], *, by_topic: bool
+) -> None:
+    """`servers` are the HTTP addresses, and whether each has metrics."""
     stop, leave = asyncio.Event(), asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
     output = LineWriter(STDOUT)
     async with contextlib.AsyncExitStack() as exits:
+        # Before the group: a node that waits to join is alive, and can say what it waits for.
+        if control is not None:
+            await exits.enter_async_context(answering(member, control, leave))
+        for address, metrics in servers.items():
+            await exits.enter_async_context(serving(member, address, metrics=metrics))
+        await exits.enter_async_context(notifying(member))
         try:
-            group = await _enter(member, exits, stop)
+            group = await _enter(member, exits, stop, leave)
         except CausalcastError:
             raise
         except OSError as error:
             raise CommandError(f"cannot open {member.name} on {listen}: {_reason(error)}", 2) from error
         if group is None:
             return
-        if control is not None:
-            await exits.enter_async_context(answering(group, control, leave))
-        if metrics is not None:
-            await exits.enter_async_context(_serving_metrics(group, metrics))
         tasks = [
             asyncio.create_task(task)
             for task in (
@@ -225,41 +250,20 @@ async def _run(member: Group, listen: str, control: Path | None, metrics: Addres
     await output.close(LAST_WORDS_SECONDS)
     if group.evicted:
         raise CommandError(
-            f"{group.name} was evicted: the other members took it for crashed; it can join again under a new name",
+            f"{group.name} was evicted: the other members took it for crashed; start it again to have it join anew",
             EXIT_EVICTED,
         )
     if output.error is not None:
         raise CommandError(f"cannot write to standard output: {output.error.strerror}", 2)
 
 
-@contextlib.asynccontextmanager
-async def _serving_metrics(group: Group, address: Address) -> AsyncIterator[None]:
-    try:
-        from prometheus_client import CollectorRegistry, start_http_server  # noqa: PLC0415 - an optional dependency
-
-        from causalcast.runtime.metrics import GroupCollector  # noqa: PLC0415
-    except ImportError:
-        raise CommandError("--metrics needs the extra `metrics`: run `pip install 'causalcast[metrics]'`", 3) from None
-    registry = CollectorRegistry()
-    registry.register(GroupCollector(group))
-    try:
-        server, _ = start_http_server(address.port, address.host or "0.0.0.0", registry)
-    except OSError as error:
-        raise CommandError(f"cannot serve metrics on {address}: {_reason(error)}", 2) from error
-    try:
-        yield
-    finally:
-        # In a thread: a scrape that is under way asks the loop that runs here.
-        await asyncio.to_thread(server.shutdown)
-        server.server_close()
-
-
-async def _enter(member: Group, exits: contextlib.AsyncExitStack, stop: asyncio.Event) -> Group | None:
+async def _enter(member: Group, exits: contextlib.AsyncExitStack, *ends: asyncio.Event) -> Group | None:
     """Open the group, which takes as long as a contact does to answer; `None` if it is to end before."""
     entering = asyncio.create_task(exits.enter_async_context(member))
-    stopping = asyncio.create_task(stop.wait())
-    await asyncio.wait((entering, stopping), return_when=asyncio.FIRST_COMPLETED)
-    stopping.cancel()
+    stopping = [asyncio.create_task(end.wait()) for end in ends]
+    await asyncio.wait((entering, *stopping), return_when=asyncio.FIRST_COMPLETED)
+    for task in stopping:
+        task.cancel()
     if not entering.done():
         entering.cancel()
         await asyncio.wait((entering,))
@@ -297,8 +301,12 @@ async def _speak(group: Group, output: LineWriter, stop: asyncio.Event, *, by_to
 
 
 async def _tell(group: Group, output: LineWriter) -> None:
-    async for event in group:
-        await output.write(event_line(event))
+    try:
+        async for event in group:
+            await output.write(event_line(event))
+    except EvictedError as error:
+        for lost in error.unconfirmed:
+            await output.write(event_line(lost))
 
 
 def event_line(event: Event) -> bytes:

@@ -74,8 +74,8 @@ class Owner(Protocol[L]):
     def may_write(self) -> bool:
         """Whether anything may leave now: what led to it is written down."""
 
-    def why_unanswered(self) -> str:
-        """A clause that may explain why a dialled peer hung up before its first byte."""
+    def unanswered(self, reason: str) -> LinkError:
+        """The error for a dialled peer that hung up before its first byte, with what may explain it."""
 
     def ended(self, connection: Connection[L], error: LinkError) -> None:
         """The connection is of no use any more, for this reason; called once."""
@@ -304,8 +304,9 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
             # A TLS handshake that failed: its caller has the reason.
             return
         if not self._over and not self.answered and self.link is not None:
-            reason += self._owner.why_unanswered()
-        self._finish(LinkError(reason))
+            self._finish(self._owner.unanswered(reason))
+        else:
+            self._finish(LinkError(reason))
 
     def _too_late(self) -> None:
         self.end(LinkError(f"no hello came within {HANDSHAKE_S:g} s"))

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
     from causalcast.runtime.address import Address
     from causalcast.runtime.frames import Hello
+    from causalcast.runtime.link import Identity
     from causalcast.runtime.tls import Tls
 
 logger = logging.getLogger("causalcast")
@@ -60,15 +61,16 @@ class _Handover(asyncio.Protocol):
 class Endpoint(Generic[L]):
     """A server, and at most one connection for each of what `L` stands for. The `Owner` of the connections."""
 
-    def __init__(self, name: ProcessId, listen: Address, tls: Tls | None) -> None:
+    def __init__(self, me: Identity, listen: Address, tls: Tls | None) -> None:
         self.address = listen
         """Where this process listens; the real port once it does."""
         self.incoming = memoryview(bytearray(READ_CHUNK))
         """See `Owner`."""
         self.barrier: Callable[[], asyncio.Future[None] | None] | None = None
         """See `Owner`."""
-        self._name = name
-        self._credentials = Credentials(tls, name) if tls is not None else None
+        self._name = me.name
+        self._group = me.group
+        self._credentials = Credentials(tls, me.name) if tls is not None else None
         self._handshakes: dict[asyncio.Task[None], None] = {}
         """TLS handshakes of accepted connections, the oldest first."""
         self._unanswered: dict[Address, int] = {}
@@ -170,13 +172,13 @@ class Endpoint(Generic[L]):
         elif len(self._strangers) > STRANGERS:
             next(iter(self._strangers)).end(LinkError("too many connections that do not say who they are", REFUSED))
 
-    def why_unanswered(self) -> str:
+    def unanswered(self, reason: str) -> LinkError:
         """See `Owner`."""
         if self._credentials is None:
-            return ""
-        return (
-            f"; {self._credentials.own_fault() or f'if it refuses the certificate of {self._name}, its log says why'}"
-        )
+            return LinkError(reason)
+        if fault := self._credentials.own_fault():
+            return LinkError(f"{reason}; {fault}", REFUSED)
+        return LinkError(f"{reason}; if it refuses the certificate of {self._name}, its log says why")
 
     def _stranger_ended(self, connection: Connection[L], error: LinkError) -> None:
         self._strangers.pop(connection, None)
@@ -187,7 +189,7 @@ class Endpoint(Generic[L]):
     def _log_refusal(self, reason: str) -> None:
         level = logging.DEBUG if self._refusal == reason else logging.WARNING
         self._refusal = reason
-        logger.log(level, "%s: refused a connection: %s", self._name, reason)
+        logger.log(level, "%s: refused a connection: %s (group %s)", self._name, reason, self._group)
 
     def _accept_tls(self, accepted: socket.socket) -> None:
         if self._closed:
@@ -236,9 +238,8 @@ class Endpoint(Generic[L]):
             connection.drop(LinkError("it is not wanted any more"))
             raise
         except OSError as error:
-            connection.drop(
-                LinkError(f"{address} cannot be reached: {_reason(error, link.peer or 'the member there')}")
-            )
+            reason = f"{address} cannot be reached: {_reason(error, link.peer or 'the member there')}"
+            connection.drop(LinkError(reason, REFUSED) if isinstance(error, ssl.SSLError) else LinkError(reason))
             if len(candidates) > 1:
                 self._rotate(address)
             return None

@@ -70,7 +70,7 @@ class BaseMesh(Endpoint[AnyLink]):
     """One connection per durable link, whoever the links are to."""
 
     def __init__(self, host: MeshHost, me: Identity, listen: Address, tls: Tls | None) -> None:
-        super().__init__(me.name, listen, tls)
+        super().__init__(me, listen, tls)
         self.links: dict[ProcessId, AnyLink] = {}
         self._host = host
         self._me = me

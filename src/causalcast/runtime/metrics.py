@@ -49,6 +49,13 @@ _LABELLED: Final[tuple[tuple[str, str, str, Callable[[Status], Mapping[str, floa
         "peer",
         lambda status: {link.peer: link.connected for link in status.links},
     ),
+    ("silent_seconds", "How long a silent member has not been heard.", "peer", lambda status: status.silent),
+    (
+        "phase",
+        "Always 1; the label says whether it is joining, a member, or gone.",
+        "phase",
+        lambda status: {status.phase: 1},
+    ),
     ("build_info", "Always 1; the label is the version of causalcast.", "version", lambda _: {__version__: 1}),
 )
 

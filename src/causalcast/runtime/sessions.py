@@ -81,7 +81,7 @@ class Sessions(Endpoint[Session]):
     """Listens, dials, and keeps a session for each peer that wants or is wanted."""
 
     def __init__(self, host: SessionOwner, me: Identity, listen: Address, tls: Tls | None = None) -> None:
-        super().__init__(me.name, listen, tls)
+        super().__init__(me, listen, tls)
         self.book = Book(me.name)
         self.door: LinkError | None = None
         """Why nobody is let in now."""

@@ -1,0 +1,198 @@
+"""A member as its supervisor sees it: `/livez`, `/readyz` and `/metrics` over HTTP, and systemd's `sd_notify`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import socket
+import threading
+from concurrent.futures import Future
+from socketserver import TCPServer, ThreadingMixIn
+from typing import TYPE_CHECKING, Any, Final
+from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
+
+from causalcast.cli.errors import CommandError
+from causalcast.extras import require
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Iterable
+    from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
+
+    from prometheus_client.registry import Collector
+
+    from causalcast.runtime import Status
+    from causalcast.runtime.address import Address
+    from causalcast.runtime.metrics import Observable
+
+logger = logging.getLogger("causalcast")
+
+ANSWER_SECONDS: Final = 5.0
+"""How long a probe waits for the event loop, and the server for a request."""
+REQUESTS: Final = 64
+"""Served at once; more are hung up on."""
+POLL_SECONDS: Final = 0.2
+"""How often the server looks whether it is to end, and the notifier whether anything has changed."""
+
+
+def why_not_ready(status: Status) -> str:
+    """Why a member should get no work now; empty if it can broadcast.
+
+    An absent peer is no reason, or one failure would take every replica out of service.
+    """
+    if status.phase != "member":
+        return f"{status.phase}: {status.waiting}" if status.waiting else status.phase
+    return f"broadcasts wait for {status.obstacle}" if status.obstacle else ""
+
+
+def _readiness(group: Observable) -> str:
+    try:
+        return why_not_ready(group.status())
+    except RuntimeError:
+        return "starting"
+
+
+class _Handler(WSGIRequestHandler):
+    timeout = ANSWER_SECONDS
+
+    def log_message(self, format: str, *args: Any) -> None:
+        """Probes are not logged."""
+
+
+class _Server(ThreadingMixIn, WSGIServer):
+    """In threads, so that it can report an event loop that is stuck."""
+
+    daemon_threads = True
+    request_queue_size = REQUESTS
+
+    def __init__(self, address: Address) -> None:
+        self.address_family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
+        self._room = threading.Semaphore(REQUESTS)
+        super().__init__(address, _Handler)
+
+    def server_bind(self) -> None:
+        # Without the base class's reverse look-up, which waits for a dead name server.
+        TCPServer.server_bind(self)
+        self.server_name, self.server_port = self.socket.getsockname()[:2]
+        self.setup_environ()
+
+    def verify_request(self, request: Any, client_address: Any) -> bool:
+        return self._room.acquire(blocking=False)
+
+    def finish_request(self, request: Any, client_address: Any) -> None:
+        try:
+            # The client has gone, or says nothing.
+            with contextlib.suppress(OSError):
+                super().finish_request(request, client_address)
+        finally:
+            self._room.release()
+
+
+@contextlib.asynccontextmanager
+async def serving(
+    group: Observable, address: Address, *, metrics: bool, collectors: Iterable[Collector] = ()
+) -> AsyncIterator[None]:
+    """Serve the probes of `group`, which need not be entered yet, and perhaps its metrics. Raises `CommandError`."""
+    application = _application(group, _metrics(group, collectors) if metrics else None)
+    try:
+        server = _Server(address)
+    except OSError as error:
+        what = "metrics" if metrics else "health probes"
+        raise CommandError(f"cannot serve {what} on {address}: {error.strerror or error}", 2) from error
+    with server:
+        server.set_app(application)
+        threading.Thread(target=server.serve_forever, args=(POLL_SECONDS,), name="http", daemon=True).start()
+        try:
+            yield
+        finally:
+            await asyncio.to_thread(server.shutdown)
+
+
+def _metrics(group: Observable, collectors: Iterable[Collector]) -> WSGIApplication:
+    require("--metrics", "metrics", "prometheus_client")
+    from prometheus_client import CollectorRegistry, make_wsgi_app  # noqa: PLC0415 - an optional dependency
+
+    from causalcast.runtime.metrics import GroupCollector  # noqa: PLC0415
+
+    registry = CollectorRegistry()
+    for collector in (GroupCollector(group), *collectors):
+        registry.register(collector)
+    return make_wsgi_app(registry)
+
+
+def _application(group: Observable, metrics: WSGIApplication | None) -> WSGIApplication:
+    loop = asyncio.get_running_loop()
+
+    def probe(path: str) -> str:
+        answer: Future[str] = Future()
+        try:
+            loop.call_soon_threadsafe(lambda: answer.set_result(_readiness(group) if path == "/readyz" else ""))
+            return answer.result(ANSWER_SECONDS)
+        except (TimeoutError, RuntimeError):
+            return "the event loop does not answer"
+
+    def application(request: WSGIEnvironment, respond: StartResponse) -> Iterable[bytes]:
+        path = request["PATH_INFO"].rstrip("/")
+        if path in ("/livez", "/readyz"):
+            fault = probe(path)
+            code, text = ("503 Service Unavailable", fault) if fault else ("200 OK", "ok")
+        elif metrics is not None:
+            return metrics(request, respond)
+        else:
+            code, text = "404 Not Found", "ask for /livez or /readyz"
+        respond(code, [("Content-Type", "text/plain; charset=utf-8")])
+        return [] if request["REQUEST_METHOD"] == "HEAD" else [f"{text}\n".encode()]
+
+    return application
+
+
+@contextlib.asynccontextmanager
+async def notifying(group: Observable) -> AsyncIterator[None]:
+    """Keep systemd informed, if it has set `NOTIFY_SOCKET`: readiness, status, watchdog and stop. See sd_notify(3)."""
+    path = os.environ.get("NOTIFY_SOCKET")
+    if not path:
+        yield
+        return
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
+        notifier = _Notifier(channel, path)
+        task = asyncio.create_task(notifier.follow(group))
+        try:
+            yield
+        finally:
+            task.cancel()
+            notifier.send("STOPPING=1")
+
+
+class _Notifier:
+    def __init__(self, channel: socket.socket, path: str) -> None:
+        channel.setblocking(False)
+        self._channel = channel
+        self._path = path
+        self._warned = False
+
+    def send(self, text: str) -> bool:
+        try:
+            self._channel.sendto(text.encode(), f"\0{self._path[1:]}" if self._path.startswith("@") else self._path)
+        except OSError as error:
+            if not self._warned:
+                self._warned = True
+                logger.warning("cannot notify the supervisor at %s: %s", self._path, error.strerror or error)
+            return False
+        return True
+
+    async def follow(self, group: Observable) -> None:
+        loop, pid = asyncio.get_running_loop(), str(os.getpid())
+        limit = os.environ.get("WATCHDOG_USEC", "")
+        period = int(limit) / 3e6 if limit.isdecimal() and os.environ.get("WATCHDOG_PID", pid) == pid else 0.0
+        told, due = "", loop.time()
+        while True:
+            fault = " ".join(_readiness(group).split())
+            # A member that starts with full buffers has started all the same.
+            started = fault != "starting" and group.status().phase == "member"
+            news = ("READY=1\n" if started else "") + f"STATUS={fault or 'ready'}"
+            if news != told and self.send(news):
+                told = news
+            if period and loop.time() >= due and self.send("WATCHDOG=1"):
+                due = loop.time() + period
+            await asyncio.sleep(min(POLL_SECONDS, period or POLL_SECONDS))
