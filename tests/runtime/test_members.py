@@ -16,6 +16,7 @@ from causalcast.runtime.frames import LinkError
 from tests.runtime.cluster import run
 from tests.runtime.crowd import Crowd, audited, crowd, host_of, port
 from tests.runtime.test_sessions import until
+from tests.runtime.test_tls import Files
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -243,5 +244,18 @@ def test_a_founder_that_starts_while_another_closes_gets_its_messages(monkeypatc
             async with causalcast.open("b", **settings["b"]) as b:
                 assert (await anext(b)).message.payload == b"last words"
                 await closing
+
+    run(main())
+
+
+def test_a_later_identity_shows_the_certificate_of_its_name(tmp_path: Path) -> None:
+    files = Files(tmp_path)
+
+    async def main() -> None:
+        async with crowd("") as members:
+            for name in "ab":
+                await members.join(name, tls=files.tls(name))
+            await members.restart("b", tls=files.tls("b"))
+            await one_group(members)
 
     run(main())

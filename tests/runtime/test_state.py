@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import random
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +18,7 @@ from causalcast.runtime import admission
 from causalcast.runtime.state import Copy, Table
 from tests.runtime.cluster import run
 from tests.runtime.crowd import Crowd, audited, host_of
+from tests.runtime.test_members import configuration
 from tests.runtime.test_sessions import until
 
 if TYPE_CHECKING:
@@ -300,3 +303,73 @@ def test_rows_that_change_during_the_copy_arrive_and_the_group_does_not_wait(mon
             assert dict((await members.open("b", a)).state) == {"emptied": b"", "new": b"1", "large": bytes(600_000)}
 
     run(main())
+
+
+def test_a_full_disk_leaves_no_room_and_loses_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        async with counters(tmp_path) as members:
+            a = await members.open("a")
+            b = await members.open("b", a)
+            monkeypatch.setattr(host_of(b)._journal, "commit", lambda: False)
+            with pytest.raises(JournalError):
+                await b.replicated(b.send(b"x"), 1)
+            await until(lambda: not b.has_room)
+            assert "room on the disk" in b.status().obstacle
+            assert not a.state
+            monkeypatch.undo()
+            await b.replicated(await b.broadcast(b"x"), 2)
+            assert a.state["x"] == b.state["x"] == b"2"
+
+    run(main())
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(int(os.environ.get("CAUSALCAST_DEPLOYS", "2"))))
+def test_replicas_agree_after_overlapping_kills_deploys_and_lost_disks(
+    tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("causalcast.runtime.entrance.WELCOME_S", 0.1)
+    draw = random.Random(seed)
+    groups: dict[str, Group] = {}
+
+    async def speak() -> None:
+        while True:
+            if (group := draw.choice(list(groups.values()))).has_room:
+                group.send(group.identity.encode())
+            await asyncio.sleep(0.005)
+
+    async def main() -> None:
+        settings = await configuration("peers" if seed % 2 else "join", "abcd")
+        async with counters(tmp_path) as members:
+
+            async def start(name: str) -> None:
+                groups[name] = await members.open(name, **settings[name])
+
+            async def restart(name: str, how: str) -> None:
+                await asyncio.sleep(draw.uniform(0, 0.1))
+                if how in ("close", "leave"):
+                    await getattr(groups[name], how)()
+                else:
+                    members.kill(groups[name])
+                if how == "lose the disk":
+                    (tmp_path / f"{name}.journal").unlink()
+                await asyncio.sleep(draw.uniform(0.01, 0.1))
+                await start(name)
+
+            def agree() -> bool:
+                identities = tuple(sorted(each.identity for each in groups.values()))
+                return all(each.members.names == identities for each in groups.values())
+
+            await asyncio.gather(*map(start, "abcd"))
+            await until(lambda: all(each.status().connected == 3 for each in groups.values()))
+            speaking = asyncio.create_task(speak())
+            for _ in range(5):
+                ends = ("close", "leave", "kill", "lose the disk")
+                await asyncio.gather(*(restart(name, draw.choice(ends)) for name in draw.sample("abcd", 2)))
+                await until(agree, 30)
+            speaking.cancel()
+            await until(lambda: not any(g.untaken + sum(g.status().tables.values()) for g in groups.values()), 30)
+            assert all(each.state == groups["a"].state for each in groups.values())
+
+    run(main(), 200)
+    audited(tmp_path / "trace")
