@@ -27,7 +27,8 @@ SAID = {
 
 
 def test_every_example_is_tested() -> None:
-    assert sorted(path.name for path in (ROOT / "examples").glob("*.py")) == sorted(SAID)
+    # The cache is interactive, and has `test_cache`.
+    assert sorted(path.name for path in (ROOT / "examples").glob("*.py")) == sorted([*SAID, "cache.py"])
 
 
 @pytest.mark.parametrize("name", sorted(SAID))

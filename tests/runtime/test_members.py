@@ -259,3 +259,26 @@ def test_a_later_identity_shows_the_certificate_of_its_name(tmp_path: Path) -> N
             await one_group(members)
 
     run(main())
+
+
+@pytest.mark.usefixtures("quick")
+@pytest.mark.parametrize("name", ["a", "b"])
+def test_a_founder_that_lost_its_disk_while_nobody_answered_is_told_what_it_lost(tmp_path: Path, name: str) -> None:
+    async def main() -> None:
+        settings, other = await configuration("peers", "ab"), "ab".replace(name, "")
+        async with crowd("", journals=tmp_path) as members:
+            await start(members, settings, "ab")
+            await one_group(members)
+            for each in "ab":
+                await members.kill(each)
+            (tmp_path / f"{name}.journal").unlink()
+            async with members.member(name, **settings[name]) as mistaken:
+                tag = mistaken.send(b"under a number that is used")
+                await start(members, settings, other)
+                await until(lambda: mistaken.evicted)
+            async with members.member(name, **settings[name]) as again:
+                while not isinstance(event := await anext(again), causalcast.Lost):
+                    pass
+                assert (event.dot, event.payload) == (tag.dot, b"under a number that is used")
+
+    run(main())

@@ -191,6 +191,7 @@ class Admission:
             excluded=visit.peer in mesh.gone
             or visit.peer in membership.gone
             or mesh.book.incarnation(visit.peer) not in (0, hello.incarnation),
+            holder=mesh.book.incarnation(visit.peer),
             untaken=len(host.queue),
             progress=self._taken,
             gone=host.former_members() if question.claim else {},

@@ -75,8 +75,13 @@ class Presence:
         elif not answer.excluded:
             host.mesh.found_at(name, answer.incarnation, address)
         elif name not in host.former_members() and not host.membership.evictions.closed_to(name):
-            known = host.mesh.life > 1 or any(link.incarnation for link in host.mesh.links.values())
-            host.perform(Ousted("" if known else f"{name} knows an earlier {host.name}, whose state is lost"))
+            # A founder that nobody vouches for may have numbered messages as an earlier one of its name did.
+            same = (
+                answer.holder == host.mesh.me.incarnation
+                if answer.holder
+                else bool(host.joins.contact) or not host.peers
+            )
+            host.perform(Ousted("" if same else f"{name} knows {host.name} as a former member"))
 
     def _look(self) -> None:
         host, loop = self._host, asyncio.get_running_loop()

@@ -64,6 +64,8 @@ class Answer(msgspec.Struct, frozen=True):
     """Seconds since another holder of that name was heard, if one is connected."""
     excluded: bool = False
     """The visitor's identity is no member any more."""
+    holder: int = 0
+    """The incarnation that it knows under the visitor's identity; 0 if none."""
     untaken: int = 0
     progress: int = 0
     """Grows while its application works off the events that a joiner waits for."""
