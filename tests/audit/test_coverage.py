@@ -100,6 +100,12 @@ def test_processes_that_are_none_are_refused(command: Command, value: str) -> No
     assert command(PAIR, "--processes", value)[0] == 2
 
 
+def test_a_process_is_excused_only_while_it_is_named_as_crashed(command: Command) -> None:
+    rows = [*PAIR, *log("c", "deliver a:1")]
+
+    assert [command(rows, *options)[0] for options in ([], ["--crashed", "c"], [])] == [1, 0, 1]
+
+
 def test_a_restart_under_one_name_blames_nobody_else() -> None:
     first, second = ([row | {"time_ns": at} for row in log("p", "broadcast p:1", "broadcast p:2")] for at in (1, 9))
     twice = log("q", *["deliver p:1", "deliver p:2"] * 2)

@@ -73,7 +73,7 @@ def watch(
     try:
         watcher = Watcher(folder, state, crashed or (), engine=engine, processes=expected(processes))
         if watcher.discarded:
-            text = f"{watcher.state}: is of another version or folder, or damaged: reading the traces from their start"
+            text = f"{watcher.state}: is damaged, or of another version, folder or --crashed: beginning anew"
             stderr_console().print(text, markup=False, highlight=False)
         with _collecting_interrupts() as stopped, screen:
             watcher.run(screen.show, lambda quiet: bool(stopped) or (until_quiet is not None and quiet > until_quiet))

@@ -19,6 +19,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -65,6 +66,8 @@ logger.gateway.level = error
 """
 _INTERRUPTED: Final = ("KeyboardInterrupt while sending command", "Exception while sending command")
 """What py4j logs; the second where Ctrl-C comes while Spark starts, as PySpark then speaks amid a command."""
+_PANDAS_3: Final = "PySpark does not yet fully support pandas"
+"""A warning that does not concern the audit, which hands Spark no data of pandas."""
 _WRAPPER: Final = Path(__file__).parent / "java" / "bin" / "java"
 _CONNECT: Final = ("SPARK_REMOTE", "SPARK_LOCAL_REMOTE", "SPARK_API_MODE", "SPARK_CONNECT_MODE")
 
@@ -199,6 +202,7 @@ def _says_more_than_interrupted(record: logging.LogRecord) -> bool:
 def _start(master: str | None, scratch: Path) -> SparkSession:
     from pyspark.sql import SparkSession  # noqa: PLC0415 - see spark_session
 
+    warnings.filterwarnings("ignore", _PANDAS_3)
     changes = _environment(is_local(master), scratch)
     before = {name: os.environ.get(name) for name in changes}
     _set(changes)
@@ -231,6 +235,7 @@ def _environment(local: bool, scratch: Path) -> dict[str, str | None]:
     if local:
         changes |= dict.fromkeys(("SPARK_HOME", "HADOOP_CONF_DIR", "YARN_CONF_DIR", "PYSPARK_SUBMIT_ARGS"))
         changes |= dict.fromkeys(("PYSPARK_PYTHON", "PYSPARK_DRIVER_PYTHON"), sys.executable)
+        changes["PYTHONWARNINGS"] = f"ignore:{_PANDAS_3}"
         changes["SPARK_LOCAL_IP"] = "127.0.0.1"
     return changes
 

@@ -93,6 +93,8 @@ class Watcher:
         self.engine = engine
         self.processes = processes
         saved = self._load()
+        if saved is not None and not saved.window.crashed.issubset(crashed):
+            saved = None  # it has pruned messages that a process owes after all
         self.discarded = saved is None and any((self.state / name).exists() for name in (SAVED, "window.pickle"))
         """Whether there is a state that cannot be used."""
         self.progress = saved or Progress()
