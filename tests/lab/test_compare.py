@@ -94,7 +94,9 @@ def test_the_regular_rows_of_the_references_need_no_numbers_of_their_own() -> No
     regular = 0
     for reference in references().values():
         try:
-            check_tolerance(tolerance_of(Check("m"), reference.id), expected_of(Check("m"), reference.id))
+            check_tolerance(
+                tolerance_of(Check("m"), Answer(reference.id)), expected_of(Check("m"), Answer(reference.id))
+            )
         except InvalidToleranceError:
             continue
         regular += 1

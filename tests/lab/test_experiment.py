@@ -63,6 +63,18 @@ def test_a_mistake_is_one_line_with_file_and_field(tmp_path: Path, old: str, new
             "@9: there are 3 processes",
         ),
         ("entries = {}", "entries = { at = [0] }", "probes.entries: it has no option 'at'"),
+        ('"$messages"', "3", "the parameter 'messages' has no effect"),
+        ('"$nodes"', "3", "the parameter 'nodes' has no effect"),
+        ('"$stack"', '"$stack(fanout=2)"', "has no parameter 'fanout'"),
+        ('"$stack"', '"flood(active=1)"', "at least 2 active peers"),
+        ('statistic = "median"', "", "'entries' is a distribution"),
+        ('metric = "entries"\n', 'metric = "deliveries"\n', "so it has no 'median'"),
+        ("[run]", "[run]\nuntil_ns = 5\nwarmup_ns = 6", "run.warmup_ns: 6"),
+        ("[run]", '[run]\nuntil_ns = 5\nfaults = [{ fault = "crash", process = "@0", at_ns = 6 }]', "'crash' begins"),
+        ("[run]", '[run]\nfaults = ["none.csv"]', "none.csv"),
+        ("[probes]", "until_ns = 5\n[probes]\nlinks = { at_ms = [1] }", "probes.links.at_ms: 1"),
+        ("latency = {}", "cpu = { at = [3] }", "no process 3 among 3"),
+        ("latency = {}", "packets = {}", "sends no packets"),
         ("latency = {}", "memory = { every = 0 }\nlatency = {}", "probes.memory: every: 0"),
     ],
 )
@@ -101,7 +113,7 @@ def test_a_key_follows_what_decides_a_run_and_nothing_else(tmp_path: Path) -> No
     assert len(before) == 8
     for change in (("<0.5", "<0.6"), ('title = "Tiny"', 'title = "Small"'), ("nodes = [3, 4]", "nodes = [3, 4, 5]")):
         assert before <= {run.key for run in runs(load(write_tiny(tmp_path, change)), "f")}
-    for change in (("weibull:10", "weibull:11"), ("latency = {}", "traffic = {}"), ("messages = 3", "messages = 4")):
+    for change in (("weibull:10", "weibull:11"), ("messages = 3", "messages = 4")):
         assert not before & {run.key for run in runs(load(write_tiny(tmp_path, change)), "f")}
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from causalcast.lab.compare import compare
-from causalcast.lab.errors import MeasurementError
+from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.experiment import load, parse
 from causalcast.lab.grid import runs
 from causalcast.lab.metrics import MetricOptionsError, hypercube, probe
@@ -114,7 +114,7 @@ def test_a_single_tree_brings_a_source_its_own_message_and_that_is_no_reception(
 
 
 def test_other_stacks_are_refused() -> None:
-    with pytest.raises(MeasurementError, match="sends no packets to look at"):
+    with pytest.raises(ExperimentInvalidError, match="sends no packets to look at"):
         measured("tcb", interval="uniform:0:100", delay="constant:1")
     with pytest.raises(MetricOptionsError, match="pairs: 3 is not true or false"):
         probe("waits", {"pairs": 3})

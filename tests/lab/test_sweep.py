@@ -54,18 +54,17 @@ def test_a_failed_run_stops_no_other_and_is_tried_again(tmp_path: Path) -> None:
 def test_traces_are_audited_once_each_by_itself(tmp_path: Path, spark: SparkSession) -> None:
     path = write_tiny(
         tmp_path,
-        ('stack = ["tcb", "cbcast"]', 'stack = ["tcb", "unordered"]'),
-        ('stack = "cbcast"', 'stack = "unordered"'),
+        ('stack = ["tcb", "cbcast"]', 'stack = ["tcb", "tests.simulation.own_stacks:SEQUENCER", "unordered"]'),
         ('delay = "weibull:10"', 'delay = "uniform:1:90", fifo = false'),
         ("messages = 3", "messages = 8"),
     )
     tasks = [run for run in runs(load(path), path) if run.seed == 1 and run.parameters["nodes"] == 4]
     folders = Folders.under(tmp_path, "tiny")
-    assert sweep(tasks, folders).ran == 2
+    assert sweep(tasks, folders).ran == 3
     swept = sweep(tasks, folders, traces=True)
-    assert swept.ran == 2
+    assert swept.ran == 3
     assert spark.read.parquet(str(records.path_of(folders.traces, tasks[0].key))).count() > 8 * 4 * 4
-    assert [audited.verdict for audited in swept.audits] == ["pass", "fail"]
+    assert [audited.verdict for audited in swept.audits] == ["pass", "fail", "pass"], "each by what it promises"
     found = [records.read(folders.runs, run.key) for run in tasks]
     findings = [record.measured["findings"] for record in with_audits(found, swept.audits)]
     assert findings[0] == 0

@@ -4,21 +4,24 @@ from __future__ import annotations
 
 from dataclasses import replace
 from itertools import combinations
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from causalcast.audit import run_audit
 from causalcast.model.loading import LoadError
 from causalcast.model.properties import Entry, History, total_order
 from causalcast.protocols import stack
-from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Crash, Simulator, World
+from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Crash, Network, Simulator, Uniform, World
 from causalcast.simulation.check import check
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.schedule import Schedule, load, replay
 from causalcast.simulation.shrink import shrink
 from causalcast.simulation.steps import Draw, Lose
 from tests.simulation.own_stacks import HERE, RUMOURS, SEQUENCER
+from tests.simulation.test_scenarios import Rows
 
 NAMES = ("a", "b", "c")
 
@@ -165,3 +168,19 @@ def test_a_simulated_crash_in_mid_broadcast_reaches_those_named() -> None:
     verdict = check(lambda record: Simulator(stack(RUMOURS, fanout=2), NAMES, workload, faults=faults, record=record))
     assert (verdict.violation, verdict.left_open) == (None, frozenset())
     assert (verdict.simulator.counters.lost, verdict.simulator.counters.deliveries) == (1, 2)
+
+
+@pytest.mark.parametrize("name", ["unordered", f"{HERE}:RUMOURS", f"{HERE}:SEQUENCER", f"{HERE}:SEQUENCER(times=2)"])
+@pytest.mark.parametrize("seed", range(6))
+def test_the_checker_and_the_audit_agree(name: str, seed: int) -> None:
+    rows: Any = Rows()
+    steps: list[Any] = []
+    network = Network(Uniform(0, 40 * NS_PER_MS), fifo=bool(seed % 2))
+    workload = Broadcasts(2, senders=1 + seed % 3)
+    Simulator(stack(name), NAMES, workload, network=network, seed=seed, trace=rows, record=steps.append).run()
+    asked = {"P1", "P2", "P3", "fifo", "total-order", f"{HERE}:everybody_speaks"}
+    played = replay(Schedule(name, NAMES, tuple(steps), seed=seed))
+    if len(reached(played.world)) < len(NAMES):
+        asked -= {"P2", f"{HERE}:everybody_speaks"}  # a process without a row is unknown to the audit
+    audited = run_audit(rows, engine="local", properties=asked)
+    assert {each.property for each in audited.findings} == {each.property for each in played.judge(asked)}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import tempfile
+from collections import Counter
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -13,7 +14,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from causalcast.audit import state
-from causalcast.audit.carried.check import add_carried, check_carried
+from causalcast.audit.carried.check import Carried, add_carried, check_carried
 from causalcast.audit.engine.base import Engine, EngineName, LocalEngine
 from causalcast.audit.engine.progress import step
 from causalcast.audit.engine.session import NO_CONNECT, is_local, spark_session
@@ -23,10 +24,13 @@ from causalcast.audit.findings.coverage import PROPERTIES, absent_logs
 from causalcast.audit.findings.file import FindingsFile
 from causalcast.audit.findings.outputs import FINDINGS, write_outputs
 from causalcast.audit.intake import Intake, read_files, read_tables
+from causalcast.audit.logs.further import check_names, judge_further
+from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import BadRows, time_notes
 from causalcast.audit.reading.sources import Inputs, find_inputs, refuse_changed
 from causalcast.audit.reading.storage import is_remote, output_folder
 from causalcast.audit.stages import judge
+from causalcast.model.properties import is_further
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator
@@ -67,6 +71,7 @@ def run_audit(  # noqa: PLR0913 - the options of the command
         crashed: processes whose obligations end with their logs.
         processes: the names or the number of the processes that must have a log.
         properties: the properties that count, of `P1` to `P6`; by default all. Faults of the logs always count.
+            `fifo`, `total-order` and `module:function` add further ones.
         gaps: whether imported logs with clocks hold only some of their events.
         progress: called with a short sentence at the start of each step, and from another thread while it lasts.
 
@@ -170,6 +175,7 @@ class _Audit:
     crashed: frozenset[str]
     processes: int | frozenset[str] | None
     unwanted: frozenset[str]
+    further: frozenset[str]
     gaps: bool = False
 
     @classmethod
@@ -182,10 +188,13 @@ class _Audit:
         properties: Collection[str] | None,
     ) -> _Audit:
         wanted = _names(PROPERTIES if properties is None else properties)
-        if unknown := sorted(wanted.difference(PROPERTIES)):
-            raise InputUnusable(f"the audit has no property {unknown[0]!r}: choose among {', '.join(PROPERTIES)}")
+        further = frozenset(filter(is_further, wanted))
+        check_names(further)
+        if unknown := sorted(wanted.difference(PROPERTIES, further)):
+            choices = ", ".join((*PROPERTIES, "fifo", "total-order", "module:function"))
+            raise InputUnusable(f"the audit has no property {unknown[0]!r}: choose among {choices}")
         expected = processes if processes is None or isinstance(processes, int) else _names(processes)
-        asked = (_names(crashed), expected, frozenset(PROPERTIES) - wanted)
+        asked = (_names(crashed), expected, frozenset(PROPERTIES) - wanted, further)
         if _is_frame(sources):
             return cls(("DataFrame",), Inputs(()), sources, *asked)
         if hasattr(sources, "__arrow_c_stream__"):
@@ -220,8 +229,21 @@ class _Audit:
         partitions = table.sparkSession.conf.get("spark.sql.shuffle.partitions")
         return read_tables(engine, table, self.names[0], int(partitions) if partitions.isdecimal() else 0)
 
+    def _add_further(self, carried: Carried, crashed: frozenset[str]) -> None:
+        """Add the findings of properties beside P1 to P6 to the others that have no rows."""
+        table, name = self.table.toArrow() if _is_frame(self.table) else self.table, self.names[0]
+        if table is None:
+            batches = reader.read(span for file in self.inputs.files for span in reader.cut(file))
+        else:
+            batches = iter([(reader.from_arrow if isinstance(table, pa.Table) else reader.from_rows)(table, name)])
+        found, number = judge_further(self.further, batches, crashed)
+        carried.findings += found
+        carried.counts += Counter(property=number)
+        carried.notes.append(f"Also judged: {', '.join(sorted(self.further))}.")
+
     def _judge(self, intake: Intake, out: Path | None) -> AuditResult:
         engine, where = intake.engine, notes.listed(self.names)
+        check_names(self.further, sum(facts.rows for _, facts in intake.facts))
         carried = check_carried(engine, self.inputs.imports, gaps=self.gaps)
         judged, dropped = judge(intake.rows, engine, crashed=self.crashed, doubtful=intake.doubtful).without(
             self.unwanted
@@ -236,6 +258,8 @@ class _Audit:
         judged = replace(judged, known=replace(known, absent=tuple(sorted(named.union(known.absent)))))
         found = [*notes.bad_row_findings(intake.bad), *notes.unread_findings(self.inputs.unread)]
         found += intake.located([*known.findings, *absent])
+        if self.further:
+            self._add_further(carried, coverage.gone | self.crashed)
         refuse_changed(self.inputs)
         number = len(found) + sum(len(part) for replay in judged.faulty for part in replay.violations)
         if not (number or carried.events or carried.counts):

@@ -22,6 +22,7 @@ FindingKind: TypeAlias = Literal[
     "clock-gap",
     "clock-order",
     "unlogged-send",
+    "property",
 ]
 
 Role: TypeAlias = Literal["message", "cause", "path", "context"]

@@ -15,6 +15,8 @@ from rich.text import Text
 from causalcast.cli.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.errors import CommandError
 from causalcast.extras import require
+from causalcast.model.properties import UNTRACED
+from causalcast.protocols import stack
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -43,7 +45,7 @@ ProcessesOption = Annotated[
 ]
 
 
-def audit(
+def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     traces: Annotated[list[str], typer.Argument(metavar="TRACE...", help="Trace files or folders, as paths or URIs.")],
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
     out: Annotated[
@@ -61,6 +63,12 @@ def audit(
         bool, typer.Option("--gaps", help="Imported logs with clocks hold only some events: judge the order of these.")
     ] = False,
     engine: EngineOption = "spark",
+    stack_name: Annotated[
+        str | None, typer.Option("--stack", help="Judge what this stack promises; your own is module:NAME.")
+    ] = None,
+    properties: Annotated[
+        str, typer.Option(metavar="P,...", help="Judge these: P1 to P6, fifo, total-order, module:function.")
+    ] = "",
 ) -> None:
     """Check traces against the properties of causal broadcast, and measure them.
 
@@ -83,6 +91,9 @@ def audit(
     from causalcast.audit.findings.outputs import to_json  # noqa: PLC0415
     from causalcast.audit.pipeline import run_audit  # noqa: PLC0415
 
+    wanted = {word.strip() for word in properties.split(",") if word.strip()}
+    if stack_name is not None:
+        wanted |= stack(stack_name).promises - UNTRACED
     try:
         with showing_progress(stderr_console()) as progress:
             result = run_audit(
@@ -92,6 +103,7 @@ def audit(
                 crashed=crashed or (),
                 processes=expected(processes),
                 engine=engine,
+                properties=wanted if wanted or stack_name else None,
                 report=True,
                 gaps=gaps,
                 progress=progress,

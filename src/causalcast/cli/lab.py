@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import re
+import time
 from pathlib import Path
 from statistics import fmean
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -15,6 +16,7 @@ from rich.text import Text
 
 from causalcast.cli.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.errors import CommandError
+from causalcast.cli.progress import showing, time_left
 from causalcast.extras import require
 
 if TYPE_CHECKING:
@@ -35,6 +37,7 @@ NEEDED_FOR_PAGES: Final = ("jinja2", "matplotlib")
 LISTED: Final = 5
 """Failures, and differences, that are shown."""
 MOST_SEEDS: Final = 10_000
+MOST_CPU_SECONDS: Final = 10**8
 
 lab = typer.Typer(
     help="""Experiments as data: run them on Spark, and see their results beside what the documents report.
@@ -100,6 +103,9 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     save: Annotated[Path | None, typer.Option(metavar="DIR", help="Write the summary there too: results")] = None,
     results: Results = None,
     json: Json = False,
+    cpu_limit: Annotated[
+        int, typer.Option(min=0, max=MOST_CPU_SECONDS, metavar="SECONDS", help="A run fails after so long; 0: never.")
+    ] = 3600,
 ) -> None:
     """Run an experiment: one Spark task for each combination of its grid and seed.
 
@@ -117,7 +123,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     require("lab run", "lab", *NEEDED)
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - see `list_`
     from causalcast.cli.audit import MASTER  # noqa: PLC0415
-    from causalcast.lab import grid, records, summary, sweep  # noqa: PLC0415
+    from causalcast.lab import code, grid, records, summary, sweep  # noqa: PLC0415
     from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
 
     if master is not None and not MASTER.match(master):
@@ -129,26 +135,32 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     tasks = grid.runs(chosen, experiment, quick=quick, seeds=numbers)
     folders = sweep.Folders.under(out, name)
     wants_traces = traces or chosen.traces
-    console = stderr_console()
+    began: dict[str, float] = {}
     try:
-        with console.status(Text(f"{name}: {len(tasks)} runs")) as status:
+        with showing(name) as show:
 
             def tell(step: Progress) -> None:
-                status.update(Text(f"{name}: {step.what.lower()} {step.done} of {step.of}"))
+                left = time_left(began.setdefault(step.what, time.monotonic()), step.done / max(step.of, 1))
+                show(f"{step.what.lower()}, {step.done} of {step.of} runs done{left}")
 
-            swept = sweep.sweep(tasks, folders, master=master, traces=wants_traces, progress=tell)
+            swept = sweep.sweep(tasks, folders, master=master, traces=wants_traces, progress=tell, cpu_limit=cpu_limit)
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
     failed = {failure.run.key for failure in swept.failures}
-    kept = [records.read(folders.runs, task.key) for task in tasks if task.key not in failed]
+    kept = [records.read(folders.runs, task.key, task.marks.values()) for task in tasks if task.key not in failed]
     found = summary.summarize(
         chosen,
         sweep.with_audits(kept, swept.audits),
         numbers,
         name=name,
         command=_command(experiment, quick, seeds, traces),
-        version=grid.code_version(),
+        version=code.code_version(),
+        digest=grid.experiment_digest(tasks),
     )
+    found = msgspec.structs.replace(found, failed=len(failed))
+    if stopped := sum(record.measured.get("ended") in {"idle", "endless"} for record in kept):
+        note = f"{stopped} runs never came to rest and were stopped; set until_ns where traffic is measured"
+        stderr_console().print(Text(note), soft_wrap=True)
     files = [summary.write(found, out / "quick" if quick else out)]
     if save is not None and not failed:
         files.append(summary.write(found, save))
@@ -180,7 +192,7 @@ def show(
     from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
 
     chosen, name = load(experiment), name_of(experiment)
-    found = _kept(results, name)
+    found = _latest(results, experiment)
     if found is None:
         folder = results or RESULTS[0]
         raise CommandError(f"{folder} has no results of {name}: causalcast lab run {experiment} --save {folder}", 2)
@@ -226,7 +238,7 @@ def compare(
     if out is not None:
         require("lab compare --out", "lab", *NEEDED_FOR_PAGES)
     chosen = {name_of(each): load(each) for each in experiments or names()}
-    summaries = {name: found for name in chosen if (found := _kept(results, name)) is not None}
+    summaries = {name_of(each): found for each in experiments or names() if (found := _latest(results, each))}
     comparison = comparing.compare(chosen, summaries, everything=everything)
     if out is not None:
         out.mkdir(parents=True, exist_ok=True)
@@ -239,6 +251,62 @@ def compare(
             _show_comparison(comparison, out)
     except BrokenPipeError:
         forget_stdout()
+
+
+@lab.command("export")
+def export(
+    experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="Of `lab list`, or a file (.toml).")],
+    out: Annotated[Path, typer.Option(metavar="DIR", help="Where to write.")],
+    results: Results = None,
+) -> None:
+    """Results for a paper: CSV, Parquet and LaTeX tables, SVG and PDF figures, and a manifest of what made them.
+
+    Exit status 2 if there are no results, if runs failed, or if the experiment or its protocol has changed since.
+
+    Examples:
+
+    - `causalcast lab export mine.toml --out paper`
+
+    - `causalcast lab export 004-experiment-3 --out build/figures`
+    """
+    require("lab export", "lab", "pyarrow", "matplotlib")
+    from causalcast.lab import export as exporting  # noqa: PLC0415 - see `list_`
+    from causalcast.lab import grid, sweep  # noqa: PLC0415
+    from causalcast.lab.experiment import EXPERIMENTS, load, name_of  # noqa: PLC0415
+    from causalcast.lab.summary import summarize  # noqa: PLC0415
+
+    chosen, name, again = load(experiment), name_of(experiment), f"run `causalcast lab run {experiment}`"
+    found = _latest(results, experiment)
+    if found is None:
+        raise CommandError(f"there are no results of {name}: {again}, or give its --out as --results", 2)
+    if found.failed or not found.cells:
+        raise CommandError(f"runs of {name} have failed, and the others alone would be biased: {again}", 2)
+    tasks = grid.runs(chosen, experiment, seeds=found.seeds) if found.digest else []
+    if tasks and grid.experiment_digest(tasks) != found.digest:
+        raise CommandError(f"{experiment} or its code has changed since these results were made: {again}", 2)
+    kept = sweep.finished(tasks, results or OUT, name)
+    if kept:
+        whole = summarize(chosen, kept, found.seeds, name=name, command="", version="", everything=True)
+        found = msgspec.structs.replace(found, cells=whole.cells)
+    file = EXPERIMENTS / f"{name}.toml" if name == experiment else Path(experiment)
+    own = {source for task in tasks for source in task.own}
+    for written in exporting.export(chosen, file.read_bytes(), found, kept, own, out):
+        print(out / written)
+    if not kept:
+        note = "The single runs of this version are not here, so only the statistics in the summary were exported."
+        stderr_console().print(note, soft_wrap=True)
+
+
+def _latest(results: Path | None, experiment: str) -> Summary | None:
+    """The summary of an experiment. Of a file of one's own, that of its last sweep if that is newer than the saved."""
+    from causalcast.lab import summary  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.experiment import name_of  # noqa: PLC0415
+
+    name = name_of(experiment)
+    if results is None and name != experiment:
+        files = [file for folder in (RESULTS[0], OUT) if (file := summary.file_of(folder, name)).exists()]
+        results = max(files, key=lambda file: file.stat().st_mtime).parent if files else RESULTS[0]
+    return _kept(results, name)
 
 
 def _kept(results: Path | None, name: str) -> Summary | None:

@@ -74,7 +74,7 @@ def compare(experiments: Mapping[str, Experiment], summaries: Mapping[str, Summa
     """The rows that these experiments answer, in the order of the references; with `everything`, all rows."""
     answers: dict[str, tuple[str, Answer]] = {}
     for name, experiment in experiments.items():
-        answers.update((answer.id, (name, answer)) for answer in experiment.answers)
+        answers.update((answer.id, (name, answer)) for answer in experiment.answers if not answer.source)
     rows = []
     for reference in references().values():
         found = answers.get(reference.id)
@@ -83,6 +83,8 @@ def compare(experiments: Mapping[str, Experiment], summaries: Mapping[str, Summa
             rows.append(row(reference, answer, name, summaries.get(name)))
         elif everything:
             rows.append(_row(reference, "unanswered", NO_ANSWER))
+    for name, experiment in experiments.items():
+        rows += [row(each.reference, each, name, summaries.get(name)) for each in experiment.answers if each.source]
     return Comparison(tuple(rows), {verdict: sum(row.verdict == verdict for row in rows) for verdict in VERDICTS})
 
 
@@ -93,7 +95,7 @@ def row(reference: Reference, answer: Answer, name: str, summary: Summary | None
     if summary is None:
         return _row(reference, "unanswered", f"no results of it yet: run `causalcast lab run {name}`", name)
     try:
-        checks = tuple(_checked(check, answer.id, summary) for check in answer.checks)
+        checks = tuple(_checked(check, answer, summary) for check in answer.checks)
     except NotMeasuredError as error:
         return _row(reference, "unanswered", str(error), name)
     failed = [check for check in checks if not check.holds]
@@ -130,8 +132,8 @@ def _row(
     )
 
 
-def _checked(check: Check, identifier: str, summary: Summary) -> Checked:
-    expected, tolerance = expected_of(check, identifier), tolerance_of(check, identifier)
+def _checked(check: Check, answer: Answer, summary: Summary) -> Checked:
+    expected, tolerance = expected_of(check, answer), tolerance_of(check, answer)
     found = estimate(check, summary)
     holds = _holds(tolerance, expected, found)
     return Checked(

@@ -59,10 +59,16 @@ def interval(values: Sequence[float]) -> tuple[float, float] | None:
     freedom = len(values) - 1
     if freedom < 1:
         return None
-    quantile = _STUDENT[freedom - 1] if freedom <= len(_STUDENT) else _NORMAL
+    quantile = _STUDENT[freedom - 1] if freedom <= len(_STUDENT) else _student(freedom)
     mean = statistics.fmean(values)
     half = quantile * statistics.stdev(values) / sqrt(len(values))
     return mean - half, mean + half
+
+
+def _student(freedom: int) -> float:
+    """Student's t beyond the table, to three decimals, by its expansion around the normal quantile."""
+    z = _NORMAL
+    return z + (z**3 + z) / (4 * freedom) + (5 * z**5 + 16 * z**3 + 3 * z) / (96 * freedom**2)
 
 
 def values_of(cell: Cell, metric: str, statistic: str) -> tuple[Number, ...]:

@@ -16,8 +16,9 @@ import msgspec
 
 from causalcast.lab.errors import ExperimentInvalidError, UnknownExperimentError
 from causalcast.lab.histogram import InvalidStatisticError, check_statistic
-from causalcast.lab.references import references
+from causalcast.lab.references import Reference, references
 from causalcast.lab.tolerance import InvalidToleranceError, check_tolerance, expected_number
+from causalcast.model.loading import LoadError, load_module, search_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -25,6 +26,11 @@ if TYPE_CHECKING:
 Scalar: TypeAlias = bool | int | float | str
 Fold: TypeAlias = Literal["mean", "median", "min", "max", "sum", "spread", "rise", "fall"]
 Relation: TypeAlias = Literal["ratio", "difference", "percent_more", "percent_less"]
+
+QUANTILES: Final = (
+    {"min": 0.0} | {f"p{each:g}": each / 100 for each in (1, *range(2, 100, 2), 99, 99.5, 99.9)} | {"max": 1.0}
+)
+"""The statistics that a distribution is drawn from, and the share of values up to each."""
 
 
 class _Part(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -67,6 +73,19 @@ class Answer(_Part, frozen=True):
     checks: tuple[Check, ...] = ()
     explained: str = ""
     """Why ours may differ: the document contradicts itself, or leaves out what decides it."""
+    source: str = ""
+    """Where a reference value of one's own comes from. Its checks then say what is expected."""
+
+    @property
+    def reference(self) -> Reference:
+        """The value that is answered."""
+        if not self.source:
+            return references()[self.id]
+        metrics = ", ".join(dict.fromkeys(check.metric for check in self.checks))
+        expected = "; ".join(
+            str(check.tolerance if check.expected is None else check.expected) for check in self.checks
+        )
+        return Reference(self.id, "", self.source, self.source, "", metrics, expected, "exact", "")
 
 
 class Plot(_Part, frozen=True):
@@ -75,17 +94,24 @@ class Plot(_Part, frozen=True):
     figure: str
     title: str
     metric: str
-    x: str
-    """The parameter along the horizontal axis."""
+    x: str = ""
+    """The parameter along the horizontal axis; none in a `cdf`."""
     statistic: str = "value"
     where: dict[str, Scalar | tuple[Scalar, ...]] = {}
     series: tuple[str, ...] = ()
     """The parameters whose values make a line each."""
     scale: float = 1.0
     label: str = ""
-    """What stands along the vertical axis."""
+    """What stands along the axis of the metric."""
     log_x: bool = False
     log_y: bool = False
+    kind: Literal["line", "cdf"] = "line"
+    x_label: str = ""
+
+    @property
+    def statistics(self) -> tuple[str, ...]:
+        """The statistics that it is drawn from."""
+        return tuple(QUANTILES) if self.kind == "cdf" else (self.statistic,)
 
 
 class Quick(_Part, frozen=True):
@@ -139,7 +165,7 @@ class Experiment(_Part, frozen=True, dict=True):
                 metric, statistic = check.over.metric or check.metric, check.over.statistic or check.statistic
                 asked.setdefault(metric, set()).add(statistic)
         for plot in self.plots:
-            asked.setdefault(plot.metric, set()).add(plot.statistic)
+            asked.setdefault(plot.metric, set()).update(plot.statistics)
         return {metric: frozenset(statistics) for metric, statistics in asked.items()}
 
     def checks(self) -> Iterator[Check]:
@@ -184,15 +210,27 @@ def parse(content: bytes, file: str) -> Experiment:
     """The experiment that `content` describes; `file` is named in errors. Raises `ExperimentInvalidError`."""
     try:
         experiment = msgspec.convert(tomllib.loads(content.decode()), Experiment)
+        probes = {rooted(name, Path(file).parent): options for name, options in experiment.probes.items()}
+        experiment = msgspec.structs.replace(experiment, probes=probes)
+        mistake = next(_mistakes(experiment), None)
     except UnicodeDecodeError:
         raise ExperimentInvalidError(file, "is not UTF-8") from None
     except tomllib.TOMLDecodeError as error:
         raise ExperimentInvalidError(file, f"is not TOML: {error}") from None
-    except msgspec.ValidationError as error:
+    except (msgspec.ValidationError, LoadError) as error:
         raise ExperimentInvalidError(file, str(error)) from None
-    for mistake in _mistakes(experiment):
+    if mistake is not None:
         raise ExperimentInvalidError(file, mistake)
     return experiment
+
+
+def rooted(reference: str, folder: Path) -> str:
+    """A reference of an experiment in `folder` as `module:NAME`, which can be imported from now on."""
+    place, _, name = reference.rpartition(":")
+    if place.endswith(".py"):
+        return f"{load_module(str(folder / place)).__name__}:{name}"
+    search_in(folder.resolve(), place)
+    return reference
 
 
 def _mistakes(experiment: Experiment) -> Iterator[str]:
@@ -205,7 +243,11 @@ def _mistakes(experiment: Experiment) -> Iterator[str]:
     yield from _measure_mistakes(experiment)
     for place, plot in enumerate(experiment.plots):
         where = f"plots[{place}] (figure {plot.figure})"
-        for parameter in (plot.x, *plot.series, *plot.where):
+        if plot.kind == "cdf" and (plot.x or plot.statistic != "value"):
+            yield f"{where}: a cdf shows the whole distribution; leave out x and statistic"
+        if plot.kind == "line" and not plot.x:
+            yield f"{where}: x is missing; name a parameter"
+        for parameter in filter(None, (plot.x, *plot.series, *plot.where)):
             if parameter not in experiment.names:
                 yield f"{where}: no parameter is called {parameter!r}"
         yield from _statistic_mistakes(where, plot.statistic)
@@ -251,7 +293,7 @@ def _measure_mistakes(experiment: Experiment) -> Iterator[str]:
     from causalcast.lab.metrics import CALCULATIONS, PROBES, metrics_of  # noqa: PLC0415 - metrics measure experiments
 
     for name in experiment.probes:
-        if name not in PROBES:
+        if name not in PROBES and ":" not in name:
             yield f"probes: no probe is called {name!r}; there are {', '.join(sorted(PROBES))}"
             return
     for name in experiment.calculate:
@@ -260,16 +302,16 @@ def _measure_mistakes(experiment: Experiment) -> Iterator[str]:
             return
     if experiment.probes and not experiment.run:
         yield "run: missing, but probes need something to observe"
+    metrics = metrics_of(experiment.probes, experiment.calculate)
     for metric in experiment.statistics:
-        if not metrics_of(experiment.probes, experiment.calculate).find(metric):
+        if not metrics.find(metric):
             yield f"{metric!r} is measured by none of the probes and calculations of this file"
 
 
 def _answer_mistakes(experiment: Experiment, answer: Answer) -> Iterator[str]:
     where = f"answers ({answer.id})"
-    reference = references().get(answer.id)
-    if reference is None:
-        yield f"{where}: no reference value has this id"
+    if answer.id not in references() and not answer.source:
+        yield f"{where}: no reference value has this id; one of your own needs a `source`"
         return
     if not answer.checks and not answer.explained:
         yield f"{where}: has neither checks nor an explanation"
@@ -282,7 +324,7 @@ def _answer_mistakes(experiment: Experiment, answer: Answer) -> Iterator[str]:
         if check.over is not None and check.over.statistic is not None:
             yield from _statistic_mistakes(where, check.over.statistic)
         try:
-            check_tolerance(tolerance_of(check, answer.id), expected_of(check, answer.id))
+            check_tolerance(tolerance_of(check, answer), expected_of(check, answer))
         except InvalidToleranceError as error:
             yield f"{where}: {error}"
 
@@ -294,11 +336,11 @@ def _statistic_mistakes(where: str, statistic: str) -> Iterator[str]:
         yield f"{where}: {error}"
 
 
-def expected_of(check: Check, identifier: str) -> float | str | None:
+def expected_of(check: Check, answer: Answer) -> float | str | None:
     """What `check` expects, of its own or of its row."""
-    return check.expected if check.expected is not None else expected_number(references()[identifier].expected)
+    return check.expected if check.expected is not None else expected_number(answer.reference.expected)
 
 
-def tolerance_of(check: Check, identifier: str) -> str:
+def tolerance_of(check: Check, answer: Answer) -> str:
     """How far it may be off, of its own or of its row."""
-    return check.tolerance if check.tolerance is not None else references()[identifier].tolerance
+    return check.tolerance if check.tolerance is not None else answer.reference.tolerance

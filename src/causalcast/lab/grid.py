@@ -7,43 +7,46 @@ command line: `"exponential:10"`, in milliseconds.
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import itertools
 import re
-from importlib.metadata import version
-from importlib.resources import files
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
+from causalcast.lab import code, lint
 from causalcast.lab.errors import ExperimentInvalidError
-from causalcast.lab.metrics import MetricOptionsError, arguments, probe
+from causalcast.lab.experiment import names as published
+from causalcast.lab.experiment import rooted
+from causalcast.lab.metrics import MetricOptionsError, arguments, probe, probe_class
 from causalcast.lab.observe import prepare
 from causalcast.lab.spec import RunSpec
 from causalcast.model import CausalcastError
-from causalcast.simulation import parse_delay, process_names
+from causalcast.protocols import stack
+from causalcast.protocols.parameters import split
+from causalcast.simulation import parse_delay, process_names, read_churn, read_matrix, read_regions
+from causalcast.simulation.failure import failure_text
+from causalcast.simulation.topology import parse_overlay
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-    from importlib.resources.abc import Traversable
+    from collections.abc import Mapping, Sequence
 
     from causalcast.lab.experiment import Experiment, Scalar
 
 DELAY_FIELDS: Final = frozenset({"across", "delay", "interval", "wait", "thinking"})
 """Where a text is the short form of a random time."""
-_PARAMETER: Final = re.compile(r"\$(\w+)")
 _PROCESS: Final = re.compile(r"@(\d+)")
-_DECIDES: Final = (
-    "model", "protocols", "simulation", "lab/metrics", "lab/histogram.py", "lab/observe.py", "lab/task.py",
-)  # fmt: skip
-"""The parts of causalcast whose code decides what a run yields."""
+STANDARD_PROBES: Final = ("latency", "reach", "traffic", "comings", "tables")
+"""Measured in every run of one's own experiment, so that asking for one of them later repeats no run."""
 
 
 class Run(NamedTuple):
     """One task of a sweep."""
 
     key: str
-    """Of everything that decides its results: what was finished under this key is not run again."""
+    """Of everything that decides its course, which probes do not: what was finished under this key is not run again."""
     parameters: dict[str, Scalar]
     seed: int
     spec: RunSpec | None
@@ -51,6 +54,12 @@ class Run(NamedTuple):
     probes: dict[str, dict[str, Any]]
     """Name to options."""
     calculate: tuple[str, ...]
+    marks: dict[str, str]
+    """For each probe, a digest of its options and code, under which the record keeps what it measured."""
+    standard: dict[str, str]
+    """The same for probes that are not asked for and are measured in case they will be."""
+    own: tuple[code.Source, ...]
+    """The user's modules that a worker needs."""
 
 
 def cells(experiment: Experiment, *, quick: bool = False) -> list[dict[str, Scalar]]:
@@ -75,15 +84,70 @@ def seeds_of(experiment: Experiment, *, quick: bool = False) -> tuple[int, ...]:
 
 def runs(experiment: Experiment, file: str, *, quick: bool = False, seeds: Sequence[int] | None = None) -> list[Run]:
     """All tasks of a sweep. Raises `ExperimentInvalidError`, naming `file`, if one of them cannot be run."""
-    made = code_version()
+    made = code.library_digest(code.SIMULATING + code.MEASURING * bool(experiment.calculate))
+    # Published experiments have the probes they need, and more would disturb the times that `cpu` takes.
+    standard = () if file in published() or "cpu" in experiment.probes or not experiment.run else STANDARD_PROBES
     tasks = []
     for cell in cells(experiment, quick=quick):
         spec, probes = _resolve(experiment, cell, file)
+        marks = {name: _mark(name, options) for name, options in probes.items()}
+        spare = {name: _mark(name, {}) for name in standard if name not in probes}
+        protocol = _protocol(spec)
+        own = set(protocol if spec is not None and ":" in spec.stack else ())
+        own.update(source for name in probes if ":" in name for source in _probe_code(name))
+        course = _digest(made, code.digest_of(each.text for each in protocol), cell, spec, experiment.calculate)
         for seed in seeds if seeds is not None else seeds_of(experiment, quick=quick):
-            decides = (made, cell, seed, spec, probes, experiment.calculate)
-            key = hashlib.sha256(msgspec.json.encode(decides, order="sorted")).hexdigest()[:24]
-            tasks.append(Run(key, cell, seed, spec, probes, experiment.calculate))
+            key = _digest(course, seed)
+            tasks.append(Run(key, cell, seed, spec, probes, experiment.calculate, marks, spare, tuple(sorted(own))))
+    for mistake in lint.of_experiment(experiment):
+        raise ExperimentInvalidError(file, mistake)
     return tasks
+
+
+def experiment_digest(tasks: Sequence[Run]) -> str:
+    """A digest of all that the user decides of these runs but their seeds: cells, input files, probes, own code."""
+    described = []
+    for run in tasks:
+        if run.seed == tasks[0].seed:
+            own = code.digest_of(each.text for each in run.own)
+            described.append((run.parameters, _given(run.spec), run.probes, run.calculate, own))
+    return _digest(described)
+
+
+def _given(value: Any) -> Any:
+    """`value` without fields that have their defaults, so that a field added in a later release changes no digest."""
+    if isinstance(value, msgspec.Struct):
+        fields = [(field, getattr(value, field.name)) for field in _fields(type(value))]
+        return type(value).__name__, {field.name: _given(each) for field, each in fields if each != field.default}
+    if isinstance(value, tuple) and value and isinstance(value[0], msgspec.Struct):
+        return [_given(each) for each in value]
+    return value
+
+
+_fields: Final[Any] = functools.cache(msgspec.structs.fields)
+
+
+def _digest(*parts: object) -> str:
+    return hashlib.sha256(msgspec.json.encode(parts, order="sorted")).hexdigest()[:24]
+
+
+def _mark(name: str, options: Mapping[str, Any]) -> str:
+    own = code.digest_of(each.text for each in _probe_code(name))
+    return _digest(name, options, own, code.library_digest(code.MEASURING))
+
+
+def _probe_code(name: str) -> tuple[code.Source, ...]:
+    return code.sources({name.rpartition(":")[0], *code.modules_of([probe_class(name)])})
+
+
+def _protocol(spec: RunSpec | None) -> tuple[code.Source, ...]:
+    """The user's code in the stack of a run, and in the properties that it promises."""
+    if spec is None:
+        return ()
+    chosen = stack(spec.stack)
+    parts = (type(chosen), chosen.membership, chosen.dissemination, chosen.ordering, *chosen.wire_types)
+    named = {reference.rpartition(":")[0] for reference in (split(spec.stack)[0], *chosen.promises)}
+    return code.sources(named | code.modules_of(parts))
 
 
 def _resolve(
@@ -92,26 +156,51 @@ def _resolve(
     try:
         values = _Values(experiment, cell)
         options = values.put(experiment.probes)
-        for name, chosen in options.items():
-            probe(name, chosen)
+        probes = [probe(name, chosen) for name, chosen in options.items()]
         for name in experiment.calculate:
             arguments(name, cell)
         if not experiment.run:
             return None, options
         nodes = values.put(experiment.run.get("nodes"))
         names = process_names(nodes) if isinstance(nodes, int) and nodes > 0 else ()
-        spec = msgspec.convert(_Values(experiment, cell, names).put(experiment.run), RunSpec, strict=True)
-        if spec.nodes < 1:
-            raise ExperimentInvalidError(file, f"run.nodes: {spec.nodes} is less than 1")
-        prepare(spec, 0)
+        table = _with_files(_Values(experiment, cell, names).put(experiment.run), Path(file).parent)
+        spec = msgspec.convert(table, RunSpec, strict=True)
+        for mistake in lint.of_run(spec, options):
+            raise ExperimentInvalidError(file, mistake)
+        prepare(spec, 0, probes)
     except ExperimentInvalidError:
         raise
     except MetricOptionsError as error:
         raise ExperimentInvalidError(file, str(error)) from None
-    except (msgspec.ValidationError, CausalcastError) as error:
+    except Exception as error:
+        text = (
+            str(error)
+            if isinstance(error, msgspec.ValidationError | CausalcastError | OSError)
+            else failure_text(error)
+        )
+        if text is None:
+            raise
         where = ", ".join(f"{name} {value}" for name, value in cell.items())
-        raise ExperimentInvalidError(file, f"run: {error}" + (f" (in the cell {where})" if where else "")) from None
+        raise ExperimentInvalidError(file, f"run: {text}" + (f" (in the cell {where})" if where else "")) from None
     return spec, options
+
+
+def _with_files(run: dict[str, Any], folder: Path) -> dict[str, Any]:
+    """The table `run` with the content of the files that it names, which lie relative to `folder`."""
+    if isinstance(run.get("stack"), str):
+        name = split(run["stack"])[0]
+        run["stack"] = rooted(name, folder) + run["stack"].removeprefix(name)
+    if isinstance(run.get("overlay"), str):
+        run["overlay"] = parse_overlay(run["overlay"], folder)
+    if isinstance(run.get("faults"), list):
+        run["faults"] = [read_churn(folder / each) if isinstance(each, str) else each for each in run["faults"]]
+    if isinstance(network := run.get("network"), dict):
+        for field, read in (("regions", read_regions), ("matrix", read_matrix)):
+            table = {"file": network[field]} if isinstance(network.get(field), str) else network.get(field)
+            if isinstance(table, dict) and isinstance(table.get("file"), str):
+                network[field] = msgspec.to_builtins(read(folder / table.pop("file"))) | table
+    plain: dict[str, Any] = msgspec.to_builtins(run)
+    return plain
 
 
 class _Values:
@@ -130,11 +219,11 @@ class _Values:
             return [self.put(each, field) for each in value]
         if not isinstance(value, str):
             return value
-        whole = _PARAMETER.fullmatch(value)
+        whole = lint.PARAMETER.fullmatch(value)
         if whole is not None:
             meaning = self._meaning(whole[1])
             return meaning if meaning == value else self.put(meaning, field)
-        text = _PARAMETER.sub(lambda found: str(self._meaning(found[1])), value)
+        text = lint.PARAMETER.sub(lambda found: str(self._meaning(found[1])), value)
         text = _PROCESS.sub(lambda found: self._process(int(found[1])), text)
         return msgspec.to_builtins(parse_delay(text)) if field in DELAY_FIELDS else text
 
@@ -152,26 +241,3 @@ class _Values:
 
 class UnknownParameterError(CausalcastError, ValueError):
     """A `$parameter` or `@process` that there is not."""
-
-
-def code_version() -> str:
-    """The version of causalcast and a digest of the code that decides what a run yields."""
-    digest = hashlib.sha256()
-    for part in _DECIDES:
-        for file in _sources(files("causalcast").joinpath(part)):
-            digest.update(file.read_bytes())
-    return f"{version('causalcast')}+{digest.hexdigest()[:8]}"
-
-
-def _sources(part: Traversable) -> Iterator[Traversable]:
-    """The Python file `part`, or those below this folder, in order of name."""
-    if part.is_file():
-        yield part
-        return
-    folders = [part]
-    for each in folders:
-        for entry in sorted(each.iterdir(), key=lambda entry: entry.name):
-            if entry.is_dir():
-                folders.append(entry)
-            elif entry.name.endswith(".py"):
-                yield entry

@@ -30,16 +30,9 @@ def prepare(spec: RunSpec, seed: int, probes: Sequence[Probe] = (), trace: Trace
     names = process_names(spec.nodes)
     if any(probe.wants(hook) for probe in probes for hook in _AT_PROCESSES):
         chosen = _observed(chosen, names, probes)
-    simulator = ObservedSimulator(
-        chosen,
-        names,
-        spec.workload,
-        network=spec.network,
-        seed=seed,
-        thinking=spec.thinking,
-        faults=spec.faults,
-        trace=trace,
-    )
+    simulator: ObservedSimulator = spec.simulator(seed, ObservedSimulator, chosen, trace=trace)
+    for probe in probes if spec.warmup_ns else ():
+        simulator.queue.push(spec.warmup_ns, lambda each, _: each.reset(), probe)
     simulator.observe(probes)
     return simulator
 
@@ -82,11 +75,11 @@ class _ObservedStack(Stack):
     """A stack whose processes are wrapped where a probe looks."""
 
     chosen: Stack
-    names: tuple[ProcessId, ...]
+    numbers: dict[ProcessId, int]
     probes: tuple[Probe, ...]
 
     def process(self, port: Port, roster: Roster) -> Any:
-        number = self.names.index(port.name) if port.name in self.names else None
+        number = self.numbers.get(port.name)
         here = [probe for probe in self.probes if probe.at is None or number in probe.at]
         if not here:
             return self.chosen.process(port, roster)
@@ -96,7 +89,9 @@ class _ObservedStack(Stack):
 def _observed(chosen: Stack, names: Sequence[ProcessId], probes: Sequence[Probe]) -> Stack:
     watching = tuple(probe for probe in probes if any(map(probe.wants, _AT_PROCESSES)))
     same: dict[str, Any] = {field.name: getattr(chosen, field.name) for field in fields(Stack)}
-    return _ObservedStack(chosen=chosen, names=tuple(names), probes=watching, **same)
+    return _ObservedStack(
+        chosen=chosen, numbers={name: number for number, name in enumerate(names)}, probes=watching, **same
+    )
 
 
 class _ObservedPort:

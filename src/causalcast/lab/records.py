@@ -13,7 +13,7 @@ from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics import Measured
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
     from pathlib import Path
 
 
@@ -29,6 +29,8 @@ class Record(msgspec.Struct, frozen=True):
     measured: dict[str, Measured]
     seconds: float
     """Of CPU time that the run took."""
+    by_probe: dict[str, dict[str, Measured]] = {}
+    """All that was ever measured of the run, by the mark of its probe; under "" what no probe has measured."""
 
 
 def path_of(folder: Path, key: str) -> Path:
@@ -41,7 +43,12 @@ def write(record: Record, folder: Path) -> None:
     import pyarrow as pa  # noqa: PLC0415 - an optional dependency
     import pyarrow.parquet as pq  # noqa: PLC0415
 
-    rows = [_row(record, metric, measured) for metric, measured in record.measured.items()]
+    rows = [
+        _row(record, metric, measured) | {"probe": mark}
+        for mark, found in (record.by_probe or {"": record.measured}).items()
+        # A probe that found nothing has a row too, or it would be taken for missing.
+        for metric, measured in (found or {"": None}).items()
+    ]
     schema = pa.schema(
         [
             ("key", pa.string()),
@@ -54,6 +61,7 @@ def write(record: Record, folder: Path) -> None:
             ("values", pa.list_(pa.float64())),
             ("counts", pa.list_(pa.int64())),
             ("sum", pa.float64()),
+            ("probe", pa.string()),
         ]
     )
     hidden = folder / f".{record.key}{SUFFIX}"
@@ -61,8 +69,8 @@ def write(record: Record, folder: Path) -> None:
     os.replace(hidden, path_of(folder, record.key))
 
 
-def read(folder: Path, key: str) -> Record:
-    """The record of a finished run. Raises `ResultsUnusableError`."""
+def read(folder: Path, key: str, marks: Iterable[str] | None = None) -> Record:
+    """The record of a finished run; `measured` is by the probes of `marks`, or all. Raises `ResultsUnusableError`."""
     import pyarrow.parquet as pq  # noqa: PLC0415 - an optional dependency
 
     path = path_of(folder, key)
@@ -70,11 +78,26 @@ def read(folder: Path, key: str) -> Record:
         rows: list[dict[str, Any]] = pq.read_table(path).to_pylist()
         first = rows[0]
         parameters = msgspec.json.decode(first["parameters"], type=dict[str, Any])
-        measured = {row["metric"]: _measured(row) for row in rows}
+        by_probe: dict[str, dict[str, Measured]] = {}
+        for row in rows:
+            found = by_probe.setdefault(row.get("probe", ""), {})
+            if row["metric"]:
+                found[row["metric"]] = _measured(row)
     except Exception as error:
         reason = " ".join(str(error).split()) or type(error).__name__
         raise ResultsUnusableError(f"{path} is no record of a run ({reason}); remove it and run again") from error
-    return Record(first["key"], parameters, first["seed"], measured, first["seconds"])
+    measured = chosen(by_probe, by_probe if marks is None else marks)
+    return Record(first["key"], parameters, first["seed"], measured, first["seconds"], by_probe)
+
+
+def chosen(by_probe: Mapping[str, Mapping[str, Measured]], marks: Iterable[str]) -> dict[str, Measured]:
+    """The metrics of the run itself and of these probes."""
+    return {metric: value for mark in ("", *marks) for metric, value in by_probe.get(mark, {}).items()}
+
+
+def holds(folder: Path, key: str, marks: Iterable[str]) -> bool:
+    """Whether the run is finished and all these probes have measured it."""
+    return path_of(folder, key).exists() and read(folder, key).by_probe.keys() >= set(marks)
 
 
 def _row(record: Record, metric: str, measured: Measured) -> dict[str, Any]:

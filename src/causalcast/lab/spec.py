@@ -1,20 +1,11 @@
-"""One run of the simulator as data, as the table `run` of an experiment file has it."""
+"""One run as data, as the table `run` of an experiment file has it."""
 
 from __future__ import annotations
 
-import msgspec
-
-from causalcast.simulation import AnyWorkload, Broadcasts, Delay, Fault, Network
+from causalcast.simulation.scenario import Scenario
 
 
-class RunSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What `simulation.Simulator` takes, but for the seed."""
+class RunSpec(Scenario, frozen=True, forbid_unknown_fields=True):
+    """A scenario, and the time from which it is measured."""
 
-    stack: str
-    nodes: int
-    workload: AnyWorkload = Broadcasts(100)
-    network: Network = Network()
-    faults: tuple[Fault, ...] = ()
-    thinking: Delay | None = None
-    until_ns: int | None = None
-    """Of a run that never becomes quiet: where it ends."""
+    warmup_ns: int = 0

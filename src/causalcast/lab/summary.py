@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 DIGITS: Final = 6
 """Significant ones that a summary keeps of a number that is not whole."""
 
+USUAL: Final = ("count", "mean", "min", "median", "p90", "p99", "max")
+"""The statistics of a distribution that are given without being asked for."""
+
 Number: TypeAlias = int | float | str | None
 
 
@@ -54,6 +57,10 @@ class Summary(msgspec.Struct, frozen=True):
     cpu_seconds: float
     """Of all runs together."""
     cells: tuple[Cell, ...]
+    digest: str = ""
+    """See `grid.experiment_digest`; empty in summaries of 0.1.0."""
+    failed: int = 0
+    """Runs that failed, and are missing from the cells."""
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -87,14 +94,23 @@ def summarize(
     name: str,
     command: str,
     version: str,
+    digest: str = "",
+    everything: bool = False,
 ) -> Summary:
-    """What the plots and answers of `experiment` ask of its results. Cells come in the order of the records."""
+    """What the plots and answers of `experiment` ask of its results. Cells come in the order of the records.
+
+    With `everything`, or if they ask nothing, the usual statistics of all that was measured are there too.
+    """
+    asked = {metric: set(statistics) for metric, statistics in experiment.statistics.items()}
     cells: dict[bytes, tuple[dict[str, Scalar], dict[int, Mapping[str, Measured]]]] = {}
     seconds = 0.0
     for record in records:
         place = msgspec.json.encode(record.parameters, order="sorted")
         cells.setdefault(place, (record.parameters, {}))[1][record.seed] = record.measured
         seconds += record.seconds
+        for metric, found in record.measured.items() if everything or not experiment.statistics else ():
+            if found is not None:
+                asked.setdefault(metric, set()).update(USUAL if isinstance(found, Histogram) else ("value",))
     return Summary(
         name,
         command,
@@ -110,11 +126,12 @@ def summarize(
                         statistic: tuple(_number(by_seed.get(seed, {}).get(metric), statistic) for seed in seeds)
                         for statistic in sorted(statistics)
                     }
-                    for metric, statistics in sorted(experiment.statistics.items())
+                    for metric, statistics in sorted(asked.items())
                 },
             )
             for parameters, by_seed in cells.values()
         ),
+        digest,
     )
 
 

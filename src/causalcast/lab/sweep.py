@@ -13,9 +13,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from causalcast.audit.engine.session import spark_session
+from causalcast.audit.errors import NothingJudged
 from causalcast.lab import records
 from causalcast.lab.metrics import AUDIT
-from causalcast.lab.task import Failure, execute
+from causalcast.lab.task import CPU_LIMIT, Failure, execute
+from causalcast.model.properties import UNTRACED
+from causalcast.protocols import stack
+from causalcast.protocols.parameters import split
+from causalcast.simulation.trial import try_out
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -78,19 +83,22 @@ def sweep(
     master: str | None = None,
     traces: bool = False,
     progress: Callable[[Progress], None] = lambda _: None,
+    cpu_limit: float = CPU_LIMIT,
 ) -> Swept:
     """Bring every run to its end, and its trace before the audit if `traces`.
 
-    Raises `audit.errors.EnvironmentUnusable`.
+    A run fails after `cpu_limit` seconds. Raises `audit.errors.EnvironmentUnusable`, and what `trial.try_out` raises.
     """
     missing = [run for run in tasks if not _finished(run, folders, traces)]
     unaudited = [run for run in tasks if traces and run.spec is not None and not _audit_file(folders, run).exists()]
     failures: tuple[Failure, ...] = ()
+    for spec, seed in {split(run.spec.stack)[0]: (run.spec, run.seed) for run in missing if run.spec}.values():
+        try_out(spec, seed)
     if missing or unaudited:
         progress(Progress(0, len(missing), "Starting Spark"))
         with spark_session(master) as session:
             if missing:
-                failures = _run(session.sparkContext, missing, folders, traces, progress)
+                failures = _run(session.sparkContext, missing, folders, traces, progress, cpu_limit)
             failed = {failure.run.key for failure in failures}
             for place, run in enumerate(unaudited):
                 if run.key not in failed:
@@ -108,9 +116,18 @@ def with_audits(found: Iterable[records.Record], audits: Iterable[Audited]) -> I
         yield msgspec.structs.replace(record, measured=record.measured | more)
 
 
+def finished(tasks: Sequence[Run], out: Path, name: str) -> list[records.Record]:
+    """The records of an earlier sweep with what its audits found; none unless all are there."""
+    folders = Folders(*(out / name / part for part in Folders._fields))
+    if not all(_finished(run, folders, traces=False) for run in tasks):
+        return []
+    audits = [_audited(folders, run) for run in tasks if _audit_file(folders, run).exists()]
+    return list(with_audits((records.read(folders.runs, run.key, run.marks.values()) for run in tasks), audits))
+
+
 def _finished(run: Run, folders: Folders, traces: bool) -> bool:
     wants_trace = traces and run.spec is not None
-    return records.path_of(folders.runs, run.key).exists() and (
+    return records.holds(folders.runs, run.key, run.marks.values()) and (
         not wants_trace or records.path_of(folders.traces, run.key).exists()
     )
 
@@ -121,18 +138,20 @@ def _run(
     folders: Folders,
     traces: bool,
     progress: Callable[[Progress], None],
+    cpu_limit: float,
 ) -> tuple[Failure, ...]:
     """The largest first, so that none of them is still running when all others are done."""
     ordered = sorted(missing, key=lambda run: run.spec.nodes if run.spec is not None else 0, reverse=True)
-    where = (folders.runs, folders.traces if traces else None)
+    where = (folders.runs, folders.traces if traces else None, cpu_limit)
     group = f"lab-{ordered[0].key}"
     context.setJobGroup(group, "causalcast lab", interruptOnCancel=True)
 
     def done() -> int:
-        return sum(records.path_of(folders.runs, run.key).exists() for run in ordered)
+        tracker = context.statusTracker()
+        job = next(map(tracker.getJobInfo, sorted(tracker.getJobIdsForGroup(group), reverse=True)), None)
+        return sum(stage.numCompletedTasks for stage in map(tracker.getStageInfo, job.stageIds if job else ()) if stage)
 
-    before = done()
-    with _told(lambda: progress(Progress(done() - before, len(ordered), "Running"))):
+    with _told(lambda: progress(Progress(done(), len(ordered), "Running"))):
         found = context.parallelize(ordered, len(ordered)).map(lambda run: execute(run, *where)).collect()
     return tuple(failure for failure in found if failure is not None)
 
@@ -167,8 +186,13 @@ def _audit(run: Run, folders: Folders, master: str | None) -> None:
     """Each run is a group of its own, with the same names as the others: each is judged by itself."""
     from causalcast.audit.pipeline import run_audit  # noqa: PLC0415 - most sweeps keep no traces
 
-    result = run_audit([records.path_of(folders.traces, run.key)], master=master)
-    said = Audited(run.key, result.verdict, sum(result.counts.values()), dict(result.counts))
+    assert run.spec is not None
+    promised = stack(run.spec.stack).promises - UNTRACED
+    try:
+        result = run_audit([records.path_of(folders.traces, run.key)], master=master, properties=promised)
+        said = Audited(run.key, result.verdict, sum(result.counts.values()), dict(result.counts))
+    except NothingJudged:  # one run of many, in which nothing was delivered: no pass, and no end of the sweep
+        said = Audited(run.key, "fail", 1, {"nothing-judged": 1})
     hidden = folders.audits / f".{run.key}.json"
     hidden.write_bytes(msgspec.json.encode(said))
     hidden.replace(_audit_file(folders, run))

@@ -2,21 +2,34 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import signal
+import threading
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import msgspec
 
 from causalcast.lab import records
-from causalcast.lab.metrics import CALCULATIONS, Probe, arguments, probe
+from causalcast.lab.code import importable
+from causalcast.lab.errors import MeasurementError
+from causalcast.lab.metrics import CALCULATIONS, ENDED, arguments, probe
 from causalcast.lab.observe import prepare
+from causalcast.model.loading import describe
+from causalcast.simulation.failure import failure_text
 from causalcast.trace import ParquetWriter
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
     from causalcast.lab.grid import Run
     from causalcast.lab.metrics import Measured
     from causalcast.trace.writer import TraceSink
+
+CPU_LIMIT: Final = 3600.0
+"""Seconds of CPU time that one run of a sweep may take unless told otherwise."""
 
 
 class Failure(NamedTuple):
@@ -32,26 +45,54 @@ def measure(run: Run, trace: TraceSink | None = None) -> records.Record:
     measured: dict[str, Measured] = {
         name: CALCULATIONS[name](**arguments(name, run.parameters)) for name in run.calculate
     }
+    by_probe = {"": measured}
     if run.spec is not None:
-        probes: list[Probe] = [probe(name, options) for name, options in run.probes.items()]
-        simulator = prepare(run.spec, run.seed, probes, trace)
+        asked = {run.marks[name]: probe(name, options) for name, options in run.probes.items()}
+        standard = {mark: probe(name, {}) for name, mark in run.standard.items()}
+        simulator = prepare(run.spec, run.seed, [*asked.values(), *standard.values()], trace)
         simulator.run(until_ns=run.spec.until_ns)
-        for each in probes:
-            measured |= each.result()
-    return records.Record(run.key, run.parameters, run.seed, measured, time.process_time() - started)
+        measured[ENDED.name] = simulator.ended
+        by_probe |= {mark: dict(each.result()) for mark, each in asked.items()}
+        for mark, each in standard.items():
+            with contextlib.suppress(MeasurementError):  # nobody has asked for it
+                by_probe[mark] = dict(each.result())
+    measured = records.chosen(by_probe, run.marks.values())
+    return records.Record(run.key, run.parameters, run.seed, measured, time.process_time() - started, by_probe)
 
 
-def execute(run: Run, folder: Path, traces: Path | None) -> Failure | None:
+def execute(run: Run, folder: Path, traces: Path | None, cpu_limit: float = CPU_LIMIT) -> Failure | None:
     """Run it, and leave its files in these folders: what is there is whole, and the record comes last."""
     try:
-        if traces is None or run.spec is None:
-            record = measure(run)
-        else:
-            hidden = traces / f".{run.key}{records.SUFFIX}"
-            with ParquetWriter(hidden) as writer:
-                record = measure(run, writer)
-            os.replace(hidden, records.path_of(traces, run.key))
+        with importable(run.own), _limited(cpu_limit):
+            if traces is None or run.spec is None:
+                record = measure(run)
+            else:
+                hidden = traces / f".{run.key}{records.SUFFIX}"
+                with ParquetWriter(hidden) as writer:
+                    record = measure(run, writer)
+                os.replace(hidden, records.path_of(traces, run.key))
+        if records.path_of(folder, run.key).exists():
+            record = msgspec.structs.replace(record, by_probe=records.read(folder, run.key).by_probe | record.by_probe)
         records.write(record, folder)
     except Exception as error:  # one run of many: the others go on, and the sweep ends with what went wrong
-        return Failure(run, f"{type(error).__name__}: {' '.join(str(error).split())}")
+        return Failure(run, failure_text(error) or describe(error))
     return None
+
+
+@contextlib.contextmanager
+def _limited(seconds: float) -> Iterator[None]:
+    """Raise `TimeoutError` after so much CPU time, also inside a protocol's own endless loop; 0 is no limit."""
+    if threading.current_thread() is not threading.main_thread():  # Spark runs tasks in the main one
+        yield
+        return
+
+    def expire(*_: object) -> None:
+        raise TimeoutError(f"more than {seconds:g} CPU s; set until_ns, or raise --cpu-limit")
+
+    before = signal.signal(signal.SIGVTALRM, expire)
+    signal.setitimer(signal.ITIMER_VIRTUAL, seconds, 1.0)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        signal.signal(signal.SIGVTALRM, before)

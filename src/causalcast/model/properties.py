@@ -10,6 +10,8 @@ from causalcast.model.loading import LoadError, describe, load
 
 CORE: Final = frozenset(f"P{number}" for number in range(1, 9))
 """The properties that have checkers of their own."""
+UNTRACED: Final = frozenset({"P7", "P8"})
+"""Those that concern the tables of a process, which no trace shows."""
 
 
 class Entry(NamedTuple):

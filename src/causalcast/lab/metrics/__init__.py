@@ -1,6 +1,7 @@
 """What can be measured: probes, which observe a run, and calculations, which need none.
 
 To add one: a subclass of `Probe` with its `metrics`, or a function of parameters, and a line in the registry here.
+A probe of one's own needs no such line: an experiment names it as `module:Class`.
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 import inspect
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe
 from causalcast.lab.metrics.flow import Latency, Traffic
 from causalcast.lab.metrics.formulas import CALCULATIONS as FORMULAS
@@ -16,15 +18,27 @@ from causalcast.lab.metrics.metadata import Entries, Memory
 from causalcast.lab.metrics.overlay import Comings, Links, Openings, Pings, Redundancy, Tables
 from causalcast.lab.metrics.overlay_cases import OVERLAY_CALCULATIONS
 from causalcast.lab.metrics.packets import Dependencies, Packets, Waits
+from causalcast.lab.metrics.reach import Reach
 from causalcast.lab.metrics.topics import TOPIC_CALCULATIONS, Brokers, Publications, Queues, Reception, Trees, Ways
 from causalcast.lab.metrics.tree_cases import TREE_CALCULATIONS
 from causalcast.lab.metrics.work import Cpu, Operations
 from causalcast.model import CausalcastError
+from causalcast.model.loading import LoadError, load
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-__all__ = ["AUDIT", "CALCULATIONS", "PROBES", "Measured", "Metric", "MetricOptionsError", "Metrics", "Probe"]
+__all__ = [
+    "AUDIT",
+    "CALCULATIONS",
+    "PROBES",
+    "Histogram",
+    "Measured",
+    "Metric",
+    "MetricOptionsError",
+    "Metrics",
+    "Probe",
+]
 
 PROBES: Final[dict[str, type[Probe]]] = {
     "brokers": Brokers,
@@ -41,6 +55,7 @@ PROBES: Final[dict[str, type[Probe]]] = {
     "pings": Pings,
     "publications": Publications,
     "queues": Queues,
+    "reach": Reach,
     "reception": Reception,
     "redundancy": Redundancy,
     "tables": Tables,
@@ -53,6 +68,7 @@ CALCULATIONS: Final = FORMULAS | TOPIC_CALCULATIONS | HYPERCUBE_CALCULATIONS | O
 
 AUDIT: Final = Metric("findings", "findings", "what the audit finds wrong in the trace of the run")
 """Measured wherever traces are written."""
+ENDED: Final = Metric("ended", "", "why the run ended: quiescent, until, idle or endless")
 
 
 class MetricOptionsError(CausalcastError, ValueError):
@@ -72,17 +88,25 @@ class Metrics:
 
 def metrics_of(probes: Iterable[str], calculations: Iterable[str]) -> Metrics:
     """The metrics that these yield together, and what the audit adds."""
-    found = [AUDIT]
+    found = [AUDIT, ENDED]
     for name in probes:
-        found.extend(PROBES[name].metrics)
+        found.extend(probe_class(name).metrics)
     for name in calculations:
         found.append(Metric(name, "", (inspect.getdoc(CALCULATIONS[name]) or "").partition("\n")[0]))
     return Metrics(found)
 
 
+def probe_class(name: str) -> type[Probe]:
+    """A probe of the registry, or the class of `module:Class`. Raises `LoadError`."""
+    kind = PROBES.get(name) or load(name)
+    if not (isinstance(kind, type) and issubclass(kind, Probe) and hasattr(kind, "metrics")):
+        raise LoadError(f"{name} is no probe: derive it from causalcast.lab.metrics.Probe, and give it `metrics`")
+    return kind
+
+
 def probe(name: str, options: Mapping[str, Any]) -> Probe:
     """A probe for one run. Raises `MetricOptionsError`."""
-    kind = PROBES[name]
+    kind = probe_class(name)
     known = list(inspect.signature(kind).parameters)
     for option in options:
         if option not in known:

@@ -28,6 +28,8 @@ class Metric(msgspec.Struct, frozen=True):
     what: str
     repeats: bool = True
     """Whether the same seed gives the same value, on any machine."""
+    distribution: bool = False
+    """Whether it is a `Histogram`, and not one value for each run."""
 
 
 class Hooks:
@@ -70,6 +72,23 @@ class Probe(Hooks, ABC):
     metrics: ClassVar[tuple[Metric, ...]]
     at: frozenset[int] | None = None
     """The numbers of the processes whose `received`, `handled`, `delivered` and `stable` it wants; `None`: all."""
+
+    tallies: ClassVar[tuple[str, ...] | None] = None
+    """The attributes in which it adds up its results: numbers, lists, sets and dicts. See `reset`."""
+
+    def reset(self) -> None:
+        """The warm-up is over: empty the `tallies`, and keep what is needed to follow messages under way."""
+        for name in self.tallies or ():
+            value = getattr(self, name)
+            if hasattr(value, "clear"):
+                value.clear()
+            else:
+                setattr(self, name, 0)
+
+    @classmethod
+    def takes_warmup(cls) -> bool:
+        """Whether it says what a warm-up means for it."""
+        return cls.tallies is not None or cls.reset is not Probe.reset
 
     @abstractmethod
     def result(self) -> Mapping[str, Measured]:

@@ -30,11 +30,17 @@ class Traffic(Probe):
     metrics: ClassVar = (
         Metric("sends", "messages", "messages between processes"),
         Metric("sends.*", "messages", "of the type named: `sends.TaggedMessage`"),
-        Metric("sent_bytes", "B", "bytes on the wire of each message between processes, its frame included"),
+        Metric(
+            "sent_bytes",
+            "B",
+            "bytes on the wire of each message between processes, its frame included",
+            distribution=True,
+        ),
         Metric("broadcasts", "messages", "messages that applications broadcast"),
         Metric("delivery_bytes", "B", "bytes on the wire for each message taken by an application other than its own"),
         Metric("busiest_bytes", "B", "bytes that the process which sends most sends for each message broadcast"),
     )
+    tallies = ("_sends", "_bytes", "_by_sender", "_broadcasts", "_taken")
 
     def __init__(self, from_ms: int = 0) -> None:
         if from_ms < 0:
@@ -63,7 +69,8 @@ class Traffic(Probe):
         self._broadcasts += self._simulator.queue.now >= self._from_ns
 
     def taken(self, process: ProcessId, event: Event) -> None:
-        self._taken += isinstance(event, Delivered) and self._simulator.queue.now >= self._from_ns
+        if isinstance(event, Delivered) and event.message.tag.origin != process:
+            self._taken += self._simulator.queue.now >= self._from_ns
 
     def result(self) -> Mapping[str, Measured]:
         total = sum(self._by_sender.values())
@@ -82,13 +89,19 @@ class Latency(Probe):
     """From a broadcast to what comes of it at the applications of the others, and of all, in virtual time."""
 
     metrics: ClassVar = (
-        Metric("latency_ns", "ns", "from a broadcast to its being taken by each other application"),
-        Metric("stability_delay_ns", "ns", "from a broadcast to the news that it is stable, at each application"),
+        Metric("latency_ns", "ns", "from a broadcast to its being taken by each other application", distribution=True),
+        Metric(
+            "stability_delay_ns",
+            "ns",
+            "from a broadcast to the news that it is stable, at each application",
+            distribution=True,
+        ),
         Metric("deliveries", "messages", "messages taken by applications other than their own"),
     )
+    tallies = ("_times", "_latency", "_stability")
 
     def __init__(self) -> None:
-        self._times: dict[tuple[ProcessId, int], int] = {}
+        self._times: dict[tuple[str, ProcessId, int], int] = {}
         self._latency: Counter[float] = Counter()
         self._stability: Counter[float] = Counter()
         self._simulator: Simulator
@@ -96,17 +109,19 @@ class Latency(Probe):
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
 
-    def broadcast(self, process: ProcessId, tag: Tag) -> None:
-        self._times[tag.origin, tag.counter] = self._simulator.queue.now
+    def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
+        self._times[topic, tag.origin, tag.counter] = self._simulator.queue.now
 
     def taken(self, process: ProcessId, event: Event) -> None:
-        if isinstance(event, Delivered):
-            tag, seen = event.message.tag, self._latency
+        if isinstance(event, Delivered) and event.message.tag.origin != process:
+            tag, topic, seen = event.message.tag, event.message.topic, self._latency
         elif isinstance(event, Stable):
-            tag, seen = event.tag, self._stability
+            tag, topic, seen = event.tag, event.topic, self._stability
         else:
             return
-        seen[self._simulator.queue.now - self._times[tag.origin, tag.counter]] += 1
+        sent = self._times.get((topic, tag.origin, tag.counter))
+        if sent is not None:  # not of the warm-up
+            seen[self._simulator.queue.now - sent] += 1
 
     def result(self) -> Mapping[str, Measured]:
         return {

@@ -23,8 +23,14 @@ class Entries(Probe):
     """The metadata entries of each message that an application broadcasts, as its ordering counts them."""
 
     metrics: ClassVar = (
-        Metric("entries", "entries", "metadata entries of a broadcast message: predecessors, or places of vectors"),
+        Metric(
+            "entries",
+            "entries",
+            "metadata entries of a broadcast message: predecessors, or places of vectors",
+            distribution=True,
+        ),
     )
+    tallies = ("_entries",)
 
     def __init__(self) -> None:
         self._entries: Counter[float] = Counter()
@@ -53,7 +59,10 @@ class Memory(Probe):
     `every`: at each so many broadcasts of a process, beginning with the last of the first so many.
     """
 
-    metrics: ClassVar = (Metric("words", "words", "words of causality metadata in memory at a process"),)
+    metrics: ClassVar = (
+        Metric("words", "words", "words of causality metadata in memory at a process", distribution=True),
+    )
+    tallies = ("_words",)
 
     def __init__(self, every: int = 10, at: Sequence[int] | None = None) -> None:
         if every < 1:

@@ -11,6 +11,7 @@ from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe
 from causalcast.model import Delivered
+from causalcast.protocols import BroadcastMessage
 from causalcast.protocols.dissemination.pc import Pong
 from causalcast.protocols.dissemination.prc import Ack
 from causalcast.protocols.dissemination.safelinks import Along, Ask, Broken
@@ -34,7 +35,7 @@ def relative_redundancy(copies: int, receivers: int) -> float:
 
 
 class Redundancy(Probe):
-    """How often each message is sent, and who gets it, by the stacks that deliver by path.
+    """How often each message is sent, and who gets it. A copy is a `BroadcastMessage` with `counter` and `payload`.
 
     `skip`: so many broadcasts at the beginning of the run are not counted, for trees that they make.
     """
@@ -43,8 +44,9 @@ class Redundancy(Probe):
         Metric("rmr", "copies", "relative message redundancy of a broadcast: copies / (receivers - 1) - 1"),
         Metric("rmr_acknowledged", "copies", "the same, each acknowledgement counted as a copy"),
         Metric("reliability", "%", "share of the processes there at the end that have a broadcast"),
-        Metric("last_delivery_ns", "ns", "from a broadcast to its last delivery"),
+        Metric("last_delivery_ns", "ns", "from a broadcast to its last delivery", distribution=True),
     )
+    tallies = ("_sent_at",)
 
     def __init__(self, skip: int = 0) -> None:
         if skip < 0:
@@ -63,10 +65,10 @@ class Redundancy(Probe):
         self._sent_at[tag.origin, tag.counter] = self._simulator.queue.now
 
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
-        if isinstance(message, PathMessage):
-            self._copies[message.origin, message.counter] += len(destinations)
-        elif isinstance(message, Ack):
+        if isinstance(message, Ack):
             self._acknowledged[message.origin, message.counter] += len(destinations)
+        elif isinstance(message, BroadcastMessage) and hasattr(message, "counter") and hasattr(message, "payload"):
+            self._copies[message.origin, message.counter] += len(destinations)
 
     def taken(self, process: ProcessId, event: Event) -> None:
         if isinstance(event, Delivered):
@@ -81,10 +83,11 @@ class Redundancy(Probe):
         last: Counter[float] = Counter()
         for name, at in list(self._sent_at.items())[self._skip :]:
             taken = self._taken_at.get(name, {})
+            if taken and (copies := self._copies[name]):
+                receivers = len(taken) + (name[0] not in taken)
+                rmr.append(relative_redundancy(copies, max(receivers, 2)))
+                acknowledged.append(relative_redundancy(copies + self._acknowledged[name], max(receivers, 2)))
             if taken:
-                copies = self._copies[name]
-                rmr.append(relative_redundancy(copies, len(taken) + 1))
-                acknowledged.append(relative_redundancy(copies + self._acknowledged[name], len(taken) + 1))
                 last[max(taken.values()) - at] += 1
             reached = sum(process in taken or process == name[0] for process in here)
             reliability.append(100 * reached / len(here))
@@ -117,6 +120,7 @@ class Links(Probe):
         Metric("unreachable", "pairs", "a source and a member with no path between them"),
         Metric("safe_unreachable", "pairs", "a source and a member with no path of safe links between them"),
     )
+    tallies = ()
 
     def __init__(self, at_ms: Sequence[int], sources: int = SOURCES) -> None:
         if not isinstance(at_ms, list | tuple) or not at_ms or not all(isinstance(at, int) for at in at_ms):
@@ -175,8 +179,11 @@ class Links(Probe):
 class Tables(Probe):
     """How much the tables of each process hold at the end of the run, by name (see `Process.tables`)."""
 
-    metrics: ClassVar = (Metric("table.*", "entries", "of the table named, at each process: `table.expected`"),)
+    metrics: ClassVar = (
+        Metric("table.*", "entries", "of the table named, at each process: `table.expected`", distribution=True),
+    )
     _simulator: Simulator
+    tallies = ()
 
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
@@ -192,7 +199,10 @@ class Tables(Probe):
 class Pings(Probe):
     """How long new links wait for the pong that makes them safe (001, section 4)."""
 
-    metrics: ClassVar = (Metric("ping_ns", "ns", "from a ping to its pong, which ends the buffering"),)
+    metrics: ClassVar = (
+        Metric("ping_ns", "ns", "from a ping to its pong, which ends the buffering", distribution=True),
+    )
+    tallies = ("_times",)
 
     def __init__(self) -> None:
         self._pinged: dict[tuple[ProcessId, int], int] = {}
@@ -224,14 +234,22 @@ class Comings(Probe):
         Metric("leaves", "processes", "processes that left"),
         Metric("members_at_end", "processes", "processes that are members at the end"),
     )
+    _before = (0, 0)
     _simulator: Simulator
 
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
 
+    def reset(self) -> None:
+        self._before = self._simulator.counters.joins, self._simulator.counters.leaves
+
     def result(self) -> Mapping[str, Measured]:
-        counters = self._simulator.counters
-        return {"joins": counters.joins, "leaves": counters.leaves, "members_at_end": len(members(self._simulator))}
+        counters, (joins, leaves) = self._simulator.counters, self._before
+        return {
+            "joins": counters.joins - joins,
+            "leaves": counters.leaves - leaves,
+            "members_at_end": len(members(self._simulator)),
+        }
 
 
 class Openings(Probe):
@@ -247,6 +265,7 @@ class Openings(Probe):
         Metric("asked", "attempts", "times that the other side was asked what it has"),
         Metric("most_buffered", "messages", "most messages kept at once by one process for links that are not safe"),
     )
+    tallies = ("_ways", "_broken", "_asked", "_most")
 
     def __init__(self, from_ms: int = 0) -> None:
         if from_ms < 0:

@@ -57,15 +57,23 @@ class Packets(_OfTrees):
 
     metrics: ClassVar = (
         Metric("packets", "packets", "packets that processes send each other"),
-        Metric("packet_messages", "messages", "messages in a packet"),
-        Metric("aggregate_messages", "messages", "messages in a packet that holds more than one"),
+        Metric("packet_messages", "messages", "messages in a packet", distribution=True),
+        Metric("aggregate_messages", "messages", "messages in a packet that holds more than one", distribution=True),
         Metric("aggregates", "packets", "packets that hold more than one message"),
-        Metric("packet_bytes", "B", "bytes of a packet, header included, as section 4.5.3 counts them"),
+        Metric(
+            "packet_bytes", "B", "bytes of a packet, header included, as section 4.5.3 counts them", distribution=True
+        ),
         Metric("full_packets", "packets", "packets sent because the next message did not fit"),
-        Metric("most_in_packet", "messages", "the most messages in a packet that a process sent, of each process"),
-        Metric("packets_of", "packets", "packets that a process sent, of each process"),
+        Metric(
+            "most_in_packet",
+            "messages",
+            "the most messages in a packet that a process sent, of each process",
+            distribution=True,
+        ),
+        Metric("packets_of", "packets", "packets that a process sent, of each process", distribution=True),
         Metric("crossings", "messages", "links that a message crosses, on average"),
     )
+    tallies = ("_messages", "_bytes", "_by", "_most", "_broadcasts")
 
     def __init__(self) -> None:
         self._messages: Counter[float] = Counter()
@@ -76,6 +84,11 @@ class Packets(_OfTrees):
 
     def broadcast(self, process: ProcessId, tag: Tag) -> None:
         self._broadcasts += 1
+
+    def reset(self) -> None:
+        super().reset()
+        for tally in filter(None, self._layers("dissemination")):
+            tally.full = 0
 
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         packed, copies = messages_of(message), len(destinations)
@@ -110,16 +123,32 @@ class Waits(_OfTrees):
     """
 
     metrics: ClassVar = (
-        Metric("reception_ns", "ns", "from a broadcast to its reception at each other process"),
-        Metric("delivery_ns", "ns", "from a broadcast to its delivery at each other process"),
-        Metric("pending_ns", "ns", "from a reception to the delivery there, 0 where nothing is waited for"),
-        Metric("queue_ns", "ns", "how long a packet is in its sender's queue before it is transmitted"),
-        Metric("most_pending", "messages", "the most messages pending at once at a process, of each process"),
+        Metric("reception_ns", "ns", "from a broadcast to its reception at each other process", distribution=True),
+        Metric("delivery_ns", "ns", "from a broadcast to its delivery at each other process", distribution=True),
+        Metric(
+            "pending_ns",
+            "ns",
+            "from a reception to the delivery there, 0 where nothing is waited for",
+            distribution=True,
+        ),
+        Metric(
+            "queue_ns", "ns", "how long a packet is in its sender's queue before it is transmitted", distribution=True
+        ),
+        Metric(
+            "most_pending",
+            "messages",
+            "the most messages pending at once at a process, of each process",
+            distribution=True,
+        ),
         Metric("delayed", "messages", "receptions that could not be delivered at once"),
-        Metric("pair_reception_ns", "ns", "reception of what comes in a packet of two"),
-        Metric("pair_reception_alone_ns", "ns", "the same, had it not been held back for its last hop"),
-        Metric("pair_pending_ns", "ns", "how long what comes in a packet of two is pending"),
-        Metric("pair_pending_alone_ns", "ns", "the same, had it not been held back for its last hop"),
+        Metric("pair_reception_ns", "ns", "reception of what comes in a packet of two", distribution=True),
+        Metric(
+            "pair_reception_alone_ns", "ns", "the same, had it not been held back for its last hop", distribution=True
+        ),
+        Metric("pair_pending_ns", "ns", "how long what comes in a packet of two is pending", distribution=True),
+        Metric(
+            "pair_pending_alone_ns", "ns", "the same, had it not been held back for its last hop", distribution=True
+        ),
     )
 
     def __init__(self, pairs: bool = False) -> None:
@@ -142,6 +171,12 @@ class Waits(_OfTrees):
             raise MeasurementError("waits: queues are followed where a packet takes its transmission alone")
         self._arrived = {name: {} for name in simulator.roster}
         self._held = {name: {} for name in simulator.roster}
+
+    def reset(self) -> None:
+        for seen in self._seen.values():
+            seen.clear()
+        for tally in self._layers("ordering"):
+            tally.most_waiting = tally.held_up = 0
 
     def broadcast(self, process: ProcessId, tag: Tag) -> None:
         self._times[tag.origin, tag.counter] = self._simulator.queue.now
@@ -203,10 +238,13 @@ class Dependencies(_OfTrees):
     """
 
     metrics: ClassVar = (
-        Metric("dependencies", "entries", "messages of others that a broadcast message names"),
-        Metric("carried_entries", "entries", "the same, and the message's own entry"),
-        Metric("indirect_dependencies", "entries", "those of a message that another one of them follows"),
+        Metric("dependencies", "entries", "messages of others that a broadcast message names", distribution=True),
+        Metric("carried_entries", "entries", "the same, and the message's own entry", distribution=True),
+        Metric(
+            "indirect_dependencies", "entries", "those of a message that another one of them follows", distribution=True
+        ),
     )
+    tallies = ("_named", "_beyond")
 
     def __init__(self, indirect: bool = False) -> None:
         if not isinstance(indirect, bool):

@@ -59,21 +59,37 @@ class Publications(_OfTopics):
     """PUBs, and the time from a publication to its being taken, topic by topic."""
 
     metrics: ClassVar = (
-        Metric("publication_latency_ns", "ns", "from a publication to its being taken by each other application"),
+        Metric(
+            "publication_latency_ns",
+            "ns",
+            "from a publication to its being taken by each other application",
+            distribution=True,
+        ),
         Metric("publications", "messages", "publications"),
         Metric("pub_copies", "messages", "PUBs in trees, and from brokers to their subscribers"),
         Metric("handovers", "messages", "PUBs from a publisher to the root of the topic"),
         Metric("false_positives", "messages", "PUBs received by processes that do not subscribe"),
         Metric("false_positive_percent", "%", "the same, of all PUBs"),
     )
+    tallies = ("_latency", "_copies", "_handovers", "_publications")
 
     def __init__(self) -> None:
         self._times: dict[Key, int] = {}
         self._latency: Counter[float] = Counter()
         self._copies = 0
         self._handovers = 0
+        self._publications = 0
+        self._wrong_before = 0
+
+    def reset(self) -> None:
+        super().reset()
+        self._wrong_before = self._wrong()
+
+    def _wrong(self) -> int:
+        return sum((layer.tally if isinstance(layer, VCubePS) else layer).false_positives for layer in self._layers)
 
     def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
+        self._publications += 1
         self._times[topic, tag.origin, tag.counter] = self._simulator.queue.now
 
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
@@ -97,12 +113,11 @@ class Publications(_OfTopics):
             self._latency[self._simulator.queue.now - self._times[message.topic, tag.origin, tag.counter]] += 1
 
     def result(self) -> Mapping[str, Measured]:
-        wrong = sum(layer.tally.false_positives if isinstance(layer, VCubePS) else layer.false_positives
-                    for layer in self._layers)  # fmt: skip
+        wrong = self._wrong() - self._wrong_before
         sends = self._copies + self._handovers
         return {
             "publication_latency_ns": Histogram(self._latency),
-            "publications": float(len(self._times)),
+            "publications": float(self._publications),
             "pub_copies": float(self._copies),
             "handovers": float(self._handovers),
             "false_positives": float(wrong),
@@ -114,9 +129,19 @@ class Trees(_OfTopics):
     """The trees that publications travel along. Keeps an entry for each process and publication: for few of these."""
 
     metrics: ClassVar = (
-        Metric("hops", "hops", "between a publisher and each who takes the publication, the hand-over among them"),
+        Metric(
+            "hops",
+            "hops",
+            "between a publisher and each who takes the publication, the hand-over among them",
+            distribution=True,
+        ),
         Metric("levels", "hops", "of the longest way from the root of a tree"),
-        Metric("relays", "processes", "of each publication: who get it, take it not, and have not published it"),
+        Metric(
+            "relays",
+            "processes",
+            "of each publication: who get it, take it not, and have not published it",
+            distribution=True,
+        ),
     )
 
     def __init__(self) -> None:
@@ -125,6 +150,12 @@ class Trees(_OfTopics):
         self._handed: set[Key] = set()
         self._hops: Counter[float] = Counter()
         self._taken: Counter[Key] = Counter()
+        self._early: set[Key] = set()
+        """Publications of the warm-up."""
+
+    def reset(self) -> None:
+        self._hops.clear()
+        self._early = set(self._depths)
 
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         key = publication(message)
@@ -146,6 +177,8 @@ class Trees(_OfTopics):
             self._hops[self._depths[key][process] + (key in self._handed)] += 1
 
     def result(self) -> Mapping[str, Measured]:
+        for key in self._early:
+            del self._depths[key]
         relays = Counter(
             float(len(depths) - (key[1] in depths) - self._taken[key]) for key, depths in self._depths.items()
         )
@@ -194,9 +227,15 @@ class Queues(_Queued):
     """
 
     metrics: ClassVar = (
-        Metric("queue_length", "messages", "of each process, the mean length; 0 where it sends no PUB in a tree"),
+        Metric(
+            "queue_length",
+            "messages",
+            "of each process, the mean length; 0 where it sends no PUB in a tree",
+            distribution=True,
+        ),
         Metric("longest_queue", "messages", "the greatest length found"),
     )
+    tallies = ("_found", "_longest")
 
     def __init__(self) -> None:
         super().__init__()
@@ -225,8 +264,14 @@ class Ways(_Queued):
     """The time in send queues on the whole way of a publication. Keeps an entry for each process and publication."""
 
     metrics: ClassVar = (
-        Metric("queue_wait_ns", "ns", "in the queues of all who send a PUB on, from its publisher to where it arrives"),
+        Metric(
+            "queue_wait_ns",
+            "ns",
+            "in the queues of all who send a PUB on, from its publisher to where it arrives",
+            distribution=True,
+        ),
     )
+    tallies = ("_waits",)
 
     def __init__(self) -> None:
         super().__init__()
@@ -248,9 +293,20 @@ class Reception(_OfTopics):
     """How long publications that have come wait for those before them (section 5.6.4)."""
 
     metrics: ClassVar = (
-        Metric("causal_wait_ns", "ns", "from a publication's first arrival at a process to its delivery there"),
-        Metric("taken_before", "publications", "taken by a process since its last publication, when it publishes"),
+        Metric(
+            "causal_wait_ns",
+            "ns",
+            "from a publication's first arrival at a process to its delivery there",
+            distribution=True,
+        ),
+        Metric(
+            "taken_before",
+            "publications",
+            "taken by a process since its last publication, when it publishes",
+            distribution=True,
+        ),
     )
+    tallies = ("_before", "_waits")
 
     def __init__(self) -> None:
         self._taken: Counter[tuple[ProcessId, str]] = Counter()
@@ -282,10 +338,13 @@ class Brokers(_OfTopics):
     """The two parts of the way of a publication in SRPT-B: to the broker, and from there to the subscriber."""
 
     metrics: ClassVar = (
-        Metric("tree_ns", "ns", "from a publication to its broker's sending it on, for each subscriber"),
-        Metric("broker_ns", "ns", "from there to its being taken by the subscriber: B-S"),
-        Metric("served", "subscribers", "of each broker that has sent anybody anything"),
+        Metric(
+            "tree_ns", "ns", "from a publication to its broker's sending it on, for each subscriber", distribution=True
+        ),
+        Metric("broker_ns", "ns", "from there to its being taken by the subscriber: B-S", distribution=True),
+        Metric("served", "subscribers", "of each broker that has sent anybody anything", distribution=True),
     )
+    tallies = ("_served", "_tree", "_last")
 
     def __init__(self) -> None:
         self._published: dict[Key, int] = {}

@@ -30,6 +30,7 @@ class _Work(Probe):
     """What both ways to measure share. `at`: the numbers of the processes that are looked at."""
 
     unit: ClassVar[str]
+    tallies = ("_prompt", "_released", "_stable")
 
     def __init__(self, at: Sequence[int] | None = None) -> None:
         self.at = numbers(at)
@@ -82,9 +83,16 @@ class Operations(_Work):
 
     unit = "operations"
     metrics: ClassVar = (
-        Metric("delivery_operations", "operations", "from a receive to each delivery it brings about"),
-        Metric("released_operations", "operations", "the same, of what waited for it: non-causal delivery latency"),
-        Metric("stability_operations", "operations", "from a receive to each dot it makes stable"),
+        Metric(
+            "delivery_operations", "operations", "from a receive to each delivery it brings about", distribution=True
+        ),
+        Metric(
+            "released_operations",
+            "operations",
+            "the same, of what waited for it: non-causal delivery latency",
+            distribution=True,
+        ),
+        Metric("stability_operations", "operations", "from a receive to each dot it makes stable", distribution=True),
     )
     _ordering: Ordering
     _before: int
@@ -102,9 +110,19 @@ class Cpu(_Work):
 
     unit = "cpu_ns"
     metrics: ClassVar = (
-        Metric("delivery_cpu_ns", "ns", "from a receive to each delivery it brings about", repeats=False),
-        Metric("released_cpu_ns", "ns", "the same, of what waited for it: non-causal delivery latency", repeats=False),
-        Metric("stability_cpu_ns", "ns", "from a receive to each dot it makes stable", repeats=False),
+        Metric(
+            "delivery_cpu_ns", "ns", "from a receive to each delivery it brings about", repeats=False, distribution=True
+        ),
+        Metric(
+            "released_cpu_ns",
+            "ns",
+            "the same, of what waited for it: non-causal delivery latency",
+            repeats=False,
+            distribution=True,
+        ),
+        Metric(
+            "stability_cpu_ns", "ns", "from a receive to each dot it makes stable", repeats=False, distribution=True
+        ),
     )
     _began: int
 

@@ -1,0 +1,81 @@
+"""Infect-and-die gossip: a process passes each new message to `fanout` others, chosen at random, once."""
+
+from causalcast.model import Event, Message, ProcessId, Roster, Tag
+from causalcast.protocols import BroadcastMessage, Dissemination, Port, Stack, Timer, WireMessage
+from causalcast.protocols.membership import StaticMembership
+from causalcast.protocols.ordering import Ordering
+
+NOBODY = Roster(())
+
+
+# --8<-- [start:wire]
+class Rumour(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=500):
+    counter: int
+    payload: bytes
+    # --8<-- [end:wire]
+
+
+# --8<-- [start:dissemination]
+class Gossip(Dissemination):
+    def __init__(self, port: Port, membership: StaticMembership, *, fanout: int = 3) -> None:
+        self.port = port
+        self.others = membership.neighbours
+        self.fanout = min(fanout, len(self.others))
+        self.seen: set[WireMessage] = set()
+
+    def broadcast(self, message: BroadcastMessage) -> None:
+        self.seen.add(message)
+        self.port.send(self.port.random.sample(self.others, self.fanout), message)
+
+    def receive(self, sender: ProcessId, message: WireMessage) -> None:
+        if isinstance(message, Rumour) and message not in self.seen:
+            self.broadcast(message)
+            self.upward(message)
+        # --8<-- [end:dissemination]
+
+
+# --8<-- [start:ordering]
+class OnArrival(Ordering):
+    wire_types = (Rumour,)
+    unstable = 0
+
+    def __init__(self, port: Port, membership: StaticMembership, dissemination: Dissemination) -> None:
+        self.port = port
+        self.dissemination = dissemination
+        self.sent = 0
+
+    def broadcast(self, payload: bytes) -> Tag:
+        self.sent += 1
+        self.dissemination.broadcast(Rumour(self.port.name, self.sent, payload))
+        return Tag(self.port.name, self.sent, (), (), NOBODY)
+
+    def receive(self, message: BroadcastMessage) -> None:
+        if isinstance(message, Rumour):
+            self.port.deliver(Message(message.payload, Tag(message.origin, message.counter, (), (), NOBODY)))
+
+    def pending(self, origin: ProcessId) -> int:
+        return 0
+
+    def start(self) -> None: ...
+
+    def take(self, event: Event) -> None: ...
+
+    def timer(self, timer: Timer) -> None: ...
+
+    # --8<-- [end:ordering]
+
+
+STACK = Stack(
+    name="gossip",
+    summary="infect and die",
+    membership=StaticMembership,
+    dissemination=Gossip,
+    ordering=OnArrival,
+    wire_types=(Rumour,),
+    promises=frozenset({"P1"}),
+    dynamic=False,
+    fifo_links=False,
+    message_cost="1 dot; fanout sends by each process",
+    process_cost="all messages",
+    source="-",
+)

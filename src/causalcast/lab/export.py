@@ -1,0 +1,218 @@
+"""An experiment's results for a paper: tables, figures, and a manifest of what made them. `load` reads them back."""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from importlib.metadata import version
+from pathlib import Path
+from statistics import fmean
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import msgspec
+
+from causalcast.extras import require
+from causalcast.lab import latex, page, plots
+from causalcast.lab.code import write_sources
+from causalcast.lab.compare import compare
+from causalcast.lab.errors import ResultsUnusableError
+from causalcast.lab.estimate import interval
+from causalcast.lab.histogram import Histogram
+from causalcast.lab.metrics import metrics_of
+
+if TYPE_CHECKING:
+    import os
+    from collections.abc import Iterable, Iterator, Sequence
+
+    import pandas as pd
+
+    from causalcast.lab.code import Source
+    from causalcast.lab.experiment import Experiment, Plot
+    from causalcast.lab.records import Record
+    from causalcast.lab.summary import Summary
+
+__all__ = ["Results", "load"]
+
+SCHEMA: Final = 1
+MANIFEST: Final = "manifest.json"
+COLUMNS: Final = {
+    "seed": ("int64", "the seed of the run"),
+    "metric": ("string", "what was measured; the manifest describes each"),
+    "statistic": ("string", "the statistic of a distribution within one run, or `value`"),
+    "unit": ("string", "the unit of the numbers in this row"),
+    "value": ("float64", "the number; empty if the metric is a text or did not occur"),
+    "text": ("string", "the text, of a metric that is one"),
+    "seeds": ("int64", "how many runs gave a number"),
+    "mean": ("float64", "the mean over those runs"),
+    "low": ("float64", "the lower end of the mean's 95 % confidence interval (Student); empty with one run"),
+    "high": ("float64", "the upper end of that interval"),
+    "count": ("int64", "how often the value occurred in the run"),
+}
+TABLES: Final = {
+    "runs": ("seed", "metric", "statistic", "unit", "value", "text"),
+    "summary": ("metric", "statistic", "unit", "seeds", "mean", "low", "high"),
+    "distributions": ("seed", "metric", "unit", "value", "count"),
+}
+"""The columns of each table, which follow one column for each parameter."""
+
+
+class Results(NamedTuple):
+    """An exported experiment. Each table has a column for each parameter, then those that the manifest describes."""
+
+    runs: pd.DataFrame
+    summary: pd.DataFrame
+    distributions: pd.DataFrame
+    manifest: dict[str, Any]
+
+
+def load(folder: str | os.PathLike[str]) -> Results:
+    """The results that `causalcast lab export` wrote to `folder`. Raises `ResultsUnusableError`."""
+    require("loading results", "lab", "pyarrow", "pandas")
+    import pandas as pd  # noqa: PLC0415 - an optional dependency
+
+    try:
+        manifest = msgspec.json.decode(Path(folder, MANIFEST).read_bytes(), type=dict[str, Any])
+        if manifest.get("schema") != SCHEMA:
+            raise ValueError(f"its schema is {manifest.get('schema')}, and this version reads {SCHEMA}")
+        return Results(**{name: pd.read_parquet(Path(folder, f"{name}.parquet")) for name in TABLES}, manifest=manifest)
+    except (OSError, ValueError, msgspec.DecodeError) as error:
+        raise ResultsUnusableError(f"{folder} holds no usable export: {error}") from error
+
+
+def export(
+    experiment: Experiment, content: bytes, summary: Summary, records: Sequence[Record], own: Iterable[Source], to: Path
+) -> list[str]:
+    """Write everything to the folder `to`; returns the names of the files.
+
+    `content` is the experiment's file. Raises `ResultsUnusableError`, before anything is written, if a figure has no
+    data.
+    """
+    made = f"causalcast {summary.version}, experiment {summary.digest or summary.experiment}"
+    made = f"Mean and 95 % interval over {len(summary.seeds)} seeds; {made}"
+    files: dict[str, bytes] = {}
+    for place, plot in enumerate(experiment.plots, 1):
+        stem = "figure-" + re.sub(r"[^\w-]+", "-", plot.figure).strip("-")
+        stem += f"-{place}" * (f"{stem}.svg" in files)
+        files |= {f"{stem}.{suffix}": each for suffix, each in _figure(plot, experiment, summary, made)}
+    names = list(summary.cells[0].parameters)
+    tables = _tables(experiment, summary, records, names)
+    for name, rows in tables.items():
+        heads = [*(f"parameter_{each}" if each in COLUMNS else each for each in names), *TABLES[name]]
+        files |= {f"{name}.csv": _csv(heads, rows), f"{name}.parquet": _parquet(heads, rows, made)}
+    files["summary.tex"] = _means(names, tables["summary"], made).encode()
+    if experiment.answers:
+        comparison = compare({summary.experiment: experiment}, {summary.experiment: summary}, everything=False)
+        files["compare.csv"] = page.to_csv(comparison).encode()
+    files[MANIFEST] = _manifest(experiment, summary, sorted(files))
+    (to / "source").mkdir(parents=True, exist_ok=True)
+    (to / "source" / f"{summary.experiment}.toml").write_bytes(content)
+    write_sources(own, to / "source")
+    for name, each in files.items():
+        (to / name).write_bytes(each)
+    return sorted(files)
+
+
+def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> Iterator[tuple[str, bytes]]:
+    lines, marks = plots.lines_of(plot, summary), list(plots.marks_of(plot, experiment))
+    if not lines:
+        raise ResultsUnusableError(
+            f"figure {plot.figure}: the results hold no number for {plot.metric}; run the experiment again if the "
+            "figure is new, and see that the metric occurs after the warm-up"
+        )
+    for form in ("svg", "pdf"):
+        yield form, plots.image(plot, lines, marks, form, paper=True)
+    across = plot.x or "share"
+    points = [
+        (label, x, seeds, y, *((y - half, y + half) if seeds > 1 else (None, None)))
+        for label, line in lines.items()
+        for x, y, half, seeds in line
+    ]
+    yield "csv", _csv(("series", across, "seeds", "mean", "low", "high"), points)
+    columns = [{point.x: latex.estimate(point.y, point.half) for point in line} for line in lines.values()]
+    xs = dict.fromkeys(x for column in columns for x in column) if plot.x else (0.5, 0.9, 0.99, 1.0)
+    rows = [[latex.text(x), *(column.get(x, "--") for column in columns)] for x in xs]
+    heads = [(plot.x and plot.x_label) or across, *(label or plot.label or plot.metric for label in lines)]
+    yield "tex", latex.tabular(f"{plot.title}: {plot.label or plot.metric}. {made}", heads, rows).encode()
+
+
+def _tables(
+    experiment: Experiment, summary: Summary, records: Sequence[Record], names: Sequence[str]
+) -> dict[str, list[tuple[Any, ...]]]:
+    metrics = metrics_of(experiment.probes, experiment.calculate)
+
+    def unit(metric: str, statistic: str = "") -> str:
+        known = metrics.find(metric)
+        return {"count": "", "percent": "%"}.get(statistic.partition(" ")[0], known.unit if known else "")
+
+    tables: dict[str, list[tuple[Any, ...]]] = {name: [] for name in TABLES}
+    for cell in summary.cells:
+        where = [cell.parameters[name] for name in names]
+        for metric, statistics in cell.measured.items():
+            for statistic, values in statistics.items():
+                what = (metric, statistic, unit(metric, statistic))
+                for seed, value in zip(summary.seeds, values, strict=True):
+                    tables["runs"].append(
+                        (*where, seed, *what, *((None, value) if isinstance(value, str) else (value, None)))
+                    )
+                if numbers := [value for value in values if isinstance(value, int | float)]:
+                    around = interval(numbers) or (None, None)
+                    tables["summary"].append((*where, *what, len(numbers), fmean(numbers), *around))
+    for record in records:
+        for metric, found in record.measured.items():
+            if isinstance(found, Histogram):
+                first = (*(record.parameters[name] for name in names), record.seed, metric, unit(metric))
+                tables["distributions"] += [(*first, *pair) for pair in found.counts.items()]
+    return tables
+
+
+def _means(names: Sequence[str], summary: Iterable[tuple[Any, ...]], made: str) -> str:
+    """The summary as LaTeX, without the percentiles that distributions are drawn from."""
+    rows = [
+        [*map(latex.text, (*where, metric, statistic, unit)), latex.estimate(mean, 0 if low is None else mean - low)]
+        for *where, metric, statistic, unit, _, mean, low, _ in summary
+        if statistic in {"p90", "p99"} or not re.fullmatch(r"p[\d.]+", statistic)
+    ]
+    return latex.tabular(made, [*names, "metric", "statistic", "unit", "mean"], rows, len(names) + 3)
+
+
+def _csv(heads: Sequence[str], rows: Iterable[Sequence[Any]]) -> bytes:
+    text = io.StringIO()
+    csv.writer(text, lineterminator="\n").writerows((heads, *rows))
+    return text.getvalue().encode()
+
+
+def _parquet(heads: Sequence[str], rows: Sequence[Sequence[Any]], made: str) -> bytes:
+    import pyarrow as pa  # noqa: PLC0415 - an optional dependency
+    import pyarrow.parquet as pq  # noqa: PLC0415
+
+    arrays, fields = [], []
+    for place, name in enumerate(heads):
+        kind, meaning = COLUMNS.get(name, (None, "a parameter of the experiment"))
+        values = [row[place] for row in rows]
+        kinds = set(map(type, values))
+        if kind is None and len(kinds) > 1 and kinds != {int, float}:
+            values = list(map(str, values))
+        arrays.append(pa.array(values, kind))
+        fields.append(pa.field(name, arrays[-1].type, metadata={"description": meaning}))
+    schema = pa.schema(fields, metadata={"causalcast.export": str(SCHEMA), "description": made})
+    content = io.BytesIO()
+    pq.write_table(pa.table(arrays, schema=schema), content, compression="zstd")
+    return content.getvalue()
+
+
+def _manifest(experiment: Experiment, summary: Summary, files: Sequence[str]) -> bytes:
+    metrics = metrics_of(experiment.probes, experiment.calculate)
+    manifest = {
+        "schema": SCHEMA,
+        "title": experiment.title,
+        **{name: value for name, value in msgspec.structs.asdict(summary).items() if name != "cells"},
+        "exported_with": {name: version(name) for name in ("causalcast", "matplotlib", "pyarrow")},
+        "metrics": {name: metrics.find(name) for name in summary.cells[0].measured},
+        "tables": {
+            table: {name: {"type": COLUMNS[name][0], "description": COLUMNS[name][1]} for name in columns}
+            for table, columns in TABLES.items()
+        },
+        "files": files,
+    }
+    return msgspec.json.format(msgspec.json.encode(manifest)) + b"\n"

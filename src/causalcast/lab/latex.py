@@ -1,0 +1,45 @@
+"""Tables for LaTeX: a `tabular` with the rules of booktabs, to be put into a `table` with `\\input`."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+_NAMED: Final = {"\\": "backslash", "~": "asciitilde", "^": "asciicircum", "<": "less", ">": "greater", "|": "bar"}
+_ESCAPES: Final = str.maketrans(
+    {each: f"\\{each}" for each in "&%$#_{}"}
+    | {each: f"\\text{name}{{}}" for each, name in _NAMED.items()}
+    # At the start of a row these would be read as arguments of the line break before them.
+    | {"[": "{[}", "*": "{*}", "\n": " "}
+)
+
+
+def text(value: object) -> str:
+    """`value` as text that LaTeX prints as it is."""
+    return str(value).translate(_ESCAPES)
+
+
+def estimate(mean: float, half: float) -> str:
+    """A mean and half its interval, rounded to two significant digits of the interval, or four of the mean."""
+    size, digits = (half, 2) if half else (abs(mean), 4)
+    exact = not half and float(mean).is_integer()
+    places = 0 if exact or not math.isfinite(size) else max(digits - 1 - math.floor(math.log10(size)), 0)
+    return f"${mean:.{places}f} \\pm {half:.{places}f}$" if half else f"${mean:.{places}f}$"
+
+
+def tabular(comment: str, heads: Sequence[str], rows: Iterable[Sequence[str]], left: int = 1) -> str:
+    """The table, with its first `left` columns flush left. `heads` are plain text, `rows` are LaTeX."""
+    lines = [
+        f"% {' '.join(comment.split())}",
+        f"\\begin{{tabular}}{{{'l' * left}{'r' * (len(heads) - left)}}}",
+        "\\toprule",
+        " & ".join(map(text, heads)) + " \\\\",
+        "\\midrule",
+        *(" & ".join(row) + " \\\\" for row in rows),
+        "\\bottomrule",
+        "\\end{tabular}",
+    ]
+    return "\n".join(lines) + "\n"

@@ -1,0 +1,90 @@
+"""The share of the group that each broadcast reaches, for any stack."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, ClassVar
+
+from causalcast.lab.histogram import Histogram
+from causalcast.lab.metrics.base import Measured, Metric, Probe
+from causalcast.lab.metrics.overlay import members
+from causalcast.model import Delivered, MembershipChanged, Subscribed, Unsubscribed
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from causalcast.model import Event, ProcessId, Tag
+    from causalcast.simulation import Simulator
+
+
+@dataclass(slots=True)
+class _Spread:
+    sent_ns: int
+    last_ns: int
+    reached: bytearray
+    """By slot."""
+
+
+class Reach(Probe):
+    """How many of its audience deliver a broadcast. One byte for each broadcast and process.
+
+    The audience are the other processes that were members, or subscribers, from the broadcast to the end of the run.
+    """
+
+    metrics: ClassVar = (
+        Metric("reach_percent", "%", "share of its audience that delivers a broadcast", distribution=True),
+        Metric("atomic_percent", "%", "share of the broadcasts that their whole audience delivers"),
+        Metric("spread_ns", "ns", "from a broadcast to its last delivery", distribution=True),
+    )
+    tallies = ("_spreads",)
+
+    def __init__(self) -> None:
+        self._spreads: dict[tuple[str, ProcessId, int], _Spread] = {}
+        self._since: dict[str, dict[ProcessId, int]] = {}
+        """By topic, or "" for the group, since when each process belongs to it."""
+
+    def begin(self, simulator: Simulator) -> None:
+        self._simulator = simulator
+        self._slots = simulator.roster.slots
+        self._since[""] = dict.fromkeys(simulator.members, 0)
+
+    def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
+        now = self._simulator.queue.now
+        self._spreads[topic, tag.origin, tag.counter] = _Spread(now, now, bytearray(len(self._slots)))
+
+    def taken(self, process: ProcessId, event: Event) -> None:
+        now = self._simulator.queue.now
+        match event:
+            case Delivered(message):
+                spread = self._spreads.get((message.topic, message.tag.origin, message.tag.counter))
+                if spread is not None:
+                    spread.reached[self._slots[process]] = True
+                    spread.last_ns = now
+            case MembershipChanged(joined=joined) if process in joined:
+                self._since[""][process] = now
+            case Subscribed(topic):
+                self._since.setdefault(topic, {})[process] = now
+            case Unsubscribed(topic):
+                self._since.get(topic, {}).pop(process, None)
+
+    def result(self) -> Mapping[str, Measured]:
+        stack, here = self._simulator.stack, set(members(self._simulator))
+        by_topic = stack.topic_message is None and not stack.one_order
+        shares: Counter[float] = Counter()
+        times: Counter[float] = Counter()
+        for (topic, origin, _), spread in self._spreads.items():
+            audience = [
+                spread.reached[self._slots[name]]
+                for name, since in self._since.get(topic if by_topic else "", {}).items()
+                if since <= spread.sent_ns and name in here and name != origin
+            ]
+            if audience:
+                shares[100 * sum(audience) / len(audience)] += 1
+            if any(audience):
+                times[spread.last_ns - spread.sent_ns] += 1
+        return {
+            "reach_percent": Histogram(shares),
+            "atomic_percent": 100 * shares[100] / shares.total() if shares else None,
+            "spread_ns": Histogram(times),
+        }
