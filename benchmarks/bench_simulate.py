@@ -7,6 +7,9 @@ Flooding: 10,000 processes on a random digraph of out-degree 17, 20 messages fro
 * a heap of tuples: one bare loop with nothing of a simulator around it;
 * SimPy: a call-back for each arrival.
 
+The stack `flood` of the registry then runs over a given overlay of degree 6 with FIFO links, beside the tuple heap on
+the same graph. `--scale` does that with 50,000 and 100,000 processes, and nothing else.
+
 Each engine runs in a process of its own. Memory is the growth of the resident set from before the processes are made
 to the peak of the run. Run with `python -m benchmarks.bench_simulate`.
 """
@@ -32,12 +35,13 @@ from causalcast.protocols import BaseProcess, BroadcastMessage, Port, Stack, Tim
 from causalcast.protocols.dissemination import Direct
 from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering import Unordered
-from causalcast.simulation import Network, SimulatedHost, Simulator, Uniform, process_names, simulate
+from causalcast.simulation import Network, RandomGraph, SimulatedHost, Simulator, Uniform, process_names, simulate
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 DEGREE = 17
+OVERLAY = RandomGraph(6)
 TICK_NS = 100_000
 DELAY = Uniform(5_000_000, 15_000_000)
 
@@ -167,8 +171,8 @@ def causalcast(load: Load) -> Callable[[], int]:
     return run
 
 
-def tuple_heap(load: Load) -> Callable[[], int]:
-    graph = load.neighbours()
+def tuple_heap(load: Load, given: list[list[int]] | None = None, tick_ns: int = TICK_NS) -> Callable[[], int]:
+    graph = given or load.neighbours()
 
     def run() -> int:
         source = Random(2)
@@ -182,7 +186,7 @@ def tuple_heap(load: Load) -> Callable[[], int]:
             if seen[node] >> message & 1:
                 continue
             seen[node] |= 1 << message
-            for neighbour, delay in zip(graph[node], DELAY.draw_many(source, TICK_NS, DEGREE), strict=True):
+            for neighbour, delay in zip(graph[node], DELAY.draw_many(source, tick_ns, len(graph[node])), strict=True):
                 heappush(heap, (now + delay, pushed, neighbour, message))
                 pushed += 1
         return popped
@@ -225,10 +229,33 @@ def on_simpy(load: Load) -> Callable[[], int]:
     return run
 
 
+def flood_stack(load: Load) -> Callable[[], int]:
+    graph, names = OVERLAY.draw(load.nodes, 1), process_names(load.nodes)
+
+    def run() -> int:
+        workload = OneEach([names[node] for node in load.origins()])
+        counters = simulate("flood", nodes=load.nodes, workload=workload, overlay=graph).counters
+        assert counters.deliveries == load.messages * (load.nodes - 1)
+        return counters.events
+
+    return run
+
+
+def overlay_heap(load: Load) -> Callable[[], int]:
+    views = OVERLAY.draw(load.nodes, 1).views
+    graph = [list(view) for view in views]
+    for node, view in enumerate(views):
+        for peer in view:
+            graph[peer].append(node)
+    return tuple_heap(load, graph, Network().tick_ns)
+
+
 ENGINES: dict[str, Callable[[Load], Callable[[], int]]] = {
     "causalcast": causalcast,
     "tuple heap": tuple_heap,
     "simpy": on_simpy,
+    "stack flood": flood_stack,
+    "tuple heap on its overlay": overlay_heap,
 }
 
 
@@ -243,6 +270,7 @@ def measure(engine: str, load: Load) -> dict[str, float]:
         "events": events,
         "cpu_seconds": spent,
         "events_per_cpu_second": events / spent,
+        "peak_bytes": peak_bytes(),
         "bytes_per_node": (peak_bytes() - before) / load.nodes,
     }
 
@@ -256,11 +284,12 @@ def measure_apart(engine: str, load: Load) -> dict[str, float]:
     return figures
 
 
-def flooding(load: Load) -> list[Case]:
-    measured = {engine: measure_apart(engine, load) for engine in ENGINES}
-    ours = measured["causalcast"]
-    for engine, figures in measured.items():
-        if engine != "causalcast":
+def flooding(load: Load, *engines: str) -> list[Case]:
+    """The figures of these engines, of which the first is ours."""
+    measured = {engine: measure_apart(engine, load) for engine in engines}
+    ours = measured[engines[0]]
+    for figures in measured.values():
+        if figures is not ours:
             figures["causalcast_is_faster_by"] = ours["events_per_cpu_second"] / figures["events_per_cpu_second"]
     return [
         Case(f"flooding, {load.nodes:,} nodes, {load.messages} messages: {engine}", figures)
@@ -289,6 +318,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quick", action="store_true", help="2 messages instead of 20, a quarter of the broadcasts")
     parser.add_argument("--engine", choices=ENGINES, help="print the figures of this engine as JSON, and nothing else")
+    parser.add_argument("--scale", action="store_true", help="only `flood` with 50,000 and 100,000 processes")
     parser.add_argument("--nodes", type=int, default=10_000)
     parser.add_argument("--messages", type=int)
     arguments = parser.parse_args()
@@ -296,7 +326,13 @@ def main() -> None:
     if arguments.engine is not None:
         print(json.dumps(measure(arguments.engine, load)))
         return
-    write("simulate", [*flooding(load), *stacks(arguments.quick)])
+    real = ("stack flood", "tuple heap on its overlay")
+    if arguments.scale:
+        loads = [Load(nodes, arguments.messages or 10) for nodes in (50_000, 100_000)]
+        write("simulate-scale", [case for each in loads for case in flooding(each, *real)])
+        return
+    plain = flooding(load, "causalcast", "tuple heap", "simpy")
+    write("simulate", [*plain, *flooding(load, *real), *stacks(arguments.quick)])
 
 
 if __name__ == "__main__":

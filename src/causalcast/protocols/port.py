@@ -73,10 +73,13 @@ class Port(Protocol):
         """The host's time in nanoseconds; never goes back. For delays, never for order."""
 
     def send(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
-        """Send one message to several processes; each link delivers it at most once, or it fails with the link."""
+        """Send one message to several processes; each link delivers it at most once, or it fails with the link.
+
+        A copy for this process itself arrives in a later step.
+        """
 
     def deliver(self, message: Message) -> None:
-        """Queue a message of another member for the application."""
+        """Queue a message for the application. A protocol delivers either none of its own messages or all of them."""
 
     def stable(self, tag: Tag, topic: str = "") -> None:
         """Queue the news that a message is causally stable here."""
