@@ -40,6 +40,9 @@ class OnArrival(Ordering):
         for _ in range(self.times if message.origin == self.port.name else 1):
             self.port.deliver(Message(message.payload, tag_of(message)))
 
+    def entries(self, message: Any) -> int:
+        return 0
+
     def pending(self, origin: str) -> int:
         return 0
 
