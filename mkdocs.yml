@@ -30,6 +30,8 @@ nav:
       - The journal: journal.md
       - Python interface: api.md
       - Your own protocol: tutorial.md
+      - Layers of your own: layers.md
+      - From a protocol to a figure: paper.md
   - Understand:
       - Which stack to take: choosing.md
       - Protocols and stacks: protocols.md
