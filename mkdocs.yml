@@ -29,6 +29,8 @@ nav:
       - Operations: operations.md
       - The journal: journal.md
       - Python interface: api.md
+      - Replicated data types: datatypes.md
+      - "Data types: reference": datatypes-api.md
       - Your own protocol: tutorial.md
       - Layers of your own: layers.md
       - From a protocol to a figure: paper.md
