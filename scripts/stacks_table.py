@@ -14,7 +14,7 @@ def generated() -> str:
     rows = stack_rows()
     lines = ["| stack | what it is | promises | members | links | topics |", "|---|---|---|---|---|---|"]
     lines += [
-        f"| `{row.name}` | {row.summary} | {' '.join(row.promises)} | {row.members} | {row.links} | "
+        f"| `{row.name}` | {row.summary} | {row.promised} | {row.members} | {row.links} | "
         f"{'yes' if row.topics else 'no'} |"
         for row in rows
     ]

@@ -31,6 +31,12 @@ class StackRow(msgspec.Struct, frozen=True):
     message_cost: str
     process_cost: str
     source: str
+    survives_crashes: bool
+
+    @property
+    def promised(self) -> str:
+        """The promises as the tables show them."""
+        return " ".join(self.promises) + ("" if self.survives_crashes else " (P2 only without crashes)")
 
 
 def stack_rows() -> list[StackRow]:
@@ -51,6 +57,7 @@ def _row(stack: Stack) -> StackRow:
         message_cost=stack.message_cost,
         process_cost=stack.process_cost,
         source=stack.source,
+        survives_crashes=stack.survives_crashes,
     )
 
 
@@ -73,7 +80,7 @@ def stacks(
         table.add_row(
             row.name,
             row.summary,
-            " ".join(row.promises),
+            row.promised,
             row.members,
             row.links,
             "yes" if row.topics else "no",

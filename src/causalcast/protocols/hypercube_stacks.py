@@ -77,6 +77,7 @@ _causal = partial(
     message_cost="2 numbers per entry changed; at most n-1 packets",
     process_cost="O(n) counts, the messages that wait or are held",
     source="002, algorithm 2",
+    survives_crashes=False,
 )
 
 _aggregating = partial(
@@ -86,6 +87,7 @@ _aggregating = partial(
     suspects=True,
     process_cost="O(n) counts, the messages that wait or are held, the last 1,024 of each member",
     source="002, algorithm 2 and section 6.2.2.1",
+    survives_crashes=True,
 )
 
 _topics = partial(
@@ -104,6 +106,7 @@ _single_rooted = partial(
     message_cost="1 number; 1 copy per subscriber and relay, log2(n) of them by the root",
     process_cost="the subscribers as a set, 2 counts per link used",
     source="002, sections 5.3 and 5.6.7",
+    survives_crashes=False,
     suspects=True,
 )
 

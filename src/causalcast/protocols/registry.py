@@ -7,7 +7,7 @@ from typing import Final
 from causalcast.model import UnknownStackError
 from causalcast.model.loading import LoadError, load
 from causalcast.model.properties import further
-from causalcast.protocols.dissemination import Direct
+from causalcast.protocols.dissemination.relay import Relay
 from causalcast.protocols.dynamic_stacks import DYNAMIC_STACKS
 from causalcast.protocols.hypercube_stacks import HYPERCUBE_STACKS, REPAIRED_STACKS
 from causalcast.protocols.membership import StaticMembership
@@ -21,18 +21,18 @@ from causalcast.protocols.twin_stacks import TWIN_STACKS
 
 DEFAULT_STACK: Final = "tcb"
 
-TCB_TOPIC: Final = topical(TCB.wire_types)
-CBCAST_TOPIC: Final = topical(CBCAST.wire_types)
-UNORDERED_TOPIC: Final = topical(Unordered.wire_types)
+TCB_TOPIC: Final = topical((*TCB.wire_types, *Relay.wire_types))
+CBCAST_TOPIC: Final = topical((*CBCAST.wire_types, *Relay.wire_types))
+UNORDERED_TOPIC: Final = topical((*Unordered.wire_types, *Relay.wire_types))
 
 _STACKS: Final = (
     Stack(
         name="tcb",
         summary="tagged causal delivery over the dot graph, with causal stability",
         membership=StaticMembership,
-        dissemination=Direct,
+        dissemination=Relay,
         ordering=TCB,
-        wire_types=(*TCB.wire_types, TCB_TOPIC),
+        wire_types=(*TCB.wire_types, *Relay.wire_types, TCB_TOPIC),
         topics=True,
         topic_message=TCB_TOPIC,
         recovers=True,
@@ -47,9 +47,9 @@ _STACKS: Final = (
         name="cbcast",
         summary="causal delivery by version vectors",
         membership=StaticMembership,
-        dissemination=Direct,
+        dissemination=Relay,
         ordering=CBCAST,
-        wire_types=(*CBCAST.wire_types, CBCAST_TOPIC),
+        wire_types=(*CBCAST.wire_types, *Relay.wire_types, CBCAST_TOPIC),
         topics=True,
         topic_message=CBCAST_TOPIC,
         recovers=True,
@@ -64,9 +64,9 @@ _STACKS: Final = (
         name="unordered",
         summary="delivery on arrival: the control that the audit must catch",
         membership=StaticMembership,
-        dissemination=Direct,
+        dissemination=Relay,
         ordering=Unordered,
-        wire_types=(*Unordered.wire_types, UNORDERED_TOPIC),
+        wire_types=(*Unordered.wire_types, *Relay.wire_types, UNORDERED_TOPIC),
         topics=True,
         topic_message=UNORDERED_TOPIC,
         recovers=True,

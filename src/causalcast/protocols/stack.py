@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import msgspec
 
 from causalcast.model import ProtocolViolationError, SnapshotError, UnsupportedByStackError
+from causalcast.protocols.dissemination.relay import Relay, RelayState
 from causalcast.protocols.layers import BaseProcess
 from causalcast.protocols.topics import TOPIC_TIMER, Topics, any_of, topic_of
 
@@ -67,6 +68,13 @@ class Stack:
     """Whether its processes can be made again from what they wrote down: the ordering is `Recoverable`."""
     one_order: bool = False
     """Whether topics are labels within one causal order, with counters that run over all of them."""
+    survives_crashes: bool = True
+    """False for baselines that repair nothing: they keep P2 only in runs without a crash."""
+
+    @property
+    def relays(self) -> bool:
+        """Whether its fixed members hand each other the messages of one that their host says to `suspect`."""
+        return self.dissemination is Relay and set(Relay.wire_types) <= set(self.wire_types)
 
     def process(self, port: Port, roster: Roster) -> StackProcess:
         """One process of this stack, for the member that `port` names.
@@ -82,7 +90,7 @@ class Stack:
         """The process of a topic that is a group of its own; `port` stands before that of the whole process."""
         membership = self.membership(port, roster)
         dissemination = self.dissemination(port, membership)
-        kind = LabellingProcess if self.one_order else StackProcess
+        kind = LabellingProcess if self.one_order else RelayingProcess if self.relays else StackProcess
         return kind(membership, dissemination, self.ordering(port, membership, dissemination))
 
     def recover(self, port: Port, roster: Roster, snapshot: bytes) -> Process:
@@ -109,6 +117,7 @@ class ProcessState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     ordering: bytes
     topics: dict[str, bytes]
+    relay: RelayState | None = None
 
 
 class StackProcess(BaseProcess):
@@ -224,15 +233,45 @@ class StackProcess(BaseProcess):
         if not hasattr(self.ordering, "snapshot"):
             return super().snapshot()
         topics = {} if self._topics is None else self._topics.snapshots()
-        return _encode(ProcessState(cast("Recoverable", self.ordering).snapshot(), topics))
+        relay = self.dissemination.snapshot() if isinstance(self.dissemination, Relay) else None
+        return _encode(ProcessState(cast("Recoverable", self.ordering).snapshot(), topics, relay))
 
     def restore(self, snapshot: bytes) -> None:
         """Take up from `snapshot`, instead of `start`."""
         state = _decode_state(snapshot)
         cast("Recoverable", self.ordering).restore(state.ordering)
+        if state.relay is not None and isinstance(self.dissemination, Relay):
+            self.dissemination.restore(state.relay, msgspec.msgpack.Decoder(any_of(self.ordering.wire_types)).decode)
         if state.topics:
             assert self._topics is not None
             self._topics.restore(state.topics)
+
+
+class RelayingProcess(StackProcess):
+    """A process whose dissemination is told of suspicions, in every topic: see `Stack.relays`."""
+
+    __slots__ = ()
+
+    dissemination: Relay
+
+    def __init__(self, membership: Membership, dissemination: Dissemination, ordering: Ordering) -> None:
+        super().__init__(membership, dissemination, ordering)
+        self.dissemination.stable_count = getattr(ordering, "stable_count", None)
+
+    def carry(self, topics: Topics) -> None:
+        super().carry(topics)
+        topics.suspected = self.dissemination.suspected
+
+    def suspect(self, peer: ProcessId) -> None:
+        self.dissemination.suspected.add(peer)
+        self.dissemination.offer(peer)
+        for process in () if self._topics is None else self._topics.processes.values():
+            process.suspect(peer)
+
+    def trust(self, peer: ProcessId) -> None:
+        self.dissemination.suspected.discard(peer)
+        for process in () if self._topics is None else self._topics.processes.values():
+            process.trust(peer)
 
 
 class LabellingProcess(StackProcess):

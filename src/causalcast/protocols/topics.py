@@ -125,7 +125,7 @@ def topic_of(event: Event) -> str:
 class Topics:
     """The topics of one process."""
 
-    __slots__ = ("_port", "_roster", "_stack", "message", "processes")
+    __slots__ = ("_port", "_roster", "_stack", "message", "processes", "suspected")
 
     def __init__(self, port: Port, stack: Stack, roster: Roster, message: type[WireMessage]) -> None:
         self.message = message
@@ -134,6 +134,8 @@ class Topics:
         self._roster = roster
         self.processes: dict[str, StackProcess] = {}
         """By topic, those that have begun."""
+        self.suspected: set[ProcessId] = set()
+        """Whom the whole process suspects: a topic that begins is told."""
 
     def of(self, topic: str) -> StackProcess:
         """The process of `topic`, which begins now if it is new. Raises `TopicError`."""
@@ -144,6 +146,8 @@ class Topics:
                 raise TopicError(f"{topic!r} would be topic number {TOPICS + 1:,}: a process has at most {TOPICS:,}")
             process = self.processes[topic] = self._process(topic)
             process.start()
+            for peer in sorted(self.suspected):
+                process.suspect(peer)
         return process
 
     def _process(self, topic: str) -> StackProcess:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from causalcast.protocols.dissemination import Direct
+from causalcast.protocols.dissemination.relay import Relay
 from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering import VV, ClassicalVV, StableClassicalVV, StableVV, TCBDelivery
 from causalcast.protocols.stack import Stack
@@ -13,14 +13,14 @@ from causalcast.protocols.stack import Stack
 _DELIVERY: Final = frozenset({"P1", "P2", "P3", "P4"})
 _STABILITY: Final = _DELIVERY | {"P5", "P6"}
 
-_static = partial(Stack, membership=StaticMembership, dissemination=Direct, dynamic=False, fifo_links=False)
+_static = partial(Stack, membership=StaticMembership, dissemination=Relay, dynamic=False, fifo_links=False)
 
 TWIN_STACKS: Final = (
     _static(
         name="tcb-delivery",
         summary="tcb without stability: only delivery and tags",
         ordering=TCBDelivery,
-        wire_types=TCBDelivery.wire_types,
+        wire_types=(*TCBDelivery.wire_types, *Relay.wire_types),
         promises=_DELIVERY,
         message_cost="1 dot + 1 per immediate predecessor; n-1 sends",
         process_cost="1 node per message that waits, 1 vector per message that not all were heard to have",
@@ -30,7 +30,7 @@ TWIN_STACKS: Final = (
         name="vv",
         summary="version vectors end to end and a delivery queue: the twin of tcb-delivery",
         ordering=VV,
-        wire_types=VV.wire_types,
+        wire_types=(*VV.wire_types, *Relay.wire_types),
         promises=_DELIVERY,
         message_cost="n counts; n-1 sends",
         process_cost="O(n) vectors, the messages that wait",
@@ -40,7 +40,7 @@ TWIN_STACKS: Final = (
         name="vv-stable",
         summary="version vectors end to end with a stability matrix: the twin of tcb",
         ordering=StableVV,
-        wire_types=StableVV.wire_types,
+        wire_types=(*StableVV.wire_types, *Relay.wire_types),
         promises=_STABILITY,
         message_cost="n counts; n-1 sends",
         process_cost="O(n^2) matrix, 1 vector per unstable message",
@@ -50,7 +50,7 @@ TWIN_STACKS: Final = (
         name="vv-classical",
         summary="the middleware's version vectors, and the application's besides",
         ordering=ClassicalVV,
-        wire_types=ClassicalVV.wire_types,
+        wire_types=(*ClassicalVV.wire_types, *Relay.wire_types),
         promises=_DELIVERY,
         message_cost="2n counts; n-1 sends",
         process_cost="O(n) vectors, the messages that wait",
@@ -60,7 +60,7 @@ TWIN_STACKS: Final = (
         name="vv-classical-stable",
         summary="vv-classical with a stability matrix",
         ordering=StableClassicalVV,
-        wire_types=StableClassicalVV.wire_types,
+        wire_types=(*StableClassicalVV.wire_types, *Relay.wire_types),
         promises=_STABILITY,
         message_cost="2n counts; n-1 sends",
         process_cost="O(n^2) matrix, 1 vector per unstable message",

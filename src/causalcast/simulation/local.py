@@ -96,6 +96,7 @@ class Member:
         self.seeded = False
         """Whether some draw was taken from the seed instead of being followed to every outcome."""
         self._lossy_crashes = lossy_crashes
+        self._told_of_crashes = stack.suspects or (stack.relays and lossy_crashes)
         self._logged = logged
         self._seed = seed
         self.name = name
@@ -205,7 +206,7 @@ class Member:
                 items = [self._mail.messages[number] for number in messages]
                 places: Sequence[int] = arrivals(items, names[sender] in state.connected)
             else:
-                places = _distinct(messages) if self._stack.suspects else self._payloads(messages)
+                places = _distinct(messages) if self._told_of_crashes else self._payloads(messages)
                 if self._fifo or sender == self.slot:
                     places = places[:1]
             for place in places:

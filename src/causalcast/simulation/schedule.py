@@ -275,7 +275,7 @@ def record(world: World, *, breaks: str | None = None, note: str = "") -> Schedu
 
 def remaining(world: World) -> Iterator[Step]:
     """The steps that bring `world` to rest, at most `SETTLE_LIMIT`. The caller takes each before asking for more."""
-    if world.stack.suspects:
+    if world.stack.suspects or (world.stack.relays and any(isinstance(step, Lose) for step in world.schedule)):
         # A process that is never told of a crash waits for ever, and would break liveness by that alone.
         told = {step for step in world.schedule if isinstance(step, Suspect)}
         for peer in sorted(world.crashed):

@@ -198,7 +198,7 @@ class World:
         match step:
             case Join() | Leave() if not stack.dynamic:
                 return f"the members of {stack.name!r} are fixed"
-            case Suspect() if not (stack.dynamic or stack.suspects):
+            case Suspect() if not (stack.dynamic or stack.suspects or stack.relays):
                 return f"the members of {stack.name!r} are fixed"
             case Trust() if not stack.suspects:
                 return f"processes of {stack.name!r} take no suspicion back"

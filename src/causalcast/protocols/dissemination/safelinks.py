@@ -255,7 +255,7 @@ class SafeLinks(Dissemination):
 
     def _along(self, message: Along) -> None:
         path, me = message.path, self._port.name
-        if me not in path:
+        if path.count(me) != 1:
             raise ProtocolViolationError(f"a control message for {path} came to {me!r}")
         place = path.index(me)
         if place == len(path) - 1:

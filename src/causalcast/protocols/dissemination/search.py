@@ -14,6 +14,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.protocols.dissemination.safelinks import SafeLinks
+from causalcast.protocols.membership.overlay import without_loops
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
@@ -133,7 +134,7 @@ class Search(SafeLinks):
             return
         ways[end] = path
         if message.opener in ways and message.target in ways:
-            way = _without_loops((*ways[message.opener], *reversed(ways[message.target][:-1])))
+            way = without_loops((*ways[message.opener], *reversed(ways[message.target][:-1])))
             found = Found(message.number, message.target, way)
             if message.opener == me:
                 self.receive(me, found)
@@ -163,14 +164,3 @@ class Search(SafeLinks):
 
     def tables(self) -> dict[str, int]:
         return {**super().tables(), "traversals": len(self._traversals)}
-
-
-def _without_loops(way: tuple[ProcessId, ...]) -> tuple[ProcessId, ...]:
-    places: dict[ProcessId, None] = {}
-    for name in way:
-        if name in places:
-            names = list(places)
-            places = dict.fromkeys(names[: names.index(name) + 1])
-        else:
-            places[name] = None
-    return tuple(places)

@@ -258,7 +258,8 @@ class DotMembership(Membership):
             if peer == self.joins.contact:
                 self._end(MembershipChanged(evicted=(self.name,)))
             return
-        self.joins.withdraw(peer)
+        if self.joins.waits(peer) and self.state != OUT:
+            self.joins.refuse(peer, f"{self.name} took it for crashed while it waited")
         if self.state != OUT and peer in self.others and self.others[peer].status == PRESENT:
             if self.state == INSTALLED and peer == self.joins.contact:
                 self.joins.plead()

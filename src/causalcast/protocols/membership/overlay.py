@@ -81,7 +81,8 @@ class Overlay(Membership):
     def _up(self, peer: ProcessId, *, joining: bool = False, route: tuple[ProcessId, ...] = ()) -> None:
         self._neighbours[peer] = None
         self.joining = peer if joining else None
-        self.route = route
+        # A random walk can pass a process twice, and a control message would circle there for ever.
+        self.route = without_loops(route)
         self.above.neighbour_up(peer)
         self.joining = None
         self.route = ()
@@ -94,3 +95,15 @@ class Overlay(Membership):
         self.member = False
         self._port.announce(MembershipChanged(left=(self.name,)))
         self._port.retire()
+
+
+def without_loops(way: tuple[ProcessId, ...]) -> tuple[ProcessId, ...]:
+    """`way` without the parts that return to a process it has passed."""
+    places: dict[ProcessId, None] = {}
+    for name in way:
+        if name in places:
+            names = list(places)
+            places = dict.fromkeys(names[: names.index(name) + 1])
+        else:
+            places[name] = None
+    return tuple(places)

@@ -431,6 +431,10 @@ class TCB:
         """The sizes of what must be empty at rest."""
         return {"graph": len(self._graph), "phantoms": len(self._phantoms)}
 
+    def stable_count(self, origin: ProcessId) -> int:
+        """How many messages of `origin` are stable here."""
+        return self._stable[self._slots[origin]]
+
     @property
     def unstable(self) -> int:
         """Own messages not stable here yet."""

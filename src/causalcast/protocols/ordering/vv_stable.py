@@ -31,7 +31,7 @@ from causalcast.protocols.port import BroadcastMessage
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from causalcast.model import Event, Tag
+    from causalcast.model import Event, ProcessId, Tag
     from causalcast.protocols.dissemination import Direct
     from causalcast.protocols.membership import StaticMembership
     from causalcast.protocols.port import Port, Timer
@@ -130,6 +130,10 @@ class StableVV(VV):
     def tables(self) -> dict[str, int]:
         """The sizes of what must be empty at rest."""
         return {**super().tables(), "unstable": len(self._unstable), "phantoms": len(self._phantoms)}
+
+    def stable_count(self, origin: ProcessId) -> int:
+        """How many messages of `origin` are stable here."""
+        return self._stable[self._slots[origin]]
 
     @property
     def unstable(self) -> int:

@@ -1,0 +1,76 @@
+"""A sender crashes for good after its message has reached only some members: the survivors still agree."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from causalcast.protocols import STACKS, Stack
+from causalcast.protocols.dissemination import Direct, relay
+from causalcast.protocols.membership.dot_repair import Repair
+from causalcast.simulation.explorer import Case, Outcome, explore
+from causalcast.simulation.local import Promptness
+from causalcast.simulation.steps import Broadcast, Restart, Suspect
+from causalcast.simulation.world import World
+from tests.protocols.test_tcb_dynamic import crash_having_told, through
+
+DIAGNOSED = {"vcube-tree", "single-tree", "vcube-tree-tcb"}
+"""Their rounds of tests have no last schedule; like the overlays they are tried in the simulator."""
+EXPLORED = [
+    name
+    for name, stack in STACKS.items()
+    if stack.survives_crashes and not stack.session_links and name not in DIAGNOSED
+]
+
+
+def explored(stack: Stack) -> Outcome:
+    checked = stack.promises & {"P1", "P2", "P3", "P4", "P5"}
+    case = Case(stack, ("p0", "p1", "p2"), (1, 1, 0), fifo=True, properties=checked, prompt=Promptness.ALL)
+    if stack.name == "tcb-plumtree":
+        case = replace(case, broadcasts=(1, 0, 0))
+    return explore(replace(case, crashes=(1, 0, 0), lossy_crashes=True), limit=100_000)
+
+
+@pytest.mark.parametrize("name", EXPLORED)
+def test_every_schedule_of_three(name: str) -> None:
+    outcome = explored(STACKS[name])
+    assert outcome.found is None, outcome.found
+    assert outcome.exhausted
+
+
+@pytest.mark.parametrize("name", ["tcb", "cbcast", "unordered", "tcb-dynamic"])
+def test_without_repair_the_explorer_finds_the_loss(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Repair, "watch", lambda _: None)
+    assert "never delivered" in str(explored(replace(STACKS[name], dissemination=Direct)).found)
+
+
+@pytest.mark.parametrize("name", ["tcb", "cbcast", "unordered"])
+@pytest.mark.parametrize("topic", ["", "news"])
+def test_a_relay_goes_on_after_a_restart_and_the_crash_of_the_relayer(name: str, topic: str) -> None:
+    run = World(STACKS[name], "abcd")
+    for payload in (b"1", b"2"):
+        run.do(Broadcast("a", payload, topic))
+    crash_having_told(run, "a", {"b": 2, "c": 1})
+    run.settle()
+    run.do(Restart("b"))
+    run.do(Suspect("b", "a"))
+    for link in ("bc", "cb", "bc"):
+        through(run, *link)
+    crash_having_told(run, "b", {})
+    run.do(Restart("c"))
+    run.settle()
+    assert [entry.payload for entry in run.logs["d"] if entry.kind == "deliver"] == [b"1", b"2"]
+
+
+@pytest.mark.parametrize("name", ["tcb", "cbcast"])
+def test_what_is_kept_is_bounded(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(relay, "KEPT_LATEST", (8, 1_000))
+    run = World(STACKS[name], "ab")
+    for _ in range(5 * relay.TRIM_MESSAGES):
+        run.broadcast("a")
+        run.settle()
+    process: Any = run.processes["b"]
+    ((_, _, kept),) = process.dissemination.snapshot().windows
+    assert len(kept) <= 8
