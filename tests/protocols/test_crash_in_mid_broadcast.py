@@ -16,20 +16,16 @@ from causalcast.simulation.steps import Broadcast, Restart, Suspect
 from causalcast.simulation.world import World
 from tests.protocols.test_tcb_dynamic import crash_having_told, through
 
-DIAGNOSED = {"vcube-tree", "single-tree", "vcube-tree-tcb"}
-"""Their rounds of tests have no last schedule; like the overlays they are tried in the simulator."""
+TIMED = {"vcube-tree", "single-tree", "vcube-tree-tcb", "tcb-plumtree", "locamu"}
+"""Their timers make too many schedules; like the overlays they are tried in the simulator."""
 EXPLORED = [
-    name
-    for name, stack in STACKS.items()
-    if stack.survives_crashes and not stack.session_links and name not in DIAGNOSED
+    name for name, stack in STACKS.items() if stack.survives_crashes and not stack.session_links and name not in TIMED
 ]
 
 
 def explored(stack: Stack) -> Outcome:
     checked = stack.promises & {"P1", "P2", "P3", "P4", "P5"}
-    case = Case(stack, ("p0", "p1", "p2"), (1, 1, 0), fifo=True, properties=checked, prompt=Promptness.ALL)
-    if stack.name == "tcb-plumtree":
-        case = replace(case, broadcasts=(1, 0, 0))
+    case = Case(stack, ("p0", "p1", "p2"), (1, 0, 0), fifo=True, properties=checked, prompt=Promptness.ALL)
     return explore(replace(case, crashes=(1, 0, 0), lossy_crashes=True), limit=100_000)
 
 

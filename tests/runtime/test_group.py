@@ -399,7 +399,7 @@ def test_a_broadcast_that_waits_when_its_group_closes_is_told_so_and_what_it_wai
     monkeypatch.setattr("causalcast.runtime.group.LINGER_S", 0.1)
 
     async def main() -> None:
-        async with causalcast.open("b", listen="127.0.0.1:0", peers={"a": DIALS_US}) as b:
+        async with causalcast.open("b", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US}) as b:
             for _ in range(10):
                 await b.broadcast(b"x")
             waiting = [asyncio.create_task(b.broadcast(b"too many")) for _ in range(3)]

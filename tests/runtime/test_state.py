@@ -263,12 +263,13 @@ def test_an_evicted_member_comes_back_with_the_state_and_learns_what_was_lost(tm
 
 
 def test_send_says_that_there_is_no_room_and_who_would_make_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.host.UNSTABLE_MESSAGES", 3)
+    monkeypatch.setattr("causalcast.runtime.pacing.UNSTABLE_MESSAGES", 3)
+    monkeypatch.setattr("causalcast.runtime.pacing.STALLED_S", 60)
 
     async def main() -> None:
         async with counters() as members:
-            a = await members.open("a")
-            await members.open("b", a)
+            b = await members.open("b")
+            a = await members.open("a", b)
             while a.has_room:
                 a.send(b"x")
             with pytest.raises(NoRoomError, match="b must take them"):

@@ -80,6 +80,9 @@ class BaseHost:
         if self._choked and len(self.queue) < QUEUED_EVENTS // 2:
             self._update_reading()
 
+    def check_hope(self) -> None:
+        """Raises `NoRoomError` if a broadcast would wait for room that only an operator can make."""
+
     def add_waiting(self, change: int) -> None:
         """One more, or one less, waits for what only comes by reading: room, or acknowledgements at the end."""
         self._waiting += change

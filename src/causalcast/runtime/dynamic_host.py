@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from operator import length_hint
+from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from msgspec.structs import replace
@@ -33,13 +34,15 @@ from causalcast.runtime.frames import EARLY, EVICTED, LEAVING, LinkError, data_f
 from causalcast.runtime.host import Host
 from causalcast.runtime.identity import member_name
 from causalcast.runtime.life import HAS_LEFT, WAS_EVICTED, Life, Will
-from causalcast.runtime.limits import ASK_S, FAREWELL_S, LET_GO_S, LINGER_S
+from causalcast.runtime.limits import ASK_S, EVENTS_AT_ONCE, FAREWELL_S, LET_GO_S, LINGER_S
+from causalcast.runtime.pacing import Pacing
+from causalcast.runtime.page_file import PageFile
 from causalcast.runtime.pieces import join, split
 from causalcast.runtime.presence import Presence
 from causalcast.runtime.state import Table
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from causalcast.model import CausalcastError, Event, ProcessId, Tag
     from causalcast.protocols import Stack, WireMessage
@@ -82,6 +85,7 @@ class DynamicHost(Host):
         self._frame_limit = me.frame_limit
         super().__init__(me, Roster((me.name,), group=me.group), stack, listen, {}, tls, journal)
         self._contacts = contacts
+        self.pages = PageFile(None if journal is None else Path(f"{journal.path}-backlog"), self.fail)
         self._adopt()
         self._retired = False
         self._spoke = False
@@ -93,6 +97,7 @@ class DynamicHost(Host):
         self.entrance = Entrance(self)
         self.admission = Admission(self)
         self.presence = Presence(self)
+        self.pacing = Pacing(self)
 
     def _make_mesh(
         self, me: Identity, listen: Address, peers: Mapping[ProcessId, Address], tls: Tls | None
@@ -132,6 +137,8 @@ class DynamicHost(Host):
         self.membership: DotMembership = self._process.membership  # type: ignore[attr-defined] # so is the stack made
         self.joins = self.membership.joins
         self.joins.directory = self._dynamic
+        self._backlog = self.membership.ordering.backlog
+        self._backlog.store = self.pages
         # The state itself comes by a visit; the protocol only needs to know that there is one.
         self.joins.take_state = (lambda _: None) if self.life.takes_state else None
         self._routed = self.membership.neighbours
@@ -157,6 +164,9 @@ class DynamicHost(Host):
     def tick(self) -> None:
         """Do what waits for time to pass."""
         self.admission.tick()
+        self.pages.maintain()
+        self.pacing.tick()
+        self._allows()
         will = self.life.will
         if will != Will() and not (will.unconfirmed and will.unconfirmed[0].dot.origin in self.membership.present()):
             self.perform(inputs.Noticed(None, self._lost(will.unconfirmed)))
@@ -200,6 +210,8 @@ class DynamicHost(Host):
                 joins.withdraw(peer)
             case inputs.WentAhead():
                 joins.go_ahead()
+            case inputs.Parked(peer):
+                self.membership.repair.park(peer)
             case inputs.Voted(peers):
                 self.membership.votes.cast(peers)
             case inputs.Suspected(peer):
@@ -236,30 +248,48 @@ class DynamicHost(Host):
     @property
     def is_out_of_room(self) -> bool:
         """Whether what is kept for other members has reached its bound."""
-        return not super().has_room
+        return self._backlog.size >= self.dynamics.backlog_limit and self._backlog.last_told is None
 
     @property
     def has_room(self) -> bool:
         return (
-            not self._full and (self._allowed > 0 or self._allows()) and not (self.admission.pausing or self.unwritable)
+            not self._full
+            and (self._allowed > 0 or self._allows())
+            and not (self.admission.pausing or self.unwritable)
+            and not (self._backlog.size and (self.is_out_of_room or self.pages.trouble))
         )
+
+    def _allows(self) -> bool:
+        self._allowed = min(self.pacing.allowances().values(), default=EVENTS_AT_ONCE)
+        return self._allowed > 0
+
+    def _ran_out(self) -> None:
+        self.pacing.park_the_absent()
+
+    def park(self, name: ProcessId) -> None:
+        """Stop sending to `name`. Unlike `perform` it admits no joiner, so it may be called within a broadcast."""
+        self._act(entry := inputs.Parked(name))
+        if self._journal is not None:
+            self._note(entry)
+        self._routed = self.membership.neighbours
+        self._full = {link for link in self._full if link.peer in self._routed}
+        self.notify()
+
+    def check_hope(self) -> None:
+        self.pacing.check_hope()
 
     @property
     def obstacle(self) -> str:
-        if not self.is_out_of_room:
-            return self.unwritable or "a joiner to be given the state"
+        pacing = self.pacing
+        if self.is_out_of_room:
+            return pacing.full_backlog()
+        if self.pages.trouble:
+            return f"room on the disk: {self.pages.trouble}"
         if self._full:
-            return f"{self._describe(link.peer for link in self._full)} to acknowledge"
-        slot = sorted((self.name, *self.membership.others)).index(self.name)
-        taken = {name: self.membership.ordering.heard(name)[slot] for name in self.membership.present()}
-        last = [name for name, count in taken.items() if count == min(taken.values())]
-        return f"{super().obstacle}: {self._describe(last)} must take them"
-
-    def _describe(self, names: Iterable[ProcessId]) -> str:
-        silent = self.presence.silent
-        return ", ".join(
-            f"{name} (silent for {silent[name]:.0f} s)" if name in silent else name for name in sorted(names)
-        )
+            return f"{pacing.describe(link.peer for link in self._full)} to acknowledge"
+        if slow := [name for name, allowed in pacing.allowances().items() if allowed <= 0]:
+            return f"{super().obstacle}: {pacing.describe(slow)} must take them"
+        return self.unwritable or "a joiner to be given the state"
 
     def take(self) -> Event:
         membership = self.membership
@@ -328,12 +358,15 @@ class DynamicHost(Host):
             self.perform(inputs.Left())
         links = self._dynamic.links.values()
         await self.until(lambda: self._retired or not any(link.incarnation for link in links), FAREWELL_S)
-        while any(link.unacknowledged and (link.connected or self._is_owed(link)) for link in links):
+        while any(self._lacks(link) and (link.connected or self._is_owed(link)) for link in links):
             await self.change()
+
+    def _lacks(self, link: Link) -> bool:
+        return bool(link.unacknowledged) or (link.peer in self.membership.repair.parked and not self._retired)
 
     def _is_owed(self, link: Link) -> bool:
         """Whether a leaver waits for a peer without a connection. One that was there gets the rest from the others."""
-        if self._retired or not self._process.unstable or link.peer not in self._routed:
+        if self._retired or not self._process.unstable or not self.membership.listens_to(link.peer):
             return False
         return link.peer not in self.presence.silent and not (
             link.incarnation and any(other.connected for other in self._links.values())
@@ -359,6 +392,7 @@ class DynamicHost(Host):
     async def close(self, timeout: float = LINGER_S) -> None:
         self._retired = self._retired or self.leaves
         self.presence.stop()
+        self.pacing.stop()
         self.admission.stop()
         try:
             await super().close(timeout)
@@ -366,6 +400,9 @@ class DynamicHost(Host):
             self._cancel_timers()
             for _, handle in self._loose.values():
                 handle.cancel()
+            if not self.over:
+                # An evicted member is still asked for its unconfirmed messages.
+                self.pages.close()
 
     # ------------------------------------------------------------------ `Port`
 

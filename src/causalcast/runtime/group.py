@@ -467,6 +467,7 @@ class Group(Receiver):
         host.add_waiting(1)
         try:
             while not host.has_room and not self._is_stopped(host):
+                host.check_hope()
                 await host.change()
         finally:
             host.add_waiting(-1)

@@ -45,13 +45,15 @@ from causalcast.runtime.inputs import (
     Recovered,
     Redelivers,
     Subscribe,
+    Suspected,
     Taken,
+    Trusted,
     Unfolded,
     Unsubscribe,
     one_by_one,
 )
 from causalcast.runtime.journal import JournalError
-from causalcast.runtime.limits import LINGER_S, PENDING_MESSAGES, UNSTABLE_MESSAGES
+from causalcast.runtime.limits import LINGER_S, PENDING_MESSAGES, RESEND_FRAMES, UNSTABLE_MESSAGES
 from causalcast.runtime.mesh import BaseMesh, Mesh
 from causalcast.runtime.recovery import WRITER, Past, decode_state, encode_state, events
 from causalcast.runtime.replay import DivergenceError, Replay
@@ -91,7 +93,7 @@ class Host(BaseHost):
         self._full: set[Link] = set()
         self._allowed = 0
         """So many broadcasts have room, whether anything becomes stable meanwhile or not."""
-        self._detector = Detector(me.name, cast("Mesh", self._mesh).heard) if stack.suspects else None
+        self._detector = Detector(me.name, cast("Mesh", self._mesh).heard) if stack.suspects or stack.relays else None
         self._held: set[Link] = set()
         """Links not read because messages of their peer wait for causes."""
         self._journal = journal
@@ -230,7 +232,7 @@ class Host(BaseHost):
                 raise
         return None
 
-    def _act(self, entry: AnyInput) -> None:
+    def _act(self, entry: AnyInput) -> None:  # noqa: PLR0912 - a case for each input
         """Act on an input that the trace does not tell of, the first time or again."""
         process = self._process
         match entry:
@@ -253,6 +255,12 @@ class Host(BaseHost):
                 self._links[peer].recall(incarnation=incarnation)
             case Departed(peer):
                 self._links[peer].depart()
+                if self._stack.relays:
+                    process.suspect(peer)
+            case Suspected(peer):
+                process.suspect(peer)
+            case Trusted(peer):
+                process.trust(peer)
             case Redelivers(on):
                 self.undone = deque() if on else None
             case Echoed():
@@ -303,9 +311,14 @@ class Host(BaseHost):
         self._allowed -= 1
         if self.queue:
             self._wake_application()
+        if self._full or self._allowed <= 0:
+            self._ran_out()
+        return tag
+
+    def _ran_out(self) -> None:
+        """A broadcast has used the last room."""
         if self._full and self._detector is not None:
             self._settle(None)
-        return tag
 
     def perform(self, entry: AnyInput) -> None:
         """Act on an input now, and write it down."""
@@ -480,14 +493,11 @@ class Host(BaseHost):
 
     def _silent(self, link: Link) -> bool:
         """Whether its peer is taken for crashed: nothing waits for it."""
-        return self._detector is not None and link.peer in self._detector.silent
+        return self._stack.suspects and self._detector is not None and link.peer in self._detector.silent
 
     def _suspicion_changed(self, peer: ProcessId) -> None:
-        if self._silent(self._links[peer]):
-            self._process.suspect(peer)
-        else:
-            self._process.trust(peer)
-        self._settle(None)
+        assert self._detector is not None
+        self.perform(Suspected(peer) if peer in self._detector.silent else Trusted(peer))
 
     def _fire(self, timer: Timer) -> None:
         super()._fire(timer)
@@ -577,7 +587,10 @@ class Host(BaseHost):
     def _update_reading(self, link: Link | None = None) -> None:
         super()._update_reading()
         pending = self._process.pending
-        self._held = {held for held in self._held if pending(held.peer) >= PENDING_MESSAGES // 2}
-        if link is not None and pending(link.peer) >= PENDING_MESSAGES:
+        # The messages of a crashed member come over the other links, behind all that these have buffered.
+        relayed = self._stack.relays and self._detector is not None and self._detector.silent
+        most = PENDING_MESSAGES + (2 * RESEND_FRAMES if relayed else 0)
+        self._held = {held for held in self._held if pending(held.peer) >= most // 2}
+        if link is not None and pending(link.peer) >= most:
             self._held.add(link)
         self._mesh.update_reading()

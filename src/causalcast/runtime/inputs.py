@@ -240,6 +240,18 @@ class Bypassed(Input, frozen=True, array_like=True, gc=False, tag=60):
     on: bool
 
 
+class Parked(Input, frozen=True, array_like=True, gc=False, tag=70):
+    """A member is sent no broadcasts until it has fetched what it lacks."""
+
+    peer: str
+
+
+class Trusted(Input, frozen=True, array_like=True, gc=False, tag=71):
+    """A fixed member that was suspected is heard again."""
+
+    peer: str
+
+
 # The rest checks a replay, see `replay`.
 
 
@@ -303,6 +315,8 @@ AnyInput: TypeAlias = (
     | Unfolded
     | Echoed
     | Applied
+    | Parked
+    | Trusted
     | Began
     | Tally
     | Renumbered

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from causalcast.model import Delivered, Lost, MembershipChanged, Roster, StateTransferError
@@ -120,11 +121,16 @@ class JournaledHost(DynamicHost):
 
     def tick(self) -> None:
         super().tick()
+        if self.pages.released and not self.pages:
+            self._checkpoint_soon()
         self.commit()
 
     def _replace(self, journal: Journal, snapshot: bytes) -> bool:
-        accepted = journal.replace(snapshot, self.table.unsaved)
+        pages = self.pages
+        before, after = pages.sync if pages else None, partial(pages.reuse, list(pages.released))
+        accepted = journal.replace(snapshot, self.table.unsaved, before=before, after=after)
         if accepted:
+            pages.released.clear()
             self.table.unsaved = {}
         return accepted
 
@@ -169,7 +175,7 @@ class JournaledHost(DynamicHost):
         # Who comes again may have no link in it.
         self._introduced.clear()
         self.life.busy = self.joins.busy
-        return MovingState(mesh.book.all(), pieces, mesh.gone, loose, self.life)
+        return MovingState(mesh.book.all(), pieces, mesh.gone, loose, self.life, self.pages.snapshot())
 
     # ------------------------------------------------------------------ recovery
 
@@ -187,6 +193,7 @@ class JournaledHost(DynamicHost):
                 "state would lack messages; open it as before, or remove it to join afresh; it is left as it is"
             )
         self._dynamic.recalled()
+        self._full = {link for link in self._full if link.peer in self.membership.neighbours}
         self.membership.first_rules = False
         self.leaves = self.membership.leaving
         self.over = life.over == WAS_EVICTED
@@ -200,6 +207,8 @@ class JournaledHost(DynamicHost):
         self._dynamic.life = number
 
     def _restore(self, snapshot: bytes) -> int:
+        if not snapshot:
+            self.pages.restore(b"")
         rows = super()._restore(snapshot)
         self._adopt()
         self.joins.busy = self.life.busy
@@ -210,6 +219,7 @@ class JournaledHost(DynamicHost):
         moving = state.moving
         assert moving is not None
         self.life = moving.life
+        self.pages.restore(moving.pages)
         self.name = self.life.identity or self.name
         self._members = Roster((self.name,), group=self.group)
         self._dynamic.assume(self.name, self.life.group_id)

@@ -56,6 +56,15 @@ HEARTBEAT_S: Final = 2.0
 SILENCE_S: Final = 10.0
 """A peer not heard of for so long is taken for dead: the connection is closed and dialled again."""
 
+STALLED_S: Final = 0.2
+"""A member that is behind and was not heard for so long is not waited for: what it lacks goes to the backlog."""
+
+ABSENT_S: Final = 2 * HEARTBEAT_S
+"""The same for one that has nothing to acknowledge, and is only heard by its heartbeats."""
+
+VOTING_S: Final = 3.0
+"""How long a broadcast waits at a full backlog for a majority to evict the silent member, before it raises."""
+
 HANDSHAKE_S: Final = 5.0
 """How long a new connection may take to say who it is, and a dialled one to be answered."""
 

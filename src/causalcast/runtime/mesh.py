@@ -194,8 +194,8 @@ class Mesh(BaseMesh[Link]):
             connection = self._connections.get(link)
             if connection is not None and link.connected:
                 yield peer, connection.heard
-            elif link in self._last_heard and not link.departed:
-                yield peer, self._last_heard[link]
+            elif link.incarnation and not link.departed:
+                yield peer, self._last_heard.get(link, 0.0)
 
     def give_up(self, link: Link) -> None:
         """The peer of `link` is not waited for any more, and cannot come back."""

@@ -89,6 +89,8 @@ class MovingState(msgspec.Struct, frozen=True, array_like=True):
     loose: dict[str, int]
     """Links that are to end, likewise."""
     life: Life
+    pages: bytes = b""
+    """See `PageFile.snapshot`."""
 
 
 class HostState(msgspec.Struct, frozen=True, array_like=True):

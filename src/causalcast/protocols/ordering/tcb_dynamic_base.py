@@ -440,6 +440,21 @@ class DottedOrdering(Ordering):
         """Own messages not stable here yet."""
         return self.taken[self._me] - self._vectors.stable[self._vectors.view.columns[self._me]]
 
+    def lag(self, name: ProcessId) -> int:
+        """How many own messages the member `name` is not known to have taken."""
+        past = self._vectors.heard.get(name)
+        return 0 if past is None else self.taken[self._me] - self._vectors.count(past, self._me)
+
+    def progress(self, name: ProcessId) -> int:
+        """How many messages of others the member `name` is known to have taken."""
+        past = self._vectors.heard.get(name)
+        return 0 if past is None else sum(self._vectors.messages(past)) - self._vectors.count(past, name)
+
+    def laggards(self) -> list[ProcessId]:
+        """The members that lack something of the oldest page."""
+        vectors, mark = self._vectors, self.backlog.pages[0].mark if self.backlog.pages else {}
+        return [name for name, past in vectors.heard.items() if not is_within(mark, vectors.by_column(past))]
+
     def tables(self) -> dict[str, int]:
         """See `Process.tables`."""
         return {
