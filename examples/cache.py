@@ -28,8 +28,8 @@ class Cache:
         # Later than the write that it replaces, even if this machine's clock is behind.
         at = max(time.time_ns(), self.stamp(key)[0] + 1)
         write = {"key": key, "value": value, "stamp": [at, self.group.identity]}
-        tag = self.group.send(json.dumps(write, ensure_ascii=False).encode())
-        await self.group.replicated(tag, 1)  # on this replica's disk
+        self.group.send(json.dumps(write, ensure_ascii=False).encode())
+        await self.group.commit()  # on this replica's disk
 
     def apply(self, message: causalcast.Message) -> None:
         write = json.loads(message.payload)

@@ -106,11 +106,13 @@ def test_the_state_comes_back_without_apply_being_called_again(tmp_path: Path, k
             b = await members.open("b", a)
             del b.state["gone"]
             await b.replicated(b.send(b"own"), 2)
+            b.state["local"] = b"x"
+            await b.commit()
             members.kill(b) if killed else await b.close()
             a.send(b"missed")
             b = await members.open("b", a)
             await until(lambda: "missed" in b.state)
-            assert b.identity == "b"
+            assert (b.identity, b.state.pop("local")) == ("b", b"x")
             assert dict(b.state) == {"odd \0 ÿ": b"", "early": b"1", "own": b"1", "missed": b"1"}
             await b.close()
             with pytest.raises(JournalError, match="was written with apply="):

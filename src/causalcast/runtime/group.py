@@ -163,22 +163,39 @@ class Group(Receiver):
             raise RuntimeError(f"{self.name} is not waiting for a group: there is nothing to found")
         host.entrance.forced = True
 
+    async def commit(self) -> None:
+        """Wait until all that was sent, applied and changed so far is as safe in the journal as `durability` says.
+
+        Without a journal it returns at once. Raises `JournalError`, `ApplyError` and `GroupClosedError`.
+        """
+        host = self._open
+        if isinstance(host, Host):
+            await host.secure()
+
+    def holders(self, tag: Tag) -> int:
+        """How many members are known to have taken the message of `tag` now: the number that `replicated` waits for.
+
+        Raises `UnsupportedByStackError` on all stacks but `tcb-dynamic`.
+        """
+        host = self._running
+        if not isinstance(host, DynamicHost):
+            raise UnsupportedByStackError(f"{self._stack.name!r} does not tell how many have {tag}: wait for `Stable`")
+        return host.holders(tag)
+
     async def replicated(self, tag: Tag, members: int) -> None:
         """Wait until the message of `tag` is stable at so many members (k-stability): until the applications of so
         many, this one's included, are known to have taken it. What is concurrent with it may still come.
-        With a journal it is on this member's disk by then.
+        It begins with a `commit`.
 
         Who has left or was evicted does not count. Raises `GroupClosedError` and `EvictedError` if this member
         closes or is evicted meanwhile, `ValueError` for less than one, `UnsupportedByStackError` on all stacks but
         `tcb-dynamic`.
         """
         host = self._open
-        if not isinstance(host, DynamicHost):
-            raise UnsupportedByStackError(f"{self._stack.name!r} does not tell how many have {tag}: wait for `Stable`")
         if members < 1:
             raise ValueError(f"a message is replicated at 1 member or more, not at {members}")
-        await host.durable()
-        while host.holders(tag) < members:
+        await self.commit()
+        while self.holders(tag) < members:
             if self._closing:
                 raise GroupClosedError(f"{self.name} has closed its group before {members} members had {tag}")
             self._check_alive(host)

@@ -372,6 +372,18 @@ class Host(BaseHost):
         if done == self._journal_fails:
             self._written(done)
 
+    async def secure(self) -> None:
+        """Store the inputs so far, and wait for the disk as far as frames do. Raises `JournalError`."""
+        journal = self._journal
+        if journal is None:
+            return
+        stored = self.commit() and journal.secure()
+        if stored and (synced := journal.barrier()) is not None:
+            await asyncio.wait([synced])
+            stored = not synced.cancelled()
+        if not stored:
+            raise self.failure or JournalError(f"the journal {journal.path} cannot be written; make room on its disk")
+
     async def durable(self) -> None:
         """Wait until the journal, if there is one, is on the disk as it is now. Raises `JournalError`."""
         if self._journal is not None:
