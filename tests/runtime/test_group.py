@@ -411,7 +411,7 @@ def test_a_broadcast_that_waits_when_its_group_closes_is_told_so_and_what_it_wai
 
     run(main())
     assert "b: a broadcast has waited 0.05 s for a to acknowledge" in caplog.text
-    assert "b: closes although not everything is acknowledged: a (11 frames)" in caplog.text
+    assert "b: closes although not everything is acknowledged: a (10 frames)" in caplog.text
 
 
 def test_the_group_runs_on_uvloop() -> None:
