@@ -8,18 +8,25 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-Kind: TypeAlias = Literal["kill", "stop", "reset", "partition", "join", "leave", "evict", "loss", "absence"]
+Kind: TypeAlias = Literal[
+    "kill", "stop", "reset", "partition", "join", "leave", "evict", "loss", "absence", "deploy", "scrape", "crash"
+]
 
-FIXED: Final[tuple[Kind, ...]] = ("kill", "stop", "reset", "partition")
-"""What happens to members that are the same from start to end."""
-MOVING: Final[tuple[Kind, ...]] = (*FIXED, "join", "leave", "evict", "loss", "absence")
+FIXED: Final[tuple[Kind, ...]] = ("kill", "stop", "reset", "partition", "deploy", "scrape")
+"""What happens to members that are the same from start to end. A deploy is SIGTERM and a new process."""
+SERVICE: Final[tuple[Kind, ...]] = (*FIXED, "crash")
+"""What happens to replicas without journals. A crash is a kill in the middle of a broadcast, for good."""
+CHURN: Final[tuple[Kind, ...]] = ("kill", "stop", "reset", "partition", "join", "leave", "evict", "loss", "absence")
 """What happens to members that come and go. A loss is a kill after which nobody comes back; in an absence a member is
 killed, and evicted before it comes back.
 """
-PAUSE_SECONDS: Final = (0.1, 1.5)
-"""Between a fault and the next one; faults that last overlap."""
+MOVING: Final[tuple[Kind, ...]] = (*CHURN, "deploy", "scrape", "crash")
+"""All kinds."""
+PAUSE_SECONDS: Final = 0.8
+"""Mean time between a fault and the next one; faults that last overlap."""
 LASTING_SECONDS: Final = {
     "kill": (0.0, 3.0),
+    "deploy": (0.0, 1.0),
     "loss": (0.0, 3.0),
     "absence": (0.0, 3.0),
     "stop": (0.2, 4.0),
@@ -38,24 +45,32 @@ class Fault(NamedTuple):
     members: tuple[str, ...]
 
 
-def plan(names: Sequence[str], seconds: float, seed: int) -> Iterator[Fault]:
+def plan(
+    names: Sequence[str], seconds: float, seed: int, kinds: Sequence[Kind] = FIXED, pause: float = PAUSE_SECONDS
+) -> Iterator[Fault]:
     """The faults of a run of fixed members, in the order in which they begin; all have ended when it ends."""
     draw = random.Random(seed)
-    for kind, begins, lasts in _course(draw, FIXED, seconds):
-        number = {"kill": 1, "stop": 1, "reset": 2, "partition": draw.randint(1, len(names) - 1)}[kind]
+    for kind, begins, lasts in _course(draw, kinds, seconds, pause):
+        number = {"reset": 2, "partition": draw.randint(1, len(names) - 1)}.get(kind, 1)
         yield Fault(kind, begins, lasts, tuple(draw.sample(names, number)))
 
 
-def open_plan(seconds: float, seed: int) -> Iterator[Fault]:
+def open_plan(
+    seconds: float, seed: int, kinds: Sequence[Kind] = CHURN, pause: float = PAUSE_SECONDS
+) -> Iterator[Fault]:
     """The same where members come and go: who is concerned depends on who is there."""
-    for kind, begins, lasts in _course(random.Random(seed), MOVING, seconds):
+    for kind, begins, lasts in _course(random.Random(seed), kinds, seconds, pause):
         yield Fault(kind, begins, lasts, ())
 
 
-def _course(draw: random.Random, kinds: Sequence[Kind], seconds: float) -> Iterator[tuple[Kind, float, float]]:
-    now = draw.uniform(*PAUSE_SECONDS)
+def _course(
+    draw: random.Random, kinds: Sequence[Kind], seconds: float, pause: float
+) -> Iterator[tuple[Kind, float, float]]:
+    now = pause * draw.uniform(0.1, 1.9)
+    # Each kind once at first, so that a short run has them all; a crash while the group is still whole.
+    first = sorted(draw.sample(kinds, len(kinds)), key=lambda kind: kind == "crash")
     while now < seconds:
-        kind = draw.choice(kinds)
+        kind = first.pop() if first else draw.choice(kinds)
         lasts = draw.uniform(*LASTING_SECONDS[kind]) if kind in LASTING_SECONDS else 0.0
         yield kind, now, min(lasts, seconds - now)
-        now += draw.uniform(*PAUSE_SECONDS)
+        now += pause * draw.uniform(0.1, 1.9)

@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from itertools import combinations
 from typing import TYPE_CHECKING, Final
 
 from chaos.faults import plan
-from chaos.members import ChaosError, Member, Report, rows, watched, workload
+from chaos.members import ChaosError, Member, Report, lasting_port, rows, suffer, workload
 from chaos.proxy import Network
-from demo.processes import free_ports
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -27,8 +25,8 @@ OPEN_SECONDS: Final = 60.0
 async def run_fixed(setting: Setting, count: int, durability: str) -> Report:
     """Everything but the audit."""
     names = [f"m{number}" for number in range(count)]
-    faults = list(plan(names, setting.seconds, setting.seed))
-    ports = dict(zip(names, free_ports(count), strict=True))
+    faults = list(plan(names, setting.seconds, setting.seed, pause=setting.pause))
+    ports = {name: lasting_port() for name in names}
     async with Network() as network:
         for name, port in ports.items():
             await network.add(name, port)
@@ -41,13 +39,9 @@ async def run_fixed(setting: Setting, count: int, durability: str) -> Report:
             for member in members:
                 await member.start()
             await _opened(members)
-            speaking = asyncio.create_task(workload(lambda: members, setting.rate, setting.seed))
-            striking = [asyncio.create_task(_strike(fault, by_name, network)) for fault in faults]
-            await watched(speaking, setting)
-            await asyncio.gather(*striking)
-            speaking.cancel()
-            await asyncio.gather(speaking, return_exceptions=True)
-            setting.say("  everything heals")
+            striking = (_strike(fault, by_name, network) for fault in faults)
+            await suffer(workload(lambda: members, setting.rate, setting.seed), striking, setting)
+            await asyncio.gather(*(member.scrape() for member in members))
             await _complete(members, setting.folder / "trace", setting.heal_seconds)
             for member in members:
                 await member.end()
@@ -75,17 +69,16 @@ async def _opened(members: Sequence[Member]) -> None:
 
 async def _strike(fault: Fault, members: dict[str, Member], network: Network) -> None:
     await asyncio.sleep(fault.begins)
-    if fault.kind == "kill":
-        await members[fault.members[0]].restart(fault.lasts)
+    if fault.kind in ("kill", "deploy"):
+        await members[fault.members[0]].restart(fault.lasts, gently=fault.kind == "deploy")
+    elif fault.kind == "scrape":
+        await members[fault.members[0]].scrape()
     elif fault.kind == "stop":
         await members[fault.members[0]].stop(fault.lasts)
     elif fault.kind == "reset":
         network.reset(frozenset(fault.members))
     else:
-        pairs = [frozenset(pair) for pair in combinations(members, 2) if len(set(pair) & set(fault.members)) == 1]
-        network.cut(pairs)
-        await asyncio.sleep(fault.lasts)
-        network.heal(pairs)
+        await network.partition(fault.members, members, fault.lasts)
 
 
 async def _complete(members: Sequence[Member], traces: Path, seconds: float) -> None:

@@ -3,27 +3,49 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 import signal
+import socket
 import sys
+import time
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
+from prometheus_client.parser import text_string_to_metric_families
+
+from causalcast.cli.node import EXIT_EVICTED
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Coroutine, Iterable, Sequence
 
     from rich.console import Console
 
 BACKLOG_BYTES: Final = 1 << 14
 """Of lines that a member has not read: who is stopped is not told more."""
-LAST_SECONDS: Final = 20.0
+LAST_SECONDS: Final = 60.0
+MARK: Final = "marked/"
+"""Begins a line whose arrival is checked while the run goes on."""
+_PORTS: Final = iter(random.sample(range(10_000, 32_768), 22_768))
 
 
 class ChaosError(Exception):
     """The run could not be made, or a member did what it must not."""
+
+
+def lasting_port() -> int:
+    """A free port below those that the kernel hands out, so that it is still free after a restart."""
+    for port in _PORTS:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    raise ChaosError("no free port is left")
+
+
+def is_idle(status: dict[str, Any]) -> bool:
+    """Whether a member holds nothing that is unstable, untaken or waiting."""
+    return not (status["unstable"] or status["untaken"] or status["pending"] or any(status["tables"].values()))
 
 
 class Member:
@@ -33,7 +55,12 @@ class Member:
         """`folder` gets its trace and its log; `options` are those of `causalcast node` beyond name, port and trace."""
         self.name = name
         self.lives = 0
+        self.marks: set[str] = set()
+        """The marked lines that it has printed."""
+        self.supervised = False
+        """An eviction is no error: it is started again."""
         self._port = port
+        self._http = lasting_port()
         self._folder = folder
         self._options = options
         self._process: asyncio.subprocess.Process | None = None
@@ -50,14 +77,19 @@ class Member:
             self._process = await asyncio.create_subprocess_exec(
                 str(Path(sys.executable).with_name("causalcast")),
                 *("node", self.name, "--listen", f"127.0.0.1:{self._port}", "--trace", str(self._folder / "trace")),
-                *self._options,
+                *("--metrics", f"127.0.0.1:{self._http}", *self._options),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 stderr=log,
             )
         self.lives += 1
         assert self._process.stdout is not None
-        self._reading = asyncio.create_task(_drain(self._process.stdout))
+        self._reading = asyncio.create_task(self._read(self._process.stdout))
+
+    async def _read(self, lines: asyncio.StreamReader) -> None:
+        async for line in lines:
+            if MARK.encode() in line and line.endswith(b"\n"):
+                self.marks.add(msgspec.json.decode(line)["payload"])
 
     @property
     def running(self) -> bool:
@@ -80,32 +112,69 @@ class Member:
         said = (self._folder / f"{self.name}.log").read_text(errors="replace").strip().splitlines()
         return said[-1] if said else "no word"
 
+    @property
+    def ended_by_itself(self) -> bool:
+        """Whether its process has ended, and no fault did that."""
+        return self.status is not None and not self._down and not self._changing.locked()
+
     def check(self) -> None:
         """Raises `ChaosError` if it has ended and nobody has killed it."""
-        expected = self._down or self._changing.locked()
-        if not expected and self.status is not None:
+        if self.ended_by_itself and not (self.supervised and self.status == EXIT_EVICTED):
             raise ChaosError(f"{self.name} ended with {self.status}: {self.last_word}")
 
-    def say(self) -> None:
-        """Have it broadcast a line of its own, unless it is down or has not read the last ones."""
-        if self.running and self._process is not None and self._process.stdin is not None:
-            pipe = self._process.stdin
-            if not pipe.is_closing() and pipe.transport.get_write_buffer_size() < BACKLOG_BYTES:
-                self._lines += 1
-                pipe.write(f"{self.name}/{self._lines}\n".encode())
+    def say(self, *, marked: bool = False) -> str:
+        """Have it broadcast a new line, and return that; empty if it is down or has not read the last ones."""
+        pipe = self._process.stdin if self._process is not None and (self.running or marked) else None
+        if pipe is None or pipe.is_closing() or pipe.transport.get_write_buffer_size() >= BACKLOG_BYTES:
+            return ""
+        self._lines += 1
+        line = f"{MARK if marked else ''}{self.name}/{self._lines}"
+        pipe.write(f"{line}\n".encode())
+        return line
 
-    async def kill(self) -> None:
-        """`kill -9`, for good."""
+    async def scrape(self) -> None:
+        """Probe it and read its metrics. Raises `ChaosError` if a process that goes on does not answer well."""
+        life, deadline = self.lives, time.monotonic() + LAST_SECONDS
+        while self.lives == life and self.status is None:
+            with contextlib.suppress(OSError, ValueError):
+                await self._get("/livez")
+                families = text_string_to_metric_families(await self._get("/metrics"))
+                if any(family.name == "causalcast_broadcasts" and family.samples for family in families):
+                    return
+            if time.monotonic() > deadline:
+                raise ChaosError(f"{self.name} could not be scraped for {LAST_SECONDS:.0f} s")
+            await asyncio.sleep(0.2)
+
+    async def _get(self, path: str) -> str:
+        async with asyncio.timeout(LAST_SECONDS):
+            reader, writer = await asyncio.open_connection("127.0.0.1", self._http)
+            with contextlib.closing(writer):
+                writer.write(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+                head, _, body = (await reader.read()).decode().partition("\r\n\r\n")
+        if not head.startswith("HTTP/1.0 200"):
+            raise ValueError(head)
+        return body
+
+    async def kill(self, *, gently: bool = False) -> None:
+        """`kill -9` or SIGTERM, until `revive`."""
         self._down += 1
         async with self._changing:
             if self._process is not None and self._process.returncode is None:
-                self._process.kill()
-                await self._process.wait()
+                if gently:
+                    # One that is still importing has no handler yet.
+                    await self.end(-signal.SIGTERM, *([EXIT_EVICTED] if self.supervised else []))
+                else:
+                    self._process.kill()
+                    await self._process.wait()
 
-    async def restart(self, seconds: float) -> None:
-        """`kill -9`, and another life after `seconds`. Several at once last as long as the last of them."""
-        await self.kill()
+    async def restart(self, seconds: float, *, gently: bool = False) -> None:
+        """`kill`, and another life after `seconds`. Several at once last as long as the last of them."""
+        await self.kill(gently=gently)
         await asyncio.sleep(seconds)
+        await self.revive()
+
+    async def revive(self) -> None:
+        """Start it again after a `kill`."""
         async with self._changing:
             self._down -= 1
             if not self._down:
@@ -120,11 +189,11 @@ class Member:
         if not self._stopped:
             self._signal(signal.SIGCONT)
 
-    async def end(self) -> None:
-        """SIGTERM; raises `ChaosError` if it does not end well."""
+    async def end(self, *accepted: int) -> None:
+        """SIGTERM; raises `ChaosError` unless it ends with 0 or an accepted status."""
         self._signal(signal.SIGTERM)
         status = await self.ended(LAST_SECONDS)
-        if status:
+        if status and status not in accepted:
             raise ChaosError(f"{self.name} ended with {status}: {self.last_word}")
 
     async def ended(self, seconds: float) -> int:
@@ -142,11 +211,6 @@ class Member:
     def _signal(self, number: signal.Signals) -> None:
         if self._process is not None and self._process.returncode is None:
             self._process.send_signal(number)
-
-
-async def _drain(lines: asyncio.StreamReader) -> None:
-    while await lines.read(1 << 16):
-        pass
 
 
 async def workload(members: Callable[[], Sequence[Member]], per_second: float, seed: int) -> None:
@@ -168,6 +232,12 @@ class Setting(NamedTuple):
     folder: Path
     heal_seconds: float
     console: Console
+    pause: float
+
+    def note(self, line: str) -> None:
+        """Add a line to the log of faults."""
+        with (self.folder / "faults.log").open("a") as log:
+            log.write(f"{time.time():.2f} {line}\n")
 
     def say(self, line: str) -> None:
         """Tell how far it is."""
@@ -185,12 +255,19 @@ class Report(NamedTuple):
     """Of all of them together."""
 
 
-async def watched(speaking: asyncio.Task[None], setting: Setting) -> None:
-    """Wait for the end of the faults, or for what the workload raises."""
-    with setting.console.status("Things go wrong"):
-        await asyncio.wait([speaking], timeout=setting.seconds)
-    if speaking.done():
-        await speaking
+async def suffer(
+    speaking: Coroutine[Any, Any, None], faults: Iterable[Coroutine[Any, Any, None]], setting: Setting
+) -> None:
+    """Run the workload until the time is up and all faults are over; the first error of any ends the run."""
+    try:
+        with setting.console.status("Things go wrong"):
+            async with asyncio.TaskGroup() as tasks:
+                load = tasks.create_task(speaking)
+                await asyncio.wait([tasks.create_task(each) for each in (*faults, asyncio.sleep(setting.seconds))])
+                load.cancel()
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
+    setting.say("  everything heals")
 
 
 def rows(path: Path) -> Counter[str]:

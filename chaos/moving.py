@@ -8,17 +8,16 @@ import random
 import tempfile
 import time
 from collections import Counter
-from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.cli.control import ask_status, ask_to_evict, ask_to_leave
 from causalcast.cli.errors import CommandError
 from causalcast.cli.node import EXIT_EVICTED
+from chaos.crashes import crash_amid_broadcast
 from chaos.faults import MOVING, open_plan
-from chaos.members import ChaosError, Member, Report, watched, workload
+from chaos.members import ChaosError, Member, Report, is_idle, lasting_port, suffer, workload
 from chaos.proxy import Network
-from demo.processes import free_ports
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -26,7 +25,7 @@ if TYPE_CHECKING:
     from chaos.faults import Fault, Kind
     from chaos.members import Setting
 
-GOING: Final[tuple[Kind, ...]] = ("leave", "evict", "loss", "absence")
+GOING: Final[tuple[Kind, ...]] = ("leave", "evict", "loss", "absence", "crash")
 FEWEST, MOST = 4, 7
 """With so many members nobody more goes, or comes."""
 POLL_SECONDS: Final = 0.2
@@ -45,15 +44,8 @@ async def run_moving(setting: Setting, count: int, durability: str) -> Report:
             try:
                 for _ in range(count):
                     await crowd.join()
-                speaking = asyncio.create_task(workload(crowd.present, setting.rate, setting.seed))
-                striking = [
-                    asyncio.create_task(crowd.strike(fault)) for fault in open_plan(setting.seconds, setting.seed)
-                ]
-                await watched(speaking, setting)
-                await asyncio.gather(*striking)
-                speaking.cancel()
-                await asyncio.gather(speaking, return_exceptions=True)
-                setting.say("  everything heals")
+                striking = map(crowd.strike, open_plan(setting.seconds, setting.seed, MOVING, setting.pause))
+                await suffer(workload(crowd.present, setting.rate, setting.seed), striking, setting)
                 await crowd.at_rest()
                 await asyncio.gather(*map(crowd.leave, crowd.present()))
             finally:
@@ -77,7 +69,7 @@ class Crowd:
         self._down: set[str] = set()
         """Those who will be started again."""
         self._joining = 0
-        self._began = time.monotonic()
+        self._note = setting.note
 
     def present(self) -> Sequence[Member]:
         """Who is a member, as far as nobody has done anything to it."""
@@ -108,9 +100,11 @@ class Crowd:
         self._note(f"{kind} {member.name}")
         if kind == "stop":
             await member.stop(fault.lasts)
-        elif kind == "kill":
+        elif kind == "scrape":
+            await member.scrape()
+        elif kind in ("kill", "deploy"):
             self._down.add(member.name)
-            await member.restart(fault.lasts)
+            await member.restart(fault.lasts, gently=kind == "deploy")
             self._down.remove(member.name)
         else:
             del self._present[member.name]
@@ -124,8 +118,12 @@ class Crowd:
         if kind in ("loss", "absence"):
             await member.kill()
             await asyncio.sleep(lasts)
+        if kind == "crash":
+            survivors = self._draw.sample(self.present(), len(self._present))
+            torn = await crash_amid_broadcast(member, survivors, self._network)
+            self.faults["torn broadcast"] += torn
         await self._evict(member.name)
-        if kind == "loss":
+        if kind in ("loss", "crash"):
             return
         if kind == "absence":
             await member.start()
@@ -147,7 +145,7 @@ class Crowd:
 
     def _possible(self, kind: Kind) -> Kind:
         may_go = len(self._present) - len(self._down) > FEWEST
-        if kind in ("kill", "stop") and len(self._present) - len(self._down) < FEWEST - 1:
+        if kind in ("kill", "deploy", "stop") and len(self._present) - len(self._down) < FEWEST - 1:
             return "reset"
         may_come = len(self._present) + self._joining < MOST
         if (kind == "join" and not may_come) or (kind in GOING and not may_go):
@@ -163,16 +161,13 @@ class Crowd:
             self._network.reset(frozenset(pair))
             return
         side = set(self._draw.sample(names, self._draw.randint(1, len(names) - 1)))
-        pairs = [frozenset(pair) for pair in combinations(names, 2) if len(side.intersection(pair)) == 1]
         self._note(f"partition {sorted(side)} for {lasts:.1f}")
-        self._network.cut(pairs)
-        await asyncio.sleep(lasts)
-        self._network.heal(pairs)
+        await self._network.partition(side, names, lasts)
 
     async def join(self) -> None:
         """One more member, through one or another that is there; who is not let in is none."""
         name = f"m{len(self._all)}"
-        (port,) = free_ports(1)
+        port = lasting_port()
         contacts = self._draw.sample(list(self._present), min(CONTACTS, len(self._present)))
         join = ",".join(f"127.0.0.1:{self._network.ports[contact]}" for contact in contacts)
         options = (
@@ -236,8 +231,7 @@ class Crowd:
                         await asyncio.to_thread(ask_to_evict, self._socket(name), gone)
 
     def _is_at_rest(self, status: dict[str, Any]) -> bool:
-        left = status["unstable"] + status["untaken"] + status["pending"] + sum(status["tables"].values())
-        return status["members"] == sorted(self._present) and not left
+        return status["members"] == sorted(self._present) and is_idle(status)
 
     async def _statuses(self) -> dict[str, dict[str, Any]]:
         found = {}
@@ -248,7 +242,3 @@ class Crowd:
 
     def _socket(self, name: str) -> Path:
         return self._sockets / f"{name}.sock"
-
-    def _note(self, line: str) -> None:
-        with (self._setting.folder / "faults.log").open("a") as log:
-            log.write(f"{time.monotonic() - self._began:8.2f} {line}\n")

@@ -7,9 +7,10 @@ import contextlib
 import socket
 import struct
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from typing import Final, TypeAlias
 
+from causalcast import member_name
 from causalcast.runtime.frames import LinkError, read_hello
 
 Handler: TypeAlias = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
@@ -67,6 +68,13 @@ class Network:
             if not self._cuts[pair]:
                 self._gate(pair).set()
 
+    async def partition(self, side: Collection[str], names: Collection[str], seconds: float) -> None:
+        """Cut `side` off from the rest of `names` for a time."""
+        pairs = [frozenset((one, other)) for one in side for other in names if other not in side]
+        self.cut(pairs)
+        await asyncio.sleep(seconds)
+        self.heal(pairs)
+
     def _gate(self, pair: Pair) -> asyncio.Event:
         if pair not in self._whole:
             self._whole[pair] = asyncio.Event()
@@ -107,6 +115,8 @@ class Network:
                 await asyncio.gather(*carried, return_exceptions=True)
             except (OSError, LinkError):
                 return  # a member that is down, or one that went before it had said who it is
+            except asyncio.CancelledError:
+                return  # the run is over; asyncio would print a traceback for a handler that ends cancelled
             finally:
                 live -= writers
                 for each in writers:
@@ -123,4 +133,4 @@ async def _introduced(reader: asyncio.StreamReader) -> tuple[str, bytes]:
         if not chunk:
             raise LinkError("it has gone")
         head += chunk
-    return found[0].sender, head
+    return member_name(found[0].sender), head

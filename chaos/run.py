@@ -1,4 +1,4 @@
-"""A run: two groups, one after the other; the faults of each, the healing, the audit, and what is printed of them."""
+"""A run: three groups, one after the other; the faults of each, the healing, the audit, and what is printed of them."""
 
 from __future__ import annotations
 
@@ -17,9 +17,11 @@ from rich.console import Console
 from causalcast.audit.errors import AuditError
 from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import finding_lines, summary_table, write_report
+from chaos.faults import PAUSE_SECONDS
 from chaos.fixed import run_fixed
 from chaos.members import ChaosError, Setting, rows
 from chaos.moving import run_moving
+from chaos.service import run_service
 
 if TYPE_CHECKING:
     from causalcast.audit.result import AuditResult
@@ -30,10 +32,12 @@ FINDINGS_SHOWN: Final = 3
 HEAL_SECONDS: Final = 120.0
 """After the faults: until everything must be delivered and stable everywhere."""
 
-Part: TypeAlias = Literal["fixed", "moving"]
+Engine: TypeAlias = Literal["spark", "local"]
+Part: TypeAlias = Literal["fixed", "moving", "service"]
 WHAT: Final[dict[Part, str]] = {
-    "fixed": "members of tcb with journals",
-    "moving": "members of tcb-dynamic with journals that come and go",
+    "fixed": "founding members with journals",
+    "moving": "members with journals that come and go",
+    "service": "replicas of one configuration, without journals or an operator",
 }
 
 
@@ -63,34 +67,40 @@ class Outcomes(msgspec.Struct, frozen=True):
     groups: list[Outcome]
 
 
-def run(
+def run(  # noqa: PLR0913, PLR0917 - the options of the command
     seconds: Annotated[float, typer.Option(min=1, help="How long things go wrong, in all groups together.")] = 600,
     members: Annotated[int, typer.Option(min=5, max=7, help="How many members a group has at first.")] = 5,
     group: Annotated[
-        str, typer.Option(help="`fixed`: the same members all the time; `moving`: members that come and go; or `both`.")
-    ] = "both",
+        str,
+        typer.Option(
+            help="`fixed`: the same members all the time; `moving`: members that come and go; `both` of these; "
+            "`service`: one configuration and no journals; or `all`."
+        ),
+    ] = "all",
     seed: Annotated[int, typer.Option(help="Decides the faults; the run itself is real and never the same.")] = 1,
     rate: Annotated[float, typer.Option(min=0.1, help="Broadcasts a second, of all members together.")] = 40,
+    pause: Annotated[float, typer.Option(min=0.05, help="Mean seconds between two faults.")] = PAUSE_SECONDS,
     durability: Annotated[str, typer.Option(help="Of the journals: every-message or interval.")] = "interval",
+    engine: Annotated[Engine, typer.Option(help="Of the audit; `local` needs no Java.")] = "spark",
     out: Annotated[Path, typer.Option(help="Where traces, journals, logs and the report go.")] = Path("build/chaos"),
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
 ) -> None:
-    """Kill, stop, reset and cut off members that work, have some join, leave and be evicted; then heal everything, and
-    let the audit decide.
+    """Kill, deploy, scrape, stop, reset and cut off members that work, have some join, leave and be evicted; then heal
+    everything, and let the audit decide.
 
     Exits with 0 if nothing is lost, repeated, out of order or not stable at last, and with 1 otherwise.
     """
-    parts: list[Part] = [part for part in WHAT if group in (part, "both")]
+    parts: list[Part] = [part for part in WHAT if group in (part, "all") or (group == "both" and part != "service")]
     if not parts:
-        raise typer.BadParameter(f"{group!r} is none of fixed, moving and both", param_hint="--group")
+        raise typer.BadParameter(f"{group!r} is none of fixed, moving, both, service and all", param_hint="--group")
     console = Console(width=None if sys.stdout.isatty() else PIPE_WIDTH, quiet=json)
     shutil.rmtree(out, ignore_errors=True)
     outcomes = []
     for part in parts:
-        setting = Setting(seconds / len(parts), seed, rate, out / part, HEAL_SECONDS, console)
+        setting = Setting(seconds / len(parts), seed, rate, out / part, HEAL_SECONDS, console, pause)
         setting.say(f"{members} {WHAT[part]}, for {setting.seconds:g} s, faults from seed {seed}; then they heal")
         try:
-            outcomes.append(_run_part(part, setting, members, durability))
+            outcomes.append(_run_part(part, setting, members, durability, engine))
         except (ChaosError, AuditError, OSError) as error:
             print(f"chaos: {error}", file=sys.stderr)
             raise typer.Exit(1) from None
@@ -107,12 +117,14 @@ def main() -> None:
     typer.run(run)
 
 
-def _run_part(part: Part, setting: Setting, members: int, durability: str) -> Outcome:
+def _run_part(part: Part, setting: Setting, members: int, durability: str, engine: Engine) -> Outcome:
     folder = setting.folder
     (folder / "trace").mkdir(parents=True)
-    run_group = run_fixed if part == "fixed" else run_moving
+    run_group = {"fixed": run_fixed, "moving": run_moving, "service": run_service}[part]
     report = asyncio.run(run_group(setting, members, durability))
-    result = run_audit([folder / "trace"], out=folder / "audit", progress=lambda step: setting.say(f"  {step}"))
+    result = run_audit(
+        [folder / "trace"], out=folder / "audit", engine=engine, progress=lambda step: setting.say(f"  {step}")
+    )
     write_report(result, folder / "audit" / "report.html")
     outcome = _outcome(part, result, report, setting)
     _show(outcome, result, folder, setting.console)

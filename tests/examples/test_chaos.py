@@ -34,7 +34,7 @@ def test_a_plan_follows_from_its_seed_and_is_over_in_time() -> None:
 
 
 def test_a_plan_for_members_that_come_and_go_has_faults_of_all_kinds() -> None:
-    faults = list(open_plan(300, 7))
+    faults = list(open_plan(300, 7, MOVING))
     assert Counter(fault.kind for fault in faults).keys() == set(MOVING)
     assert all(fault.begins + fault.lasts <= 300 and not fault.members for fault in faults)
 
@@ -43,7 +43,13 @@ def outcome_of(group: str, tmp_path: Path, least: int) -> dict[str, Any]:
     """Some seconds; `CAUSALCAST_CHAOS_SECONDS=600` for a long run."""
     seconds = os.environ.get("CAUSALCAST_CHAOS_SECONDS", str(least))
     done = subprocess.run(
-        [sys.executable, *f"-m chaos --group {group} --seconds {seconds} --seed 3 --json --out {tmp_path}".split()],
+        [
+            sys.executable,
+            "-m",
+            "chaos",
+            "--engine=local",
+            *f"--group {group} --seconds {seconds} --seed 3 --json --out {tmp_path}".split(),
+        ],
         cwd=ROOT,
         capture_output=True,
         text=True,
@@ -62,13 +68,25 @@ def outcome_of(group: str, tmp_path: Path, least: int) -> dict[str, Any]:
 def test_the_audit_passes_after_faults_of_every_kind(tmp_path: Path) -> None:
     outcome = outcome_of("fixed", tmp_path, 15)
     assert all(outcome["faults"].values())
-    assert outcome["members"] < outcome["lives"] <= outcome["members"] + outcome["faults"]["kill"]
+    assert (
+        outcome["members"]
+        < outcome["lives"]
+        <= outcome["members"] + outcome["faults"]["kill"] + outcome["faults"]["deploy"]
+    )
     assert outcome["deliveries"] == outcome["messages"] * (outcome["members"] - 1) > 0
 
 
 @pytest.mark.soak
 def test_the_audit_passes_when_members_join_leave_and_are_evicted_too(tmp_path: Path) -> None:
     outcome = outcome_of("moving", tmp_path, 8)
-    assert outcome["faults"].keys() == set(MOVING)
+    assert outcome["faults"].keys() >= set(MOVING)
     assert outcome["members"] > 5
+    assert outcome["deliveries"] > outcome["messages"] > 0
+
+
+@pytest.mark.soak
+def test_replicas_of_one_configuration_stay_one_group_without_an_operator(tmp_path: Path) -> None:
+    outcome = outcome_of("service", tmp_path, 10)
+    assert outcome["faults"]["crash"]
+    assert outcome["lives"] > outcome["members"]
     assert outcome["deliveries"] > outcome["messages"] > 0
