@@ -1,4 +1,4 @@
-"""Circles in large directed graphs, by arrays and without recursion."""
+"""Cycles in large directed graphs, by arrays and without recursion."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def order_of(nodes: int, before: Ints, after: Ints) -> tuple[list[int], list[int
     """Order a graph's nodes so that each edge, `before[i]` to `after[i]`, goes forward (Kahn).
 
     Returns the nodes that can be ordered, and the edges left over to the others: both empty parts of a graph
-    without circles are what a caller hopes for. Costs O(nodes + edges) steps.
+    without cycles are what a caller hopes for. Costs O(nodes + edges) steps.
     """
     starts, heads = rows_of(nodes, before, after)
     waiting = np.bincount(after, minlength=nodes).tolist()
@@ -42,11 +42,11 @@ def rows_of(nodes: int, before: Ints, after: Ints) -> tuple[Ints, Ints]:
     return starts, after[order]
 
 
-def circle(nodes: int, before: Ints, after: Ints) -> list[int]:
-    """Return the nodes of a short circle in the order of its edges, or nothing where there is none.
+def cycle(nodes: int, before: Ints, after: Ints) -> list[int]:
+    """Return the nodes of a short cycle in the order of its edges, or nothing where there is none.
 
-    Every node that no order can place follows another such node: going back from one to the next ends in a circle.
-    The shortest circle through a node of it is then found by breadth.
+    Every node that no order can place follows another such node: going back from one to the next ends in a cycle.
+    The shortest cycle through a node of it is then found by breadth.
     """
     _, left = order_of(nodes, before, after)
     if not left:

@@ -26,7 +26,7 @@ from causalcast.audit.findings.outputs import FINDINGS, write_outputs
 from causalcast.audit.intake import Intake, read_files, read_tables
 from causalcast.audit.logs.further import check_names, judge_further
 from causalcast.audit.reading import reader
-from causalcast.audit.reading.quarantine import BadRows, time_notes
+from causalcast.audit.reading.quarantine import BadRows, name_notes, time_notes
 from causalcast.audit.reading.sources import Inputs, find_inputs, refuse_changed
 from causalcast.audit.reading.storage import is_remote, output_folder
 from causalcast.audit.stages import judge
@@ -276,6 +276,7 @@ class _Audit:
             not_judged = dict.fromkeys(PROPERTIES, "no broadcasts, so the verdict is on the clocks and causes alone")
         not_judged = dict(sorted((not_judged | dict.fromkeys(self.unwanted, "not asked for")).items()))
         said = [*notes.not_judged_notes(not_judged), *notes.unread_notes(self.inputs.unread), *time_notes(intake.facts)]
+        said += name_notes(logged | set(judged.known.absent))
         said += [f"Findings of properties that were not asked for, and do not count: {dropped}."] if dropped else []
         return add_carried(replace(result, notes=(*result.notes, *said), not_judged=not_judged), carried)
 

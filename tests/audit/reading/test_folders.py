@@ -5,12 +5,14 @@ from __future__ import annotations
 import gzip
 import json
 import os
+import sys
 from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from causalcast.audit.errors import InputUnusable
 from causalcast.audit.live import follow, watcher
 from tests.audit.local import run_audit
 from tests.audit.reading.test_rows import parquet, read
@@ -62,6 +64,12 @@ def test_a_file_that_is_named_is_read_whatever_its_name(tmp_path: Path) -> None:
     write(tmp_path / "ab.jsonl", json_lines(PAIR))
 
     assert run_audit([tmp_path, write(tmp_path / "c.log", sheet(THIRD))]).counts == {"causal-order": 1}
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems allow no such name")
+def test_a_name_that_is_not_utf8_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(InputUnusable, match="rename the file"):
+        run_audit([write(tmp_path / "\udce9.jsonl", json_lines(PAIR))], out=tmp_path / "out")
 
 
 def test_the_output_of_an_earlier_audit_is_no_trace(tmp_path: Path) -> None:

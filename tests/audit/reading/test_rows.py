@@ -149,6 +149,13 @@ def test_events_that_were_sorted_above_the_header_are_no_title(tmp_path: Path) -
     assert (usable, len(bad)) == (0, len(PAIR))
 
 
+@pytest.mark.parametrize("spelling", ["B", " b", "b.", "\uff42"])
+def test_names_that_look_alike_are_pointed_out(spelling: str) -> None:
+    result = run_audit([*PAIR[:5], PAIR[5] | {"process": spelling}])
+
+    assert any(ascii(spelling) in note and "two processes" in note for note in result.notes)
+
+
 def test_tables_that_were_joined_keep_their_own_headers(tmp_path: Path) -> None:
     joined = "process,seq,event,origin,counter\na,2,deliver,b,1\norigin,seq,event,process,counter\nb,3,deliver,a,2\n"
 

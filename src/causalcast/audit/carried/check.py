@@ -34,7 +34,7 @@ import pyarrow.compute as pc
 
 from causalcast.audit.carried import stages
 from causalcast.audit.engine.base import Engine, Keep, Output, partition_of
-from causalcast.audit.graph import circle
+from causalcast.audit.graph import cycle
 from causalcast.audit.reading.storage import look_of, named_errors, open_file
 from causalcast.audit.result import AuditResult, Finding, ProcessSummary, Quarantined
 from causalcast.trace.importers.items import CLOCKS_FILE, MAX_TEXT, REJECTED_FILE, ClockedEvent
@@ -283,7 +283,7 @@ def _cycle(edges: list[tuple[str, str]], carried: Carried) -> None:
     after, before = (
         np.array([names.setdefault(edge[end], len(names)) for edge in edges], dtype=np.int64) for end in (0, 1)
     )
-    found = circle(len(names), before, after)
+    found = cycle(len(names), before, after)
     if not found:
         return
     known = list(names)

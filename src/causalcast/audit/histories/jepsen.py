@@ -70,7 +70,7 @@ def _parsed(text: mmap.mmap, *, edn: bool) -> Iterator[_Operation | Broken]:
             process = fields.get("process")
             name = None if process is None else process_name(process) or _text(process)
             yield _Operation(line, _word(fields.get("type")), name, _word(fields.get("f")), fields.get("value"))
-        except (ValueError, RecursionError) as error:
+        except (ValueError, msgspec.DecodeError, RecursionError) as error:
             yield Broken(line, "nested too deeply" if isinstance(error, RecursionError) else str(error))
 
 

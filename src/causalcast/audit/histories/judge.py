@@ -3,9 +3,9 @@
 Formally (after Biswas and Enea, and Terry and others): a guarantee holds when there is one total order of the writing
 transactions that extends happens-before (session order and reads-from) such that no read of a key returns a write
 older than one that the guarantee demands it not to miss. Demands become edges, demanded write before returned write;
-such an order exists exactly when happens-before and these edges have no circle. `guarantees` lists the demands.
+such an order exists exactly when happens-before and these edges have no cycle. `guarantees` lists the demands.
 
-Cost: clocks O(n k) for n transactions of k sessions, demands O(reads * sessions of the key * log), the circle
+Cost: clocks O(n k) for n transactions of k sessions, demands O(reads * sessions of the key * log), the cycle
 O(n + edges). From `SPARK_ROWS` reads and writes on Spark computes the demands, key by key in parallel.
 """
 
@@ -22,7 +22,7 @@ import pyarrow as pa
 
 from causalcast.audit.engine.depot import store
 from causalcast.audit.engine.session import spark_session
-from causalcast.audit.graph import circle
+from causalcast.audit.graph import cycle
 from causalcast.audit.histories.guarantees import CC, DEMANDS_SCHEMA, GUARANTEES, MW, ROWS, demand_batches, demands
 from causalcast.audit.histories.lists import list_orders
 from causalcast.audit.histories.longfork import long_forks
@@ -214,7 +214,7 @@ class _Judge:
         self._direct(guarantee[direct], read[direct], needed[direct], returned[direct])
         for number, name in enumerate(GUARANTEES):
             chosen = edges & (guarantee == number)
-            self._circle(name, needed[chosen], returned[chosen], read[chosen], orders)
+            self._cycle(name, needed[chosen], returned[chosen], read[chosen], orders)
 
     def _unmet(self, past: Past) -> pa.Table:
         table = self._rows()
@@ -284,13 +284,13 @@ class _Judge:
                 kind, text = self.words.missed(int(read[at]), int(needed[at]), int(returned[at]))
                 self._add(name, kind, int(read[at]), text, count=False)
 
-    def _circle(self, name: str, needed: Ints, returned: Ints, read: Ints, orders: tuple[Ints, Ints]) -> None:
+    def _cycle(self, name: str, needed: Ints, returned: Ints, read: Ints, orders: tuple[Ints, Ints]) -> None:
         resolved = self.resolved
         if needed.size == 0 and (orders[0].size == 0 or name != GUARANTEES[CC]):
             return
         before = np.concatenate((resolved.before, needed, orders[0]))
         after = np.concatenate((resolved.after, returned, orders[1]))
-        nodes = circle(self.history.transactions, before, after)
+        nodes = cycle(self.history.transactions, before, after)
         if not nodes:
             return
         self.violated[name] += 1

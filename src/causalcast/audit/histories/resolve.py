@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.graph import circle, order_of
+from causalcast.audit.graph import cycle, order_of
 from causalcast.audit.histories.history import FAILED, MAYBE, History, column
 
 if TYPE_CHECKING:
@@ -131,7 +131,7 @@ def resolve(history: History, *, choose: bool = False) -> Resolved:
 
 
 def past_of(resolved: Resolved) -> Past | list[int]:
-    """Return the clocks, or a circle of transactions where happens-before goes round.
+    """Return the clocks, or a cycle of transactions where happens-before goes round.
 
     Raises:
         InputUnusable: they would not fit, see `MAX_CELLS`.
@@ -144,7 +144,7 @@ def past_of(resolved: Resolved) -> Past | list[int]:
         )
     order, left = order_of(number, resolved.before, resolved.after)
     if left:
-        return circle(number, resolved.before, resolved.after)
+        return cycle(number, resolved.before, resolved.after)
     happened = np.zeros((number, resolved.chains), dtype=np.int32)
     observed = np.zeros((number, resolved.chains), dtype=np.int32)
     causes: list[list[int]] = [[] for _ in range(number)]

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 MAX_VALUE: Final = 60
 MAX_WALK: Final = 20
-"""Transactions of a circle that are shown."""
+"""Transactions of a cycle that are shown."""
 
 
 class Words:
@@ -95,7 +95,7 @@ class Words:
         return "each of two reads saw a write that the other did not", tuple(text for part in reads for text in part)
 
     def walk(self, nodes: list[int], why: dict[tuple[int, int], int] | None = None) -> tuple[str, ...]:
-        """Describe a circle of transactions, edge by edge."""
+        """Describe a cycle of transactions, edge by edge."""
         observed = set(
             zip(self.resolved.observed_before.tolist(), self.resolved.observed_after.tolist(), strict=True)
             if len(nodes) < 10_000

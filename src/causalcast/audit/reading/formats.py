@@ -82,6 +82,8 @@ def sniff(path: str, look: Look) -> Sniffed:
     Raises:
         InputUnusable: the file cannot be read.
     """
+    if path != path.encode(errors="replace").decode():
+        raise InputUnusable(f"{path!a}: the name is not UTF-8, so no result could hold it: rename the file")
     with named_errors(path), open_file(path) as opened:
         raw = opened.read(HEAD)
     compression, utf8 = compression_of(raw), encoding_of(raw) == UTF8

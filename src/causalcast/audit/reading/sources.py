@@ -192,7 +192,9 @@ def _left_out(entry: Entry, name: str) -> Unread:
     if _BACKUP.fullmatch(name):
         return _unread(path, "by its name it is a backup")
     if alike and (name.startswith(".") or name.endswith((".tmp", ".part"))):
-        return Unread(path, f"{path} is not whole yet, by its name: what it holds was not judged", suspect=True)
+        return Unread(
+            path, f"{_printable(path)} is not whole yet, by its name: what it holds was not judged", suspect=True
+        )
     try:
         sniffed = None if entry.look is None else sniff(path, entry.look)
     except InputUnusable:
@@ -205,7 +207,11 @@ def _left_out(entry: Entry, name: str) -> Unread:
 
 
 def _unread(path: str, why: str, *, suspect: bool = False) -> Unread:
-    return Unread(path, f"{path.encode(errors='replace').decode()} was not read: {why}", suspect)
+    return Unread(path, f"{_printable(path)} was not read: {why}", suspect)
+
+
+def _printable(path: str) -> str:
+    return path.encode(errors="replace").decode()
 
 
 def _each(function: Callable[[_In], _Out], items: Sequence[_In], *, remote: bool) -> list[_Out]:

@@ -151,7 +151,7 @@ class _Spans:
         for number, raw in enumerate((raw for scope in scopes for raw in scope.spans or ()), start=1):
             try:
                 yield from self._add(msgspec.json.decode(raw, type=_Span), process, path, line)
-            except (ValueError, RecursionError) as error:
+            except (ValueError, msgspec.DecodeError, RecursionError) as error:
                 yield rejected(path, line, f"span {number} of {process}: {error}", bytes(raw))
 
     def _add(self, span: _Span, process: str, path: Path, line: int) -> Iterator[ClockedEvent]:

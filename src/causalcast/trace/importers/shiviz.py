@@ -232,7 +232,7 @@ class _Log:
             if not host:
                 raise ValueError("the group host is empty")
             clock = _clock(groups["clock"] or b"")
-        except (ValueError, RecursionError) as error:
+        except (ValueError, msgspec.DecodeError, RecursionError) as error:
             reason = "the clock is nested" if isinstance(error, RecursionError) else _told(error)
             yield rejected(self.path, line, reason, match[0])
             return
@@ -328,7 +328,7 @@ def _expression(path: Path, text: str, needed: tuple[str, ...]) -> re.Pattern[by
     return compiled
 
 
-def _told(error: ValueError) -> str:
+def _told(error: Exception) -> str:
     if isinstance(error, UnicodeDecodeError):
         return "not UTF-8"
     return f"the clock is no JSON: {error}" if isinstance(error, msgspec.DecodeError) else str(error)

@@ -97,7 +97,7 @@ def _rows(path: Path, file: IO[bytes], names: TlaFields) -> Iterator[_Row | Reje
         number, text = line
         try:
             value = msgspec.json.decode(text)
-        except (ValueError, RecursionError) as error:
+        except (ValueError, msgspec.DecodeError, RecursionError) as error:
             yield rejected(path, number, _told(error), text)
             continue
         for row in value if isinstance(value, list) and value else [value]:
