@@ -45,6 +45,7 @@ nav:
       - The trace: trace.md
       - The audit: audit.md
       - Watching: watch.md
+      - Files and storage: inputs.md
       - Traces of other systems: importers.md
       - Client histories: histories.md
       - The laboratory: lab.md
