@@ -211,12 +211,80 @@ def test_who_does_not_fit_is_refused_with_the_reason(name: str, options: dict[st
     run(main())
 
 
-def test_a_name_that_has_left_is_not_taken_again() -> None:
+def test_a_name_that_has_left_comes_back_as_a_new_identity_with_its_certificate(tmp_path: Path) -> None:
+    files = Files(tmp_path)
+
     async def main() -> None:
-        async with overlay("ab") as (a, b):
+        async with overlay("a", tls=files.tls("a")) as (a,):
+            options: dict[str, Any] = {"join": a.group.address, "stack": "cptcast", "tls": files.tls("b")}
+            for life in range(1, 4):
+                async with causalcast.open("b", listen="127.0.0.1:0", **options) as b:
+                    assert list(b.members) == [b.identity]
+                    await b.broadcast(b"x")
+                    await a.until_delivered(life)
+            origins = {event.message.tag.origin for event in a.delivered}
+            assert list(map(causalcast.member_name, origins)) == ["b"] * 3
+
+    run(main())
+
+
+def test_more_joiners_than_a_contact_takes_at_once_all_get_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("causalcast.runtime.endpoint.STRANGERS", 2)
+
+    async def main() -> None:
+        async with overlay("a", stack="pc") as (a,):
+            groups = [
+                causalcast.open(name, listen="127.0.0.1:0", join=a.group.address, stack="pc") for name in "bcdefghi"
+            ]
+            await asyncio.gather(*(group.__aenter__() for group in groups))
+            assert {group.status().phase for group in groups} == {"member"}
+            await asyncio.gather(*(group.close() for group in groups))
+
+    run(main())
+
+
+def test_a_broadcast_is_in_the_trace_before_it_leaves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("causalcast.runtime.group.TRACE_FLUSH_S", 1_000)
+
+    async def main() -> None:
+        async with overlay("ab", trace=tmp_path) as (a, b):
+            await a.group.broadcast(b"x")
+            await b.until_delivered(1)
+            assert "broadcast" in [row.event for row in read_jsonl(tmp_path / "a.jsonl")]
+
+    run(main())
+
+
+def test_one_whose_tables_are_never_empty_still_leaves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SessionHost, "_owes", lambda _: True)
+
+    async def main() -> None:
+        async with overlay("ab", trace=tmp_path) as (a, b):
+            await b.group.broadcast(b"last")
             await b.group.close()
-            with pytest.raises(JoinError, match="the name 'b' is or was"):
-                await causalcast.open("b", listen=":0", join=a.group.address, stack="cptcast").__aenter__()
+            await a.until_delivered(1)
+            assert list(read_jsonl(tmp_path / "b.jsonl"))[-1].event == "leave"
+
+    run(main())
+
+
+def test_a_stuck_neighbour_holds_nobody_up_and_catches_up(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("causalcast.runtime.session.SESSION_ROOM", 1 << 18)
+    monkeypatch.setattr("causalcast.runtime.sessions.LAG_S", 0.2)
+    monkeypatch.setattr("causalcast.runtime.base_host.QUEUED_EVENTS", 20)
+
+    async def main() -> None:
+        async with overlay("ab", stack="flood") as (a, b):
+            async with causalcast.open("c", listen="127.0.0.1:0", join=a.group.address, stack="flood") as c:
+                for _ in range(400):
+                    await a.group.broadcast(bytes(1 << 16))
+                await b.until_delivered(400)
+                assert "a: c does not keep up" in caplog.text
+                late = Application(c)
+                await late.until_delivered(400)
+            await late.finished()
 
     run(main())
 
@@ -273,7 +341,7 @@ def test_garbage_to_the_port_harms_nothing(garbage: bytes, caplog: pytest.LogCap
 
 def stranger(name: str, group: Group) -> bytes:
     """The hello of somebody who speaks the protocol by hand."""
-    me = group._me
+    me = group._launch.me
     return hello_frame(
         Hello(me.group, name, "", me.roster, me.stack, me.frame_limit, 99, 0, 1, 0, host="127.0.0.1", port=1)
     )

@@ -183,6 +183,9 @@ class Node:
     def links_changed(self) -> None:
         """Asked for when it matters."""
 
+    def may_write(self) -> bool:
+        return True
+
     def may_read(self) -> bool:
         return self.reads
 

@@ -14,7 +14,7 @@ import msgspec
 from causalcast.model import ProcessId
 from causalcast.runtime.connection import Connection, L
 from causalcast.runtime.dialling import connect, resolve
-from causalcast.runtime.frames import REFUSED, LinkError
+from causalcast.runtime.frames import EARLY, REFUSED, LinkError
 from causalcast.runtime.limits import BOOK_ENTRIES, HANDSHAKE_S, HEARTBEAT_S, READ_CHUNK, SILENCE_S, STRANGERS
 from causalcast.runtime.tls import Credentials, handshake_failure
 
@@ -170,7 +170,8 @@ class Endpoint(Generic[L]):
         if self._closed:
             connection.drop(LinkError(f"{self._name} has closed its group"))
         elif len(self._strangers) > STRANGERS:
-            next(iter(self._strangers)).end(LinkError("too many connections that do not say who they are", REFUSED))
+            # No refusal: it may be one of many members that start at once, and those try again.
+            next(iter(self._strangers)).end(LinkError("too many connections that do not say who they are", EARLY))
 
     def unanswered(self, reason: str) -> LinkError:
         """See `Owner`."""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from typing import TYPE_CHECKING
 
 from causalcast.model import CausalcastError
-from causalcast.runtime.frames import REFUSED, LinkError, PeerClosedError
+from causalcast.runtime.frames import OUTDATED, REFUSED, LinkError, PeerClosedError
 from causalcast.runtime.limits import JOIN_S, REDIAL_FIRST_S, REDIAL_MOST_S
 
 if TYPE_CHECKING:
@@ -18,6 +19,10 @@ if TYPE_CHECKING:
 
 class JoinError(CausalcastError, ConnectionError):
     """The group could not be joined: says through whom it was tried, and why it failed."""
+
+
+class NameUsedError(JoinError):
+    """The contact knew an earlier member of this name: a new identity gets in."""
 
 
 async def join_through(
@@ -67,8 +72,10 @@ async def _first_to_answer(
             try:
                 return await introduce(contact)
             except LinkError as error:
+                if error.code == OUTDATED:
+                    raise NameUsedError(error.reason) from None
                 reasons[contact] = error
         if all(isinstance(error, PeerClosedError) and error.code == REFUSED for error in reasons.values()):
             raise reasons[contacts[0]]
-        await asyncio.sleep(wait)
+        await asyncio.sleep(wait * random.uniform(0.5, 1.5))
         wait = min(2 * wait, REDIAL_MOST_S)

@@ -16,8 +16,9 @@ from causalcast.runtime.address import Address
 from causalcast.runtime.dynamic_host import DynamicHost
 from causalcast.runtime.entrance import ContactLostError
 from causalcast.runtime.host import Host
-from causalcast.runtime.identity import new_incarnation
+from causalcast.runtime.identity import new_identity, new_incarnation
 from causalcast.runtime.inputs import Inherited, Redelivers
+from causalcast.runtime.joining import NameUsedError
 from causalcast.runtime.journal import DURABILITIES, Journal, JournalError, Owner, owner_of
 from causalcast.runtime.journaled_host import JournaledHost
 from causalcast.runtime.limits import JOIN_ATTEMPTS
@@ -130,6 +131,11 @@ class Launch:
                     host.perform(Redelivers(self.dynamics.redeliver))
             try:
                 await host.start()
+            except NameUsedError:
+                identity = new_identity(self.owner.name)
+                if self.me.name != self.owner.name or not is_name(identity):
+                    raise
+                self.me, self.roster = replace(self.me, name=identity), Roster((identity,), group=self.me.group)
             except ContactLostError as error:
                 if attempts == JOIN_ATTEMPTS:
                     raise

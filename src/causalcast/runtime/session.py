@@ -68,6 +68,7 @@ class Session:
         "attempt",
         "ended",
         "entries",
+        "fills",
         "full",
         "held",
         "hello",
@@ -108,6 +109,8 @@ class Session:
         self.unsent_bytes = 0
         self.full = False
         """So much is unsent that `broadcast` waits."""
+        self.fills = 0
+        """How often it has become full."""
         self._me = me
         self._check = check
         self._relieved = relieved
@@ -213,8 +216,9 @@ class Session:
         """Send a data frame, whose number is 0."""
         self._unsent.append(frame)
         self.unsent_bytes += len(frame)
-        if self.unsent_bytes >= SESSION_ROOM:
+        if self.unsent_bytes >= SESSION_ROOM and not self.full:
             self.full = True
+            self.fills += 1
 
     def untold(self, names: Sequence[ProcessId]) -> list[ProcessId]:
         """Those of `names` of which the peer was told nothing on this session."""

@@ -8,6 +8,7 @@ broadcast waits.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -35,7 +36,12 @@ if TYPE_CHECKING:
     from causalcast.runtime.tls import Tls
 
 OWED: Final = ("waiting", "buffered")
-"""Tables of a process with messages that only it may have: it does not leave before they are empty."""
+"""Tables of a process with messages that only it may have."""
+
+HANDOVER_S: Final = 1.0
+"""How long a member that leaves waits for them to be empty, which under traffic they never are. For its own last
+message it waits longer.
+"""
 
 
 class SessionHost(BaseHost):
@@ -53,6 +59,10 @@ class SessionHost(BaseHost):
         self._decode = stack.decoder().decode
         self._joined: asyncio.Future[None] | None = None
         """Done once this process, which joins, is a member."""
+        self._spoke = False
+        """A message was broadcast since the trace was last flushed."""
+        self._own = self._own_sent = 0
+        """Counters of its latest message, and of the latest that a neighbour was sent."""
         self._member = True
         self._retired = False
         self._process: Process = stack.process(self, Roster((me.name,), group=me.group))
@@ -102,6 +112,7 @@ class SessionHost(BaseHost):
         """Broadcast now."""
         self.encoded_bytes = 0
         tag = self._process.broadcast(payload, topic)
+        self._spoke, self._own = True, tag.counter
         if self.queue:
             self._wake_application()
         return tag
@@ -124,7 +135,11 @@ class SessionHost(BaseHost):
     async def finish(self) -> None:
         """Leave the group, and wait until the others have read all that was sent."""
         if self._member and not self._retired:
-            while any(self._process.tables().get(table) for table in OWED):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(HANDOVER_S):
+                    while self._owes():
+                        await self.change()
+            while self._own_sent < self._own and self._owes():
                 await self.change()
             self._member = False
             self._process.leave()
@@ -132,6 +147,9 @@ class SessionHost(BaseHost):
         self._sessions.part()
         while not self._sessions.quiet:
             await self.change()
+
+    def _owes(self) -> bool:
+        return any(map(self._process.tables().get, OWED))
 
     def first_event(self) -> MembershipChanged | None:
         """That this process has joined, taken off the queue: its application knows."""
@@ -158,6 +176,8 @@ class SessionHost(BaseHost):
         body = self._encode(message)
         if isinstance(message, BroadcastMessage):
             self.encoded_bytes = len(body)
+            if destinations and message.origin == self.name:
+                self._own_sent = max(self._own_sent, getattr(message, "counter", 0))
         names = names_in(message)
         frame = data_frame(0, body)
         for destination in destinations:
@@ -206,6 +226,13 @@ class SessionHost(BaseHost):
 
     def links_changed(self) -> None:
         self._settle()
+
+    def may_write(self) -> bool:
+        # What others learn from this process must be in its trace, also when it is killed.
+        if self._spoke:
+            self._spoke = False
+            self.rows()
+        return True
 
     def may_read(self) -> bool:
         return not self._choked

@@ -10,12 +10,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from causalcast.model import InvalidNameError, Roster
 from causalcast.runtime.book import Book
 from causalcast.runtime.endpoint import Endpoint, LinkState
-from causalcast.runtime.frames import CROSSED, EARLY, LEAVING, REFUSED, LinkError, PeerClosedError
+from causalcast.runtime.frames import CROSSED, EARLY, LEAVING, OUTDATED, REFUSED, LinkError, PeerClosedError
 from causalcast.runtime.limits import (
     CONNECT_TRIES,
     HEARTBEAT_S,
@@ -39,6 +39,9 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("causalcast")
 
+LAG_S: Final = 3.0
+"""How long broadcasts wait for one neighbour while another keeps up."""
+
 
 class SessionOwner(Protocol):
     """Who takes what the sessions bring."""
@@ -51,6 +54,9 @@ class SessionOwner(Protocol):
 
     def links_changed(self) -> None:
         """A session has ended, or one that was full has room again."""
+
+    def may_write(self) -> bool:
+        """Whether anything may leave now: what led to it is written down."""
 
     def may_read(self) -> bool:
         """Whether anything may be read now."""
@@ -87,6 +93,8 @@ class Sessions(Endpoint[Session]):
         """Why nobody is let in now."""
         self.full: set[Session] = set()
         """Sessions with so much to write that `broadcast` waits."""
+        self._lagging: set[Session] = set()
+        """Full sessions that are not waited for; they catch up, or are cut at `SESSION_BYTES`."""
         self._host = host
         self._me = me
         self._has_twin = False
@@ -174,7 +182,9 @@ class Sessions(Endpoint[Session]):
             session.tell(self.book.entries(unknown))
         session.push(frame)
         if session.full:
-            self.full.add(session)
+            if session not in self.full and session not in self._lagging:
+                self.full.add(session)
+                self._watch(session)
             if session.unsent_bytes > SESSION_BYTES:
                 asyncio.get_running_loop().call_soon(self._cut, session)
 
@@ -249,6 +259,9 @@ class Sessions(Endpoint[Session]):
             session.lost()
             greeting.set_result(error)
 
+    def may_write(self) -> bool:
+        return self._host.may_write()
+
     def _may_read(self, link: Session) -> bool:
         return link.parting or self._host.may_read()
 
@@ -276,7 +289,13 @@ class Sessions(Endpoint[Session]):
             raise LinkError(
                 f"the frame limit is {hello.frame_limit} at {name} and {me.frame_limit} at {me.name}", REFUSED
             )
-        self.book.meet(name, hello.incarnation)
+        try:
+            self.book.meet(name, hello.incarnation)
+        except LinkError as error:
+            if hello.addressee or any(each.peer == name and each.connected for each in self._connections):
+                raise
+            # A joiner, whose namesake is not connected here: a restart.
+            raise LinkError(error.reason, OUTDATED) from None
 
     def _met(self, session: Session, connection: Connection[Session]) -> None:
         """The hello of the peer has come: it says where it listens."""
@@ -396,6 +415,29 @@ class Sessions(Endpoint[Session]):
         if connection is not None:
             connection.drop(LinkError("it is not wanted any more"))
         self.full.discard(session)
+        self._lagging.discard(session)
+
+    def _watch(self, session: Session) -> None:
+        """Stop waiting for a full session that alone holds broadcasts up; if all are slow, the sender is too fast."""
+        fills = session.fills
+        others = {each: each.fills for each in self._connections if not each.full and not each.once}
+
+        def look() -> None:
+            if self._closed or session not in self.full or session.fills != fills:
+                return
+            if not any(
+                each in self._connections and each.connected and each.fills == then for each, then in others.items()
+            ):
+                self._watch(session)
+                return
+            logger.warning(
+                "%s: %s does not keep up, and is not waited for (group %s)", self._name, session.peer, self._group
+            )
+            self.full.remove(session)
+            self._lagging.add(session)
+            self._host.links_changed()
+
+        asyncio.get_running_loop().call_later(LAG_S, look)
 
     def _cut(self, session: Session) -> None:
         error = LinkError(f"{session.peer} does not read: {SESSION_BYTES:,} bytes wait for it")
@@ -408,11 +450,13 @@ class Sessions(Endpoint[Session]):
 
     def _relieved(self, session: Session) -> None:
         self.full.discard(session)
+        self._lagging.discard(session)
         self._host.links_changed()
 
     def _over(self, session: Session, error: LinkError) -> None:
         """A session has ended, or did not come about."""
         self.full.discard(session)
+        self._lagging.discard(session)
         self._parting_ticks.pop(session, None)
         peer = self._peers.get(session.peer)
         if peer is not None:
