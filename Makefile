@@ -3,7 +3,7 @@
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo demo-gossip demo-pubsub chaos fuzz test test-oldest pins lint bench bench-audit docs java browser clean
+.PHONY: help demo demo-gossip demo-pubsub demo-store conformance chaos fuzz test test-oldest pins lint bench bench-audit docs java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -20,15 +20,24 @@ demo-gossip: $(VENV)/.has-audit $(VENV)/.has-java ## Forty processes that know o
 demo-pubsub: $(VENV)/.has-audit $(VENV)/.has-java ## Sixteen processes, topics whose subscribers come and go, and the audit on Spark
 	@$(BIN)/python -m demo.pubsub
 
+demo-store: $(VENV)/.has-clients ## Celery, a rate limiter and sessions on three sites of the store, one cut off and killed
+	@$(BIN)/python -m demo.store
+
+conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis ## The store under real clients and the suites of Redis and redis-py (Debian 12, tclsh)
+	$(BIN)/pytest conformance
+	$(BIN)/python -m conformance.redis_suite
+	$(BIN)/python -m conformance.redis_py
+
 SECONDS := 600
-chaos: $(VENV)/.has-audit $(VENV)/.has-java ## Members killed, stopped, cut off, joining, leaving, evicted for SECONDS=600, and the audit on Spark
+chaos: $(VENV)/.has-store $(VENV)/.has-audit $(VENV)/.has-java ## Members killed, stopped, cut off, joining, leaving, evicted for SECONDS=600, and the audit on Spark
 	@$(BIN)/python -m chaos --seconds $(SECONDS)
 	@$(BIN)/python -m chaos.replicas --seconds $$(( ($(SECONDS) + 2) / 3 ))
+	@$(BIN)/python -m chaos.store --seconds $$(( ($(SECONDS) + 2) / 3 ))
 
 fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network, SECONDS=60 for each of four targets
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 
-test: lint test-oldest $(VENV)/.has-browser ## Lint, types, import contracts and all tests
+test: lint test-oldest $(VENV)/.has-browser $(VENV)/.has-redis ## Lint, types, import contracts and all tests
 	$(BIN)/pytest -n 2 --dist worksteal --durations=20
 
 # A few tests for each library that users install.
@@ -46,7 +55,7 @@ lint: $(VENV)/.has-dev $(VENV)/.has-java ## Lint, formatting, types and import c
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo --no-cache
 
-bench: $(VENV)/.has-dev $(VENV)/.has-java ## The benchmarks; figures are printed and kept in build/bench/
+bench: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-redis ## The benchmarks; figures are printed and kept in build/bench/
 	@for bench in $(basename $(notdir $(wildcard benchmarks/bench_*.py))); do echo "== $$bench"; $(BIN)/python -m benchmarks.$$bench || exit 1; done
 
 SIZES := 1000000,10000000
@@ -88,4 +97,16 @@ $(VENV)/.has-java: $(VENV)/.has-audit
 
 $(VENV)/.has-browser: $(VENV)/.has-dev
 	@$(BIN)/python scripts/browser.py
+	@touch $@
+
+$(VENV)/.has-store: $(VENV)/.has-python pyproject.toml constraints.txt
+	@$(BIN)/python scripts/install.py store,speed
+	@touch $@
+
+$(VENV)/.has-clients: $(VENV)/.has-store conformance/requirements.txt
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt -r conformance/requirements.txt
+	@touch $@
+
+$(VENV)/.has-redis: $(VENV)/.has-python
+	@$(BIN)/python scripts/redis_server.py
 	@touch $@

@@ -31,6 +31,8 @@ nav:
       - Python interface: api.md
       - Replicated data types: datatypes.md
       - "Data types: reference": datatypes-api.md
+      - A Redis at several sites: store.md
+      - Running the store: store-operation.md
       - Your own protocol: tutorial.md
       - Layers of your own: layers.md
       - From a protocol to a figure: paper.md

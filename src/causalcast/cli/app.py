@@ -23,6 +23,7 @@ from causalcast.cli.node import node
 from causalcast.cli.simulate import simulate
 from causalcast.cli.stacks import stacks
 from causalcast.cli.status import members, status
+from causalcast.cli.store import store
 from causalcast.cli.watch import watch
 from causalcast.extras import MissingExtraError
 from causalcast.model import CausalcastError
@@ -47,6 +48,7 @@ app = typer.Typer(
     rich_markup_mode="markdown",
 )
 app.command()(node)
+app.command()(store)
 app.command()(status)
 app.command()(members)
 app.command()(found)

@@ -1,0 +1,104 @@
+"""The store beside `redis-server`: CPU for a request, and memory, restart and join with many keys."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import itertools
+import statistics
+import subprocess
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from benchmarks.report import Case, write
+from chaos.store_sites import Cluster, connect, redis_server
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+ROUNDS = 3
+VALUE_BYTES = 100
+REQUESTS = {1: 20_000, 16: 100_000}
+"""By the depth of the pipeline."""
+
+
+def cpu(port: int) -> float:
+    used = connect(port).info("cpu")
+    return float(used["used_cpu_sys"] + used["used_cpu_user"])
+
+
+def cost(ports: list[int], test: str, depth: int) -> list[float]:
+    """Microseconds of CPU at each server for a request to the first."""
+    before = list(map(cpu, ports))
+    line = f"redis-benchmark -q -c 20 -r 10000 -d {VALUE_BYTES} -p {ports[0]} -t {test} -P {depth} -n {REQUESTS[depth]}"
+    subprocess.run(line.split(), check=True, stdout=subprocess.DEVNULL)
+    connect(ports[0]).wait(len(ports) - 1, 0)
+    return [(cpu(port) - then) / REQUESTS[depth] * 1e6 for port, then in zip(ports, before, strict=True)]
+
+
+def requests(tests: list[str]) -> Iterator[Case]:
+    with contextlib.ExitStack() as stack:
+        servers = [[stack.enter_context(redis_server())]]
+        for durability in ("none", "interval"):
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            cluster = stack.enter_context(Cluster(folder, f"--durability={durability}", direct=True))
+            servers.append([cluster.add(name).port for name in ("paris", "tokyo", "lima")])
+        for test, depth in itertools.product(tests, REQUESTS):
+            rounds = [[each for ports in servers for each in cost(ports, test, depth)] for _ in range(ROUNDS)]
+            theirs, ours, remote, _, journaled, *_ = map(statistics.median, zip(*rounds, strict=True))
+            figures = {"redis_us": theirs, "store_us": ours, "speed_of_redis": theirs / ours}
+            figures |= {"other_site_us": remote, "interval_over_none": journaled / ours}
+            yield Case(f"{test.upper()}, pipeline {depth}, 3 sites", figures)
+
+
+def filled(port: int, keys: int) -> float:
+    """Resident megabytes of a server once it holds `keys` strings."""
+    client = connect(port)
+    for start in range(0, keys, 1000):
+        client.mset({f"key:{number:012}": b"x" * VALUE_BYTES for number in range(start, start + 1000)})
+    return float(client.info("memory")["used_memory_rss"] / 1e6)
+
+
+def many_keys(keys: int) -> Case:
+    with redis_server() as port:
+        figures = {"redis_MB": filled(port, keys)}
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        Cluster(Path(folder), "--durability=interval", direct=True) as cluster,
+    ):
+        site = cluster.add("paris")
+        figures["store_MB"] = filled(site.port, keys)
+        figures["memory_over_redis"] = figures["store_MB"] / figures["redis_MB"]
+        site.kill()
+        began = time.monotonic()
+        site.start()
+        figures |= {"restart_s": time.monotonic() - began, "restart_cpu_s": cpu(site.port)}
+        assert site.client.dbsize() == keys
+        pause = 0.0
+        with ThreadPoolExecutor() as pool:
+            joiner = pool.submit(cluster.add, "tokyo")
+            while not joiner.done():
+                began = time.monotonic()
+                site.client.set("probe", 1)
+                pause = max(pause, time.monotonic() - began)
+                time.sleep(0.002)
+        assert joiner.result().client.dbsize() == keys + 1
+    return Case(f"{keys:,} strings", figures | {"longest_pause_in_join_ms": pause * 1000})
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--tests", nargs="*", default=["set", "get", "incr"], help="of redis-benchmark")
+    parser.add_argument("--keys", type=int, default=1_000_000, help="a multiple of 1000")
+    options = parser.parse_args()
+    if options.tests:
+        write("store", list(requests(options.tests)))
+    if options.keys:
+        write("store_keys", [many_keys(options.keys)])
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,179 @@
+"""Real sites and a real Redis on loopback, for the store's tests, demo, chaos run and benchmark."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import secrets
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from typing import TYPE_CHECKING, Any, Final, Self
+
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from chaos.proxy import Network
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine, Iterator, Sequence
+    from pathlib import Path
+
+PATIENCE_S: Final = 90.0
+_SKEWED: Final = (
+    "import sys, time\n"
+    "ahead, real = int(sys.argv.pop(1)), time.time_ns; time.time_ns = lambda: real() + ahead * 10**9\n"
+    "from causalcast.cli import main; main()"
+)
+_given_ports: set[int] = set()
+
+
+def free_port() -> int:
+    """A free port below those that the kernel hands out, so that it stays free while its site is down."""
+    while True:
+        port = 12_000 + secrets.randbelow(20_000)
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            if port not in _given_ports:
+                _given_ports.add(port)
+                return port
+
+
+def connect(port: int, **options: Any) -> Any:
+    """A client that repeats nothing, so that each acknowledged write has run once."""
+    return redis.Redis("127.0.0.1", port, **{"retry": Retry(NoBackoff(), 0), "socket_timeout": PATIENCE_S, **options})
+
+
+def until(holds: Callable[[], object], what: str = "a condition", seconds: float = PATIENCE_S) -> None:
+    """Wait for something that servers may not answer yet. Raises `TimeoutError`."""
+    limit = time.monotonic() + seconds
+    while time.monotonic() < limit:
+        with contextlib.suppress(redis.ConnectionError):
+            if holds():
+                return
+        time.sleep(0.03)
+    raise TimeoutError(f"waited {seconds:g} s for {what}")
+
+
+@contextlib.contextmanager
+def redis_server() -> Iterator[int]:
+    """A `redis-server` without persistence; gives its port."""
+    port = free_port()
+    line = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        subprocess.Popen(line, cwd=folder, stdout=subprocess.DEVNULL, env=os.environ | {"LC_ALL": "C"}) as process,
+    ):
+        try:
+            until(connect(port).ping, "redis-server")
+            yield port
+        finally:
+            process.kill()
+
+
+class SiteProcess:
+    """One `causalcast store`, which can be killed and started again."""
+
+    def __init__(self, name: str, folder: Path, options: Sequence[str], clock_ahead_s: int = 0) -> None:
+        self.name, self.port, self.listen = name, free_port(), free_port()
+        self.folder, self.log = folder, folder / f"{name}.log"
+        self.client = connect(self.port)
+        self.url = f"redis://127.0.0.1:{self.port}"
+        self.address = f"127.0.0.1:{self.listen}"
+        self.line = [sys.executable, "-c", _SKEWED, str(clock_ahead_s), "store", name, "--port", str(self.port)]
+        self.line += ["--listen", self.address, *options]
+
+    def start(self) -> None:
+        """Start the process, and wait until it serves clients."""
+        with self.log.open("ab") as log:
+            before = log.tell()
+            self.process = subprocess.Popen(self.line, stderr=log, cwd=self.folder)
+        try:
+            until(lambda: b"is ready" in self.log.read_bytes()[before:] or self.process.poll() is not None, self.name)
+        except BaseException:
+            self.kill()
+            raise
+        if self.process.poll() is not None:
+            raise RuntimeError(f"{self.name} ended with status {self.process.returncode}: {self.log.read_text()}")
+
+    def kill(self) -> None:
+        """End the process by SIGKILL."""
+        self.process.kill()
+        self.process.wait()
+        self.client.connection_pool.disconnect()
+
+    def causal(self, *words: Any) -> Any:
+        """The reply to a subcommand of CAUSAL."""
+        return self.client.execute_command("CAUSAL", *words)
+
+
+class Cluster:
+    """Sites with journals in `folder`. Unless `direct`, their links pass a proxy that can cut them."""
+
+    def __init__(self, folder: Path, *options: str, direct: bool = False) -> None:
+        self.sites: list[SiteProcess] = []
+        self._folder, self._options, self.direct = folder, options, direct
+        self._network = Network()
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
+
+    def __enter__(self) -> Self:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        async def close() -> None:
+            await self._network.__aexit__()
+            if tasks := asyncio.all_tasks() - {asyncio.current_task()}:
+                await asyncio.wait(tasks, timeout=1)
+
+        for site in self.sites:
+            site.kill()
+        self._run(close())
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
+
+    def _run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
+
+    def add(self, name: str, *options: str, clock_ahead_s: int = 0) -> SiteProcess:
+        """Start a site that joins through the earlier ones."""
+        site = SiteProcess(
+            name, self._folder, ["--journal", f"{name}.journal", *self._options, *options], clock_ahead_s
+        )
+        if not self.direct:
+            site.address = f"127.0.0.1:{self._run(self._network.add(name, site.listen))}"
+            site.line += ["--advertise", site.address]
+        if self.sites:
+            site.line += ["--join", ",".join(each.address for each in self.sites)]
+        site.start()
+        self.sites.append(site)
+        return site
+
+    @contextlib.contextmanager
+    def apart(self, site: SiteProcess) -> Iterator[None]:
+        """A block during which nothing passes between `site` and the others."""
+
+        async def change(action: Callable[[list[frozenset[str]]], None]) -> None:
+            action(links)
+
+        links = [frozenset((site.name, other.name)) for other in self.sites if other is not site]
+        self._run(change(self._network.cut))
+        try:
+            yield
+        finally:
+            self._run(change(self._network.heal))
+
+    def converge(self) -> str:
+        """Wait until every site has the others' writes and all are equal; returns their digest."""
+        for token in [site.causal("TOKEN") for site in self.sites]:
+            for site in self.sites:
+                site.causal("AFTER", token, int(PATIENCE_S * 900))
+        until(lambda: len({site.causal("DIGEST") for site in self.sites}) == 1, "equal sites")
+        return str(self.sites[0].causal("DIGEST").decode())

@@ -1,0 +1,47 @@
+"""The Celery application of the store's demo."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+import warnings
+from typing import TYPE_CHECKING, Any, Final
+
+from celery import Celery
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+HOMES: Final = ("celery", "celery\x06\x16*", "celery-taskset-*", "unacked*")
+"""The queue with its priorities, the counters of chords, and the record of tasks that are not acknowledged."""
+
+
+def application(url: str) -> Any:
+    """An application whose broker and results are at `url`."""
+    made = Celery("store", broker=url, backend=url)
+
+    def work(number: int) -> int:
+        made.backend.client.hincrby("runs", number)
+        return number * number
+
+    made.task(name="work", shared=False)(work)
+    return made
+
+
+@contextlib.contextmanager
+def worker(url: str) -> Iterator[None]:
+    """A worker process at one site."""
+    with subprocess.Popen([sys.executable, "-m", __name__, url], stdout=subprocess.DEVNULL) as process:
+        try:
+            yield
+        finally:
+            process.kill()
+
+
+if __name__ == "__main__":
+    warnings.simplefilter("ignore")  # of running as root, as containers do
+    application(sys.argv[1]).worker_main(
+        ["worker", "-P", "solo", "-l", "ERROR", "-n", f"w{os.getpid()}", "--without-mingle"]
+    )

@@ -1,0 +1,222 @@
+"""`causalcast store`: one site of a store for Redis clients, and copies from and to a Redis."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import gc
+import logging
+import os
+import signal
+import ssl
+import sys
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal
+
+import typer
+
+import causalcast
+from causalcast.cli import health, settings
+from causalcast.cli.errors import CommandError
+from causalcast.extras import require
+from causalcast.runtime.address import Address
+from causalcast.store.acl import Users
+from causalcast.store.config import Config, byte_count
+from causalcast.store.data.rows import MAX_SITE_NAME_BYTES
+from causalcast.store.errors import ReplyError
+from causalcast.store.patterns import MAX_PATTERN_BYTES
+
+logger = logging.getLogger("causalcast")
+
+EXIT_INCOMPLETE: Final = 1
+GRACE_S: Final = 60.0
+GC_THRESHOLD: Final = 50_000
+"""Requests make many short-lived lists and no cycles; at Python's 700 the collector would run at every read."""
+_APPENDFSYNC: Final = {"every-message": "always", "interval": "everysec", "none": "no"}
+
+
+def _option(metavar: str, text: str, *names: str) -> Any:
+    return typer.Option(*names, metavar=metavar, help=text)
+
+
+def store(  # noqa: PLR0913, PLR0917 - the options of the command
+    name: Annotated[str, typer.Argument(metavar="NAME", help="This site's name, or `import` or `export`.")],
+    url: Annotated[str, typer.Argument(metavar="[URL]", help="For `import` and `export`: the Redis.")] = "",
+    port: Annotated[int, typer.Option(min=0, max=65535, help="The port for Redis clients.")] = 6379,
+    bind: Annotated[str, _option("HOST", "Its address. Any but loopback needs a password.")] = "127.0.0.1",
+    listen: Annotated[str, _option("HOST:PORT", "Where the other sites reach this one.")] = "127.0.0.1:0",
+    join: Annotated[str, _option("HOST:PORT,...", "Where other sites listen; may be one list for all.")] = "",
+    advertise: Annotated[str, _option("HOST:PORT", "Where others reach this site if not at --listen.")] = "",
+    group: Annotated[str, typer.Option(help="Sites of different groups do not talk.")] = "store",
+    journal: Annotated[Path | None, _option("FILE", "Keep the data there.")] = None,
+    durability: Annotated[
+        Literal["every-message", "interval", "none"],
+        typer.Option(help="A reply waits for the disk; for the operating system; there is no journal."),
+    ] = "every-message",
+    home: Annotated[list[str] | None, _option("PATTERN=SITE", "Run writes to these keys there. Repeatable.")] = None,
+    backlog: Annotated[str, _option("BYTES", "Disk for what absent sites lack.")] = "4gb",
+    backlog_policy: Annotated[
+        Literal["refuse", "evict"], typer.Option(help="When that is full: refuse writes, or evict by majority.")
+    ] = "refuse",
+    maxmemory: Annotated[str, _option("BYTES", "The bound on the data, such as `2gb`; 0 is none.")] = "0",
+    maxmemory_policy: Annotated[str, _option("POLICY", "As in Redis.")] = "noeviction",
+    setting: Annotated[list[str] | None, _option("NAME=VALUE", "As CONFIG SET. Repeatable.", "--set")] = None,
+    password_file: Annotated[Path | None, _option("FILE", "The password of the user `default`.")] = None,
+    acl_file: Annotated[Path | None, _option("FILE", "Users, as in Redis's `aclfile`.")] = None,
+    tls_certificate: Annotated[Path | None, _option("PEM", "Between sites: a certificate that names this one.")] = None,
+    tls_key: Annotated[Path | None, _option("PEM", "Its key.")] = None,
+    tls_authority: Annotated[Path | None, _option("PEM", "The authority of the sites' certificates.")] = None,
+    client_tls_certificate: Annotated[
+        Path | None, _option("PEM", "Speak TLS to clients, with this certificate.")
+    ] = None,
+    client_tls_key: Annotated[Path | None, _option("PEM", "Its key.")] = None,
+    client_tls_authority: Annotated[
+        Path | None, _option("PEM", "Demand client certificates of this authority.")
+    ] = None,
+    metrics: Annotated[str, _option("HOST:PORT", "Serve /metrics, /livez and /readyz there.")] = "",
+    site: Annotated[str, _option("URL", "For `import` and `export`: the site, if not on loopback at --port.")] = "",
+    _config: settings.Config = None,
+) -> None:
+    """Serve Redis clients as one of several sites that all take writes.
+
+    - `causalcast store paris --port 6379 --listen 127.0.0.1:7401 --journal paris.journal`
+
+    - `causalcast store tokyo --port 6380 --listen 127.0.0.1:7402 --join 127.0.0.1:7401 --journal tokyo.journal`
+
+    `causalcast store import redis://HOST:PORT` copies all keys of a running Redis to a site, and `export` back; they
+    end with status 1 if something was left behind. A site that cannot start ends with status 2.
+    """
+    require("causalcast store", "store", "lupa", "msgpack", "redis")
+    if name in {"import", "export"}:
+        _transfer(name, url, site or f"redis://127.0.0.1:{port}")
+        return
+    from causalcast.store.server import Server, fit_open_files, is_loopback  # noqa: PLC0415 - needs the extra
+
+    if url or len(os.fsencode(name)) > MAX_SITE_NAME_BYTES:
+        raise CommandError(f"a site has one name of at most {MAX_SITE_NAME_BYTES} bytes, not {name} {url}", 2)
+    logging.basicConfig(level=logging.INFO, format="causalcast: %(message)s")
+    logger.addFilter(lambda record: not record.exc_info)  # such an error ends the site, and is printed as one line
+    journaled = journal is not None and durability != "none"
+    config = _configured([f"maxmemory={maxmemory}", f"maxmemory-policy={maxmemory_policy}", *(setting or ())])
+    config.fixed.update(appendonly="yes" if journaled else "no", appendfsync=_APPENDFSYNC[durability])
+    fit_open_files(config)
+    users = Users(password_file, acl_file, exposed=not is_loopback(bind))
+    homes = [_home(text) for text in home or ()]
+    client_tls = _client_tls(client_tls_certificate, client_tls_key, client_tls_authority)
+    given = (tls_certificate, tls_key, tls_authority)
+    if any(given) and not all(given):
+        raise CommandError("TLS takes all three of --tls-certificate, --tls-key and --tls-authority", 2)
+    if not any(given) and not is_loopback(Address.parse(listen).host):
+        logger.warning("anyone who reaches %s can join, read and write: use --tls-certificate or a firewall", listen)
+    open_group = partial(
+        causalcast.open,
+        name,
+        listen=listen,
+        join=tuple(filter(None, join.split(","))),
+        advertise=advertise or None,
+        group=group,
+        journal=journal,
+        durability=durability,
+        tls=causalcast.Tls(*filter(None, given)) if all(given) else None,
+        backlog_limit=_backlog(backlog),
+        grace_period=GRACE_S if backlog_policy == "evict" else None,
+    )
+
+    async def run() -> None:
+        server = Server(open_group, config, users, homes, Path(f"{journal or name}.lost"), journaled=journaled)
+        for number in (signal.SIGINT, signal.SIGTERM):
+            asyncio.get_running_loop().add_signal_handler(number, server.stopping.set)
+        async with health.notifying(server), contextlib.AsyncExitStack() as exits:
+            if metrics:
+                require("--metrics", "metrics", "prometheus_client")
+                from causalcast.store.metrics import StoreCollector  # noqa: PLC0415 - needs the extra
+
+                serving = health.serving(
+                    server, Address.parse(metrics), metrics=True, collectors=[StoreCollector(server)]
+                )
+                await exits.enter_async_context(serving)
+            await server.serve(bind, port, client_tls)
+
+    gc.set_threshold(GC_THRESHOLD)
+    with asyncio.Runner(loop_factory=_new_loop) as runner:
+        try:
+            runner.run(run())
+        except OSError as error:
+            if error.errno not in {errno.EADDRINUSE, errno.EADDRNOTAVAIL}:
+                raise
+            raise CommandError(
+                f"cannot listen for sites on {listen}: {os.strerror(error.errno)}; change --listen", 2
+            ) from None
+
+
+def _new_loop() -> asyncio.AbstractEventLoop:
+    with contextlib.suppress(ImportError):
+        import uvloop  # noqa: PLC0415 - optional
+
+        return uvloop.new_event_loop()
+    return asyncio.new_event_loop()
+
+
+def _configured(assignments: list[str]) -> Config:
+    config = Config()
+    for text in assignments:
+        name, _, value = text.partition("=")
+        try:
+            config.update({name: value})
+        except ReplyError as error:
+            reason = str(error).partition(") - ")[2] or "no such setting; CONFIG GET '*' lists them"
+            raise CommandError(f"{text}: {reason}", 2) from None
+    return config
+
+
+def _backlog(text: str) -> int:
+    with contextlib.suppress(ValueError):
+        if (size := byte_count(text)) >= 2**20:
+            return size
+    raise CommandError(f"--backlog: {text!r} is no size of at least 1mb", 2)
+
+
+def _home(text: str) -> tuple[bytes, str]:
+    pattern, _, site = text.rpartition("=")
+    if not (0 < len(os.fsencode(pattern)) <= MAX_PATTERN_BYTES and site):
+        raise CommandError(f"--home: {text!r:.100} is not PATTERN=SITE", 2)
+    return os.fsencode(pattern), site
+
+
+def _client_tls(certificate: Path | None, key: Path | None, authority: Path | None) -> ssl.SSLContext | None:
+    if certificate is None:
+        if key or authority:
+            raise CommandError("TLS for clients needs --client-tls-certificate", 2)
+        return None
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    try:
+        context.load_cert_chain(certificate, key, password="")
+        if authority:
+            context.load_verify_locations(authority)
+            context.verify_mode = ssl.CERT_REQUIRED
+    except OSError as error:
+        files = ", ".join(str(path) for path in (certificate, key, authority) if path)
+        raise CommandError(
+            f"cannot use {files} for TLS: {error.strerror}; give PEM files, the key unencrypted", 2
+        ) from None
+    return context
+
+
+def _transfer(direction: str, url: str, site: str) -> None:
+    from causalcast.store.transfer import copy  # noqa: PLC0415 - needs the extra
+
+    if not url:
+        raise CommandError(f"name the Redis: causalcast store {direction} redis://HOST:PORT", 2)
+    complete = True
+
+    def complain(text: str) -> None:
+        nonlocal complete
+        complete = False
+        print(f"causalcast: {text}", file=sys.stderr)
+
+    count = copy(url, site, complain) if direction == "import" else copy(site, url, complain)
+    print(f"{direction}ed {count:,} keys")
+    if not complete:
+        raise typer.Exit(EXIT_INCOMPLETE)

@@ -1,0 +1,20 @@
+"""The commands, a module for each group. Importing this package fills `causalcast.store.table.COMMANDS`."""
+
+from causalcast.store.commands import (  # noqa: F401
+    access,
+    bitmaps,
+    causal,
+    connections,
+    hashes,
+    keys,
+    lists,
+    messaging,
+    scripts,
+    server,
+    sets,
+    sorted_sets,
+    sorting,
+    streams,
+    strings,
+    transactions,
+)

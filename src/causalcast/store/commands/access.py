@@ -1,0 +1,128 @@
+"""ACL."""
+
+from __future__ import annotations
+
+import itertools
+import re
+import secrets
+import time
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.acl import CATEGORIES, DEFAULT, User, Users
+from causalcast.store.errors import ReplyError, StoreError, shown
+from causalcast.store.numbers import integer, natural
+from causalcast.store.resp import Arguments, Members, Reply
+from causalcast.store.table import NO_KEYS, command, every_command, find
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.store.client import Client
+    from causalcast.store.engine import Engine
+
+_ADMIN: Final = "admin noscript"
+_SUBSCRIBING: Final = (b"subscribe", b"psubscribe", b"ssubscribe")
+
+
+def _enforce(engine: Engine) -> None:
+    """Close the clients whose user is gone, or may no longer hear what they are subscribed to."""
+    for client in list(engine.clients.values()):
+        user = engine.users.by_name.get(client.user.name)
+        held = ([name, *each] for name, each in zip(_SUBSCRIBING, client.subscriptions, strict=True) if each)
+        if user is None or any(user.objection(find(request), request) for request in held):
+            client.close()
+        else:
+            client.user = user
+
+
+@command("acl|setuser", -3, _ADMIN, NO_KEYS)
+def _setuser(client: Client, args: Arguments) -> Reply:
+    if not re.fullmatch(rb"[^\s\0]+", args[2]):
+        raise ReplyError("ERR Usernames can't contain spaces or null characters")
+    users = client.engine.users.by_name
+    user = users.get(args[2]) or User(args[2])
+    user.change(args[3:])
+    users[user.name] = user
+    _enforce(client.engine)
+    return "OK"
+
+
+@command("acl|deluser", -3, _ADMIN, NO_KEYS)
+def _deluser(client: Client, args: Arguments) -> Reply:
+    if DEFAULT in args[2:]:
+        raise ReplyError("ERR The 'default' user cannot be removed")
+    count = sum(client.engine.users.by_name.pop(name, None) is not None for name in args[2:])
+    _enforce(client.engine)
+    return count
+
+
+@command("acl|getuser", 3, _ADMIN, NO_KEYS)
+def _getuser(client: Client, args: Arguments) -> Reply:
+    if (user := client.engine.users.by_name.get(args[2])) is None:
+        return None
+    root, *others = (selector.described() for selector in user.selectors)
+    return {b"flags": Members(user.flags()), b"passwords": list(user.passwords), **root, b"selectors": others}
+
+
+@command("acl|users", 2, _ADMIN, NO_KEYS)
+def _users(client: Client, _args: Arguments) -> Reply:
+    return sorted(client.engine.users.by_name)
+
+
+@command("acl|list", 2, _ADMIN, NO_KEYS)
+def _list(client: Client, _args: Arguments) -> Reply:
+    return sorted(user.line() for user in client.engine.users.by_name.values())
+
+
+@command("acl|whoami", 2, "noscript", NO_KEYS)
+def _whoami(client: Client, _args: Arguments) -> Reply:
+    return client.user.name
+
+
+@command("acl|cat", -2, "noscript", NO_KEYS)
+def _cat(_client: Client, args: Arguments) -> Reply:
+    if not args[2:]:
+        return [name.encode() for name in CATEGORIES]
+    if (category := shown(args[2].lower())) not in CATEGORIES:
+        raise ReplyError(f"ERR Unknown category '{category}'")
+    return [name.encode() for name, entry in every_command().items() if category in entry.categories]
+
+
+@command("acl|genpass", -2, "noscript", NO_KEYS)
+def _genpass(_client: Client, args: Arguments) -> Reply:
+    bits = integer(args[2], "ERR ACL GENPASS takes a number of bits from 1 to 4096", 1, 4096) if args[2:] else 256
+    return secrets.token_hex(bits // 8 + 1)[: (bits + 3) // 4].encode()
+
+
+@command("acl|log", -2, _ADMIN, NO_KEYS)
+def _log(client: Client, args: Arguments) -> Reply:
+    log = client.engine.users.log
+    if args[-1].lower() == b"reset":
+        log.clear()
+        return "OK"
+    records = itertools.islice(log, natural(args[2]) if args[2:] else 10)
+    return [record | {b"age-seconds": time.monotonic() - record[b"age-seconds"]} for record in records]
+
+
+@command("acl|dryrun", -4, _ADMIN, NO_KEYS)
+def _dryrun(client: Client, args: Arguments) -> Reply:
+    if (user := client.engine.users.by_name.get(args[2])) is None:
+        raise ReplyError(f"ERR User '{shown(args[2])}' not found")
+    if (objection := user.objection(find(args[3:]), args[3:])) is None:
+        return "OK"
+    kind, name = objection
+    verb = b"run" if kind == "command" else b"access"
+    return b"This user has no permissions to %b the '%b' %b" % (verb, name, kind.encode())
+
+
+@command("acl|load", 2, _ADMIN, NO_KEYS, action=Users.load)
+@command("acl|save", 2, _ADMIN, NO_KEYS, action=Users.save)
+def _file(client: Client, _args: Arguments, action: Callable[[Users], None]) -> Reply:
+    if client.engine.users.file is None:
+        raise ReplyError("ERR This instance is not configured to use an ACL file; start it with --acl-file")
+    try:
+        action(client.engine.users)
+    except (StoreError, OSError) as error:
+        raise ReplyError(f"ERR {error}") from None
+    _enforce(client.engine)
+    return "OK"

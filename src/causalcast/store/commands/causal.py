@@ -1,0 +1,85 @@
+"""Commands about the sites: sessions, WAIT, comparison and membership."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import operator
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from causalcast.datatypes.errors import TokenError
+from causalcast.datatypes.timeline import Token
+from causalcast.store.client import Client, Wait
+from causalcast.store.commands.common import timeout_milliseconds
+from causalcast.store.errors import ReplyError, wrong_arity
+from causalcast.store.numbers import integer
+from causalcast.store.table import NO_KEYS, command
+
+if TYPE_CHECKING:
+    from causalcast.store.resp import Arguments, Reply
+
+DEFAULT_AFTER_S: Final = 5.0
+_SESSION: Final = "noscript no_multi @connection"
+_ADMIN: Final = "admin noscript no_multi"
+
+
+@command("causal|token", 2, _SESSION, NO_KEYS)
+def _token(client: Client, _args: Arguments) -> Reply:
+    replica = client.engine.replica
+    token = replica.timeline.token(replica.store_id)
+    if replica.context is not None:
+        token.counts[replica.identity] = replica.context.counter
+    return str(token).encode()
+
+
+@command("causal|after", -3, _SESSION, NO_KEYS)
+def _after(client: Client, args: Arguments) -> Reply:
+    engine = client.engine
+    if len(args) > 4:
+        raise wrong_arity("causal|after")
+    seconds = timeout_milliseconds(args[3]) if args[3:] else DEFAULT_AFTER_S
+    try:
+        token = Token.parse(args[2].decode("latin-1"), engine.replica.store_id)
+    except TokenError as error:
+        raise ReplyError(f"ERR {error}") from None
+    timeline = engine.replica.timeline
+
+    async def caught_up() -> Reply:
+        try:
+            async with asyncio.timeout(seconds or None):
+                while not timeline.covers(token):
+                    await engine.sites.arrival()
+        except TimeoutError:
+            lacking = ", ".join(site for site, count in token.counts.items() if timeline.seen.get(site, 0) < count)
+            raise ReplyError(
+                f"TIMEOUT {engine.name} still lacks writes of {lacking}; try again, or another site"
+            ) from None
+        return "OK"
+
+    return "OK" if timeline.covers(token) else Wait(caught_up)
+
+
+@command("wait", 3, "noscript @connection", NO_KEYS)
+def _wait(client: Client, args: Arguments) -> Reply:
+    return Wait(partial(client.engine.sites.replicas, client, integer(args[1]), timeout_milliseconds(args[2])), 0)
+
+
+@command("causal|digest", 2, _ADMIN, NO_KEYS)
+def _digest(client: Client, _args: Arguments) -> Reply:
+    digests = (int.from_bytes(db.digest(name)) for db in client.engine.databases for name in db.values)
+    return b"%040x" % functools.reduce(operator.xor, digests, 0)
+
+
+@command("causal|evict", 3, _ADMIN, NO_KEYS)
+def _evict(client: Client, args: Arguments) -> Reply:
+    client.engine.sites.evict(args[2][:256].decode(errors="replace"))
+    return "OK"
+
+
+@command("causal|leave", 2, _ADMIN, NO_KEYS)
+def _leave(client: Client, _args: Arguments) -> Reply:
+    if not client.engine.sites.connected():
+        raise ReplyError("ERR no other site can be reached, so data would be lost; SHUTDOWN keeps it")
+    client.engine.sites.stop(leave=True)
+    return "OK"

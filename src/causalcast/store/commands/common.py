@@ -1,0 +1,181 @@
+"""What several groups of commands share."""
+
+from __future__ import annotations
+
+import functools
+import random
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.store.errors import SYNTAX, ReplyError
+from causalcast.store.numbers import INT_MAX, INT_MIN, double, integer
+from causalcast.store.patterns import matcher
+from causalcast.store.resp import Pairs
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from causalcast.store.client import Client
+    from causalcast.store.data.values import Value
+    from causalcast.store.resp import Arguments, Reply
+
+MAX_RANDOM_COUNT: Final = 1_000_000
+"""Of elements drawn with repetition: the reply is not bounded by the data."""
+SMALL_COLLECTION: Final = 128
+"""Scanned in one call, as Redis does with its compact encodings."""
+
+
+class Options:
+    """The options of a command, in lower case; `value` takes the argument of the current one."""
+
+    def __init__(self, arguments: Arguments) -> None:
+        self._left = arguments[::-1]
+
+    def __iter__(self) -> Iterator[bytes]:
+        while self._left:
+            yield self._left.pop().lower()
+
+    def __len__(self) -> int:
+        return len(self._left)
+
+    def value(self) -> bytes:
+        """The next argument. Raises `ReplyError` if there is none."""
+        if not self._left:
+            raise ReplyError(SYNTAX)
+        return self._left.pop()
+
+    def rest(self) -> Arguments:
+        """The arguments not taken yet."""
+        return self._left[::-1]
+
+
+def atomic(function: Callable[..., Reply]) -> Callable[..., Reply]:
+    """A decorator for a command of several writes, of which a later one may prove too large."""
+
+    @functools.wraps(function)
+    def run(client: Client, arguments: Arguments, **fixed: Any) -> Reply:
+        with client.engine.atomic():
+            return function(client, arguments, **fixed)
+
+    return run
+
+
+def choice(word: bytes, *choices: bytes) -> int:
+    """The index of `word` among `choices`, in any case."""
+    if word.lower() not in choices:
+        raise ReplyError(SYNTAX)
+    return choices.index(word.lower())
+
+
+def pairs(arguments: Arguments) -> dict[bytes, bytes]:
+    """Alternating names and values."""
+    return dict(zip(arguments[::2], arguments[1::2], strict=True))
+
+
+def checked_sum(number: int, amount: int) -> int:
+    """A sum that fits 64 bits."""
+    if not INT_MIN <= number + amount <= INT_MAX:
+        raise ReplyError("ERR increment or decrement would overflow")
+    return number + amount
+
+
+def timeout_seconds(text: bytes) -> float:
+    """The timeout of a blocking command; 0 is none."""
+    seconds = double(text, "ERR timeout is not a float or out of range")
+    if seconds < 0:
+        raise ReplyError("ERR timeout is negative")
+    if seconds * 1000 > INT_MAX:
+        raise ReplyError("ERR timeout is out of range")
+    return seconds
+
+
+def timeout_milliseconds(text: bytes) -> float:
+    """A timeout that is given in milliseconds, in seconds."""
+    count = integer(text, "ERR timeout is not an integer or out of range")
+    if count < 0:
+        raise ReplyError("ERR timeout is negative")
+    return count / 1000
+
+
+def multi_pop(arguments: Arguments, *ends: bytes) -> tuple[Arguments, bool, int]:
+    """Keys, whether the second of `ends` is named, and count, from the arguments of LMPOP or ZMPOP."""
+    number = integer(arguments[0], "ERR numkeys should be greater than 0", 1)
+    options = Options(arguments[1 + number :])
+    end, count = choice(options.value(), *ends), 0
+    for option in options:
+        if option != b"count" or count:
+            raise ReplyError(SYNTAX)
+        count = integer(options.value(), "ERR count should be greater than 0", 1)
+    return arguments[1 : 1 + number], bool(end), count or 1
+
+
+def store(client: Client, key: bytes, kind: type[Value], content: Any, category: str, event: str) -> int:
+    """Replace `key` by a command's result, or remove it if that is empty; returns the result's length."""
+    if content:
+        client.db.restore(key, kind.kind, content)
+        client.db.notify(category, event, key)
+    elif client.db.delete(key):
+        client.db.notify("g", "del", key)
+    return len(content)
+
+
+def sample(value: Value, count: int) -> list[bytes]:
+    """Random fields: distinct ones, or with repetition if `count` is negative."""
+    if count < 0:
+        return [value.pick(random.randrange) for _ in range(-count)] if value else []
+    if count >= len(value):
+        return list(value.items)
+    if 3 * count > len(value):
+        return random.sample(list(value.items), count)
+    found: set[bytes] = set()
+    while len(found) < count:
+        found.add(value.pick(random.randrange))
+    return list(found)
+
+
+def random_fields(client: Client, arguments: Arguments, kind: type[Value], with_values: bytes | None) -> Reply:
+    """HRANDFIELD, SRANDMEMBER and ZRANDMEMBER."""
+    if len(arguments) == 2:
+        value = client.db.read(arguments[1], kind)
+        return value.pick(random.randrange) if value else None
+    count = integer(arguments[2])
+    if [word.lower() for word in arguments[3:]] not in ([], [with_values]):
+        raise ReplyError(SYNTAX)
+    if count < -MAX_RANDOM_COUNT:
+        raise ReplyError(f"ERR value is out of range, at most {MAX_RANDOM_COUNT} elements are drawn at once")
+    value = client.db.read(arguments[1], kind)
+    fields = sample(value, count)
+    return Pairs((field, value.items[field]) for field in fields) if arguments[3:] else fields
+
+
+def scan_options(arguments: Arguments, *, typed: bool) -> tuple[int, int, Callable[[bytes], object], bytes | None]:
+    """Cursor, count, the test of MATCH, and TYPE."""
+    if not arguments[0].isdigit() or len(arguments[0]) > 20:
+        raise ReplyError("ERR invalid cursor")
+    count, pattern, title = 10, b"*", None
+    for option in (options := Options(arguments[1:])):
+        if option == b"match":
+            pattern = options.value()
+        elif option == b"type" and typed:
+            title = options.value().lower()
+        elif option != b"count" or (count := integer(options.value())) < 1:
+            raise ReplyError(SYNTAX)
+    return int(arguments[0]), count, matcher(pattern), title
+
+
+def scan_fields(client: Client, arguments: Arguments, kind: type[Value]) -> tuple[bytes, list[tuple[bytes, Any]]]:
+    """The next cursor and the fields with their values, for HSCAN, SSCAN and ZSCAN."""
+    cursor, count, matches, _ = scan_options(arguments[2:], typed=False)
+    items = client.db.read(arguments[1], kind).items
+    cursor, fields = (
+        (0, list(items)) if len(items) <= SMALL_COLLECTION else client.engine.cursors.scan(items, cursor, count)
+    )
+    return b"%d" % cursor, [(field, items[field]) for field in fields if matches(field)]
+
+
+def remove_fields(client: Client, args: Arguments, kind: type[Value], category: str) -> Reply:
+    """HDEL, SREM and ZREM."""
+    items = client.db.read(args[1], kind).items
+    if gone := {field: None for field in args[2:] if field in items}:
+        client.db.update(args[1], kind, gone)
+        client.db.notify_removal(category, args[0].lower().decode(), args[1])
+    return len(gone)

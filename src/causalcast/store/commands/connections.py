@@ -1,0 +1,214 @@
+"""The state of connections: HELLO, AUTH, SELECT, CLIENT."""
+
+from __future__ import annotations
+
+import math
+import re
+import time
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.acl import DEFAULT
+from causalcast.store.commands.common import Options, choice, timeout_milliseconds
+from causalcast.store.errors import SYNTAX, ReplyError, shown, wrong_arity
+from causalcast.store.info import REDIS_VERSION, describe_client
+from causalcast.store.numbers import integer
+from causalcast.store.resp import NULL_ARRAY, Arguments, Reply, Verbatim
+from causalcast.store.table import NO_KEYS, command
+
+if TYPE_CHECKING:
+    from causalcast.store.client import Client
+    from causalcast.store.engine import Engine
+
+_OPEN: Final = "noscript fast no_auth @connection"
+_OWN: Final = "noscript @connection"
+_ADMIN: Final = "admin noscript @connection"
+
+
+@command("ping", -1, "fast @connection", NO_KEYS)
+def _ping(client: Client, args: Arguments) -> Reply:
+    if len(args) > 2:
+        raise wrong_arity("ping")
+    if client.subscribed and not client.resp3:
+        return [b"pong", b"".join(args[1:])]
+    return args[1] if args[1:] else "PONG"
+
+
+@command("echo", 2, "fast @connection", NO_KEYS)
+def _echo(_client: Client, args: Arguments) -> Reply:
+    return args[1]
+
+
+@command("select", 2, "fast @connection", NO_KEYS)
+def _select(client: Client, args: Arguments) -> Reply:
+    client.db = client.engine.database(args[1])
+    return "OK"
+
+
+@command("quit", -1, _OPEN, NO_KEYS)
+def _quit(client: Client, _args: Arguments) -> Reply:
+    client.close()
+    return "OK"
+
+
+@command("reset", 1, _OPEN, NO_KEYS)
+def _reset(client: Client, _args: Arguments) -> Reply:
+    engine = client.engine
+    engine.release(client)
+    client.db, client.user = engine.databases[0], engine.users.default
+    client.authenticated = client.user.enabled and client.user.nopass
+    client.resp3, client.name, client.muted = False, b"", 0
+    return "RESET"
+
+
+def _log_in(client: Client, name: bytes, password: bytes) -> None:
+    user = client.engine.users.by_name.get(name)
+    if user is None or not user.accepts(password):
+        client.engine.log_denial(client, name, "auth", b"AUTH")
+        raise ReplyError("WRONGPASS invalid username-password pair or user is disabled.")
+    client.user, client.authenticated = user, True
+
+
+@command("auth", -2, _OPEN, NO_KEYS)
+def _auth(client: Client, args: Arguments) -> Reply:
+    if len(args) > 3:
+        raise ReplyError(SYNTAX)
+    if len(args) == 2 and client.engine.users.default.nopass:
+        raise ReplyError(
+            "ERR AUTH <password> called without any password configured for the default user. "
+            "Are you sure your configuration is correct?"
+        )
+    _log_in(client, args[1] if args[2:] else DEFAULT, args[-1])
+    return "OK"
+
+
+@command("hello", -1, _OPEN, NO_KEYS)
+def _hello(client: Client, args: Arguments) -> Reply:
+    version, name = 2 + client.resp3, client.name
+    if args[1:] and (version := integer(args[1], "ERR Protocol version is not an integer or out of range")) not in {
+        2,
+        3,
+    }:
+        raise ReplyError("NOPROTO unsupported protocol version")
+    for option in (options := Options(args[2:])):
+        if option == b"auth" and len(options) > 1:
+            _log_in(client, options.value(), options.value())
+        elif option == b"setname" and options:
+            name = options.value()
+        else:
+            raise ReplyError(f"ERR Syntax error in HELLO option '{shown(option)}'")
+    if not client.authenticated:
+        raise ReplyError(
+            "NOAUTH HELLO must be called with the client already authenticated, or with AUTH <user> <pass>"
+        )
+    _setname(client, [name])
+    client.resp3 = version == 3
+    return {
+        b"server": b"redis",
+        b"version": REDIS_VERSION.encode(),
+        b"proto": version,
+        b"id": client.id,
+        b"mode": b"standalone",
+        b"role": b"master",
+        b"modules": [],
+    }
+
+
+@command("client|setname", 3, _OWN, NO_KEYS)
+def _setname(client: Client, args: Arguments) -> Reply:
+    if not re.fullmatch(rb"[!-~]*", args[-1]):
+        raise ReplyError("ERR Client names cannot contain spaces, newlines or special characters.")
+    client.name = args[-1]
+    return "OK"
+
+
+@command("client|getname", 2, _OWN, NO_KEYS)
+def _getname(client: Client, _args: Arguments) -> Reply:
+    return client.name or None
+
+
+@command("client|id", 2, _OWN, NO_KEYS)
+def _id(client: Client, _args: Arguments) -> Reply:
+    return client.id
+
+
+@command("client|info", 2, _OWN, NO_KEYS)
+def _info(client: Client, _args: Arguments) -> Reply:
+    return Verbatim(describe_client(client) + b"\n")
+
+
+@command("client|no-evict", 3, _ADMIN, NO_KEYS)
+def _no_evict(_client: Client, args: Arguments) -> Reply:
+    choice(args[2], b"on", b"off")  # no client is ever evicted for memory
+    return "OK"
+
+
+@command("client|reply", 3, _OWN, NO_KEYS)
+def _reply(client: Client, args: Arguments) -> Reply:
+    client.muted = (0, math.inf, max(client.muted, 2))[choice(args[2], b"on", b"off", b"skip")]
+    return "OK"
+
+
+def _having(engine: Engine, option: bytes, value: bytes) -> set[Client]:
+    clients = engine.clients.values()
+    if option == b"id":
+        number = integer(value, "ERR client-id should be greater than 0", 1)
+        return {engine.clients[number]} if number in engine.clients else set()
+    if option == b"type":
+        if value.lower() not in {b"normal", b"pubsub", b"master", b"replica", b"slave"}:
+            raise ReplyError(f"ERR Unknown client type '{shown(value)}'")
+        return {each for each in clients if value.lower() == (b"pubsub" if each.subscribed else b"normal")}
+    if option == b"user":
+        if value not in engine.users.by_name:
+            raise ReplyError(f"ERR No such user '{shown(value)}'")
+        return {each for each in clients if each.user.name == value}
+    local = choice(option, b"addr", b"laddr")
+    return {each for each in clients if shown(value) == (each.local_address if local else each.address)}
+
+
+@command("client|list", -2, _ADMIN, NO_KEYS)
+def _list(client: Client, args: Arguments) -> Reply:
+    clients = list(client.engine.clients.values())
+    if args[2:]:
+        choice(args[2] if args[3:] else b"", b"id", b"type")
+        wanted = {each for value in args[3:] for each in _having(client.engine, args[2].lower(), value)}
+        clients = [each for each in clients if each in wanted]
+    return Verbatim(b"".join(describe_client(each) + b"\n" for each in clients))
+
+
+@command("client|kill", -3, _ADMIN, NO_KEYS)
+def _kill(client: Client, args: Arguments) -> Reply:
+    if len(args) == 3:
+        if not _kill(client, [*args[:2], b"addr", args[2], b"skipme", b"no"]):
+            raise ReplyError("ERR No such client")
+        return "OK"
+    clients, spared = set(client.engine.clients.values()), {client}
+    for option in (options := Options(args[2:])):
+        if option != b"skipme":
+            clients &= _having(client.engine, option, options.value())
+        elif choice(options.value(), b"yes", b"no"):
+            spared = set()
+    for each in clients - spared:
+        each.close()
+    return len(clients - spared)
+
+
+@command("client|unblock", -3, _ADMIN, NO_KEYS)
+def _unblock(client: Client, args: Arguments) -> Reply:
+    reason = b" ".join(args[3:]).lower()
+    if reason not in {b"", b"timeout", b"error"}:
+        raise ReplyError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
+    other = client.engine.clients.get(integer(args[2]))
+    if other is None or other.block is None:
+        return 0
+    other.resume(ReplyError("UNBLOCKED client unblocked via CLIENT UNBLOCK") if reason == b"error" else NULL_ARRAY)
+    return 1
+
+
+@command("client|pause", -3, _ADMIN, NO_KEYS)
+@command("client|unpause", 2, _ADMIN, NO_KEYS)
+def _pause(client: Client, args: Arguments) -> Reply:
+    engine = client.engine
+    until = max(engine.paused_until, time.monotonic() + timeout_milliseconds(args[2])) if args[2:] else 0.0
+    engine.pauses_reads, engine.paused_until = choice(b" ".join(args[3:]), b"write", b"all", b"") > 0, until
+    engine.configure()
+    return "OK"

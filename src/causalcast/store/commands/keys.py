@@ -1,0 +1,270 @@
+"""Keys of any type: existence, deadlines, copies, iteration."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import math
+import zlib
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import msgspec
+
+from causalcast.store.commands.common import Options, atomic, choice, scan_options
+from causalcast.store.data.keyspace import DATABASES, STRING_OVERHEAD
+from causalcast.store.data.operations import NEVER, key_of
+from causalcast.store.data.values import Hash, List, Set, SortedSet, Stream, String
+from causalcast.store.errors import ReplyError, shown
+from causalcast.store.numbers import INT_MAX, INT_MIN, integer, natural
+from causalcast.store.patterns import matcher
+from causalcast.store.table import ALL_KEYS, NO_KEYS, TWO_KEYS, command
+
+if TYPE_CHECKING:
+    from causalcast.store.client import Client
+    from causalcast.store.data.database import Database
+    from causalcast.store.resp import Arguments, Reply
+
+_READ: Final = "readonly fast @keyspace"
+_WRITE: Final = "write fast @keyspace"
+_SECOND: Final = (2, 2, 1)
+_SAME: Final = "ERR source and destination objects are the same"
+_RANDOM_TRIES: Final = 100
+
+_DUMP_MARK: Final = b"ccs\1"
+_SOME: Final = msgspec.Meta(min_length=1)
+_Id = Annotated[bytes, msgspec.Meta(min_length=Stream.ID_BYTES, max_length=Stream.ID_BYTES)]
+_DUMPED: Final[dict[str, Any]] = {
+    String.kind: bytes,
+    Hash.kind: Annotated[list[tuple[bytes, bytes]], _SOME],
+    Set.kind: Annotated[list[tuple[bytes, bytes]], _SOME],
+    SortedSet.kind: Annotated[list[tuple[bytes, float]], _SOME],
+    List.kind: Annotated[list[bytes], _SOME],
+    Stream.kind: tuple[_Id, list[tuple[_Id, list[bytes]]]],
+}
+
+
+@command("del", -2, "write @keyspace", ALL_KEYS)
+@command("unlink", -2, _WRITE, ALL_KEYS)
+def _del(client: Client, args: Arguments) -> Reply:
+    count = 0
+    with client.engine.atomic() if len(args) > 2 else contextlib.nullcontext():
+        for key in args[1:]:
+            if client.db.delete(key):
+                client.db.notify("g", "del", key)
+                count += 1
+    return count
+
+
+@command("exists", -2, _READ, ALL_KEYS)
+@command("touch", -2, _READ, ALL_KEYS)
+def _exists(client: Client, args: Arguments) -> Reply:
+    return sum(client.db.kind(key) is not None for key in args[1:])
+
+
+@command("type", 2, _READ)
+def _type(client: Client, args: Arguments) -> str:
+    kind = client.db.kind(args[1])
+    return "none" if kind is None else kind.title
+
+
+@command("expire", -3, _WRITE, unit=1000, relative=True)
+@command("pexpire", -3, _WRITE, unit=1, relative=True)
+@command("expireat", -3, _WRITE, unit=1000, relative=False)
+@command("pexpireat", -3, _WRITE, unit=1, relative=False)
+def _expire(client: Client, args: Arguments, unit: int, relative: bool) -> Reply:
+    db, key, flags = client.db, args[1], {word.lower() for word in args[3:]}
+    for word in args[3:]:
+        if word.lower() not in {b"nx", b"xx", b"gt", b"lt"}:
+            raise ReplyError(f"ERR Unsupported option {shown(word)}")
+    if b"nx" in flags and len(flags) > 1:
+        raise ReplyError("ERR NX and XX, GT or LT options at the same time are not compatible")
+    if {b"gt", b"lt"} <= flags:
+        raise ReplyError("ERR GT and LT options at the same time are not compatible")
+    amount = integer(args[2]) * unit
+    new, old = amount + relative * db.replica.now, db.deadline(key)
+    if amount < INT_MIN or new > INT_MAX:
+        raise ReplyError(f"ERR invalid expire time in '{shown(args[0].lower())}' command")
+    holds = {b"nx": old == NEVER, b"xx": old != NEVER, b"gt": new > old, b"lt": new < old}
+    if db.kind(key) is None or not all(map(holds.get, flags)):
+        return 0
+    if new <= db.replica.now:
+        return _del(client, args[:2])
+    db.expire(key, new)
+    db.notify("g", "expire", key)
+    return 1
+
+
+@command("persist", 2, _WRITE)
+def _persist(client: Client, args: Arguments) -> Reply:
+    if client.db.kind(args[1]) is None or client.db.deadline(args[1]) == NEVER:
+        return 0
+    client.db.expire(args[1], NEVER)
+    client.db.notify("g", "persist", args[1])
+    return 1
+
+
+@command("ttl", 2, _READ, unit=1000, relative=True)
+@command("pttl", 2, _READ, unit=1, relative=True)
+@command("expiretime", 2, _READ, unit=1000, relative=False)
+@command("pexpiretime", 2, _READ, unit=1, relative=False)
+def _ttl(client: Client, args: Arguments, unit: int, relative: bool) -> Reply:
+    if client.db.kind(args[1]) is None:
+        return -2
+    deadline = client.db.deadline(args[1])
+    return -1 if deadline == NEVER else (deadline - relative * client.db.replica.now + unit // 2) // unit
+
+
+def _duplicate(source: Database, key: bytes, target: Database, new_key: bytes, replace: bool) -> bool:
+    if (target.kind(new_key) and not replace) or (plain := source.plain(key)) is None:
+        return False
+    target.restore(new_key, *plain, source.deadline(key))
+    return True
+
+
+@command("rename", 3, "write @keyspace", TWO_KEYS, replace=True)
+@command("renamenx", 3, _WRITE, TWO_KEYS, replace=False)
+@atomic
+def _rename(client: Client, args: Arguments, replace: bool) -> Reply:
+    db, (_, old, new) = client.db, args
+    if db.kind(old) is None:
+        raise ReplyError("ERR no such key")
+    if done := old != new and _duplicate(db, old, db, new, replace):
+        db.delete(old)
+        db.notify("g", "rename_from", old)
+        db.notify("g", "rename_to", new)
+    return "OK" if replace else int(done)
+
+
+@command("move", 3, _WRITE)
+@atomic
+def _move(client: Client, args: Arguments) -> Reply:
+    db, key, target = client.db, args[1], client.engine.database(args[2])
+    if target is db:
+        raise ReplyError(_SAME)
+    if done := _duplicate(db, key, target, key, replace=False):
+        db.delete(key)
+        db.notify("g", "move_from", key)
+        target.notify("g", "move_to", key)
+    return int(done)
+
+
+@command("copy", -3, "write denyoom @keyspace", TWO_KEYS)
+def _copy(client: Client, args: Arguments) -> Reply:
+    target, replace = client.db, False
+    for option in (options := Options(args[3:])):
+        if choice(option, b"db", b"replace"):
+            replace = True
+        else:
+            target = client.engine.database(options.value())
+    if target is client.db and args[1] == args[2]:
+        raise ReplyError(_SAME)
+    if done := _duplicate(client.db, args[1], target, args[2], replace):
+        target.notify("g", "copy_to", args[2])
+    return int(done)
+
+
+@command("dump", 2, "readonly @keyspace")
+def _dump(client: Client, args: Arguments) -> Reply:
+    if (plain := client.db.plain(args[1])) is None:
+        return None
+    body = _DUMP_MARK + plain[0].encode() + msgspec.msgpack.encode(plain[1])
+    return body + zlib.crc32(body).to_bytes(4)
+
+
+def _undump(payload: bytes) -> tuple[str, Any]:
+    body, at = payload[:-4], len(_DUMP_MARK)
+    if not body.startswith(_DUMP_MARK) or zlib.crc32(body).to_bytes(4) != payload[-4:]:
+        raise ReplyError(
+            "ERR DUMP payload version or checksum are wrong; `causalcast store import` copies from a Redis"
+        )
+    with contextlib.suppress(LookupError, msgspec.DecodeError):
+        kind = chr(body[at])
+        content = msgspec.msgpack.decode(body[at + 1 :], type=_DUMPED[kind])
+        if kind != SortedSet.kind or not any(math.isnan(score) for _, score in content):
+            return kind, content
+    raise ReplyError("ERR Bad data format")
+
+
+@command("restore", -4, "write denyoom @keyspace @dangerous")
+def _restore(client: Client, args: Arguments) -> Reply:
+    db, key, given = client.db, args[1], set()
+    for option in (options := Options(args[4:])):
+        given.add(option)
+        if choice(option, b"replace", b"absttl", b"idletime", b"freq") > 1:
+            natural(options.value())
+    if b"replace" not in given and db.kind(key):
+        raise ReplyError("BUSYKEY Target key name already exists.")
+    if (life := integer(args[2])) < 0:
+        raise ReplyError("ERR Invalid TTL value, must be >= 0")
+    plain = _undump(args[3])
+    deadline = min(life + (0 if b"absttl" in given else db.replica.now), INT_MAX) if life else NEVER
+    if deadline <= db.replica.now:
+        _del(client, args[:2])
+    else:
+        db.restore(key, *plain, deadline)
+        db.notify("g", "restore", key)
+    return "OK"
+
+
+@command("keys", 2, "readonly @keyspace @dangerous", NO_KEYS)
+def _keys(client: Client, args: Arguments) -> Reply:
+    return list(filter(matcher(args[1]), map(key_of, filter(client.db.live, client.db.values))))
+
+
+@command("scan", -2, "readonly @keyspace", NO_KEYS)
+def _scan(client: Client, args: Arguments) -> Reply:
+    cursor, count, matches, title = scan_options(args[1:], typed=True)
+    cursor, names = client.engine.cursors.scan(client.db.values, cursor, count)
+    keys = filter(matches, map(key_of, filter(client.db.live, names)))
+    return [b"%d" % cursor, [key for key in keys if title is None or _type(client, [b"type", key]).encode() == title]]
+
+
+@command("randomkey", 1, "readonly @keyspace", NO_KEYS)
+def _randomkey(client: Client, _args: Arguments) -> Reply:
+    db = client.db
+    tries = (client.engine.cursors.pick(db.values) for _ in range(_RANDOM_TRIES) if db.values)
+    return next(map(key_of, filter(db.live, itertools.chain(tries, db.values))), None)
+
+
+@command("dbsize", 1, _READ, NO_KEYS)
+def _dbsize(client: Client, _args: Arguments) -> Reply:
+    return len(client.db.values)
+
+
+@command("flushdb", -1, "write @keyspace @dangerous", NO_KEYS, everything=False)
+@command("flushall", -1, "write @keyspace @dangerous", NO_KEYS, everything=True)
+def _flush(client: Client, args: Arguments, everything: bool) -> Reply:
+    choice(b" ".join(args[1:]), b"", b"sync", b"async")
+    for db in client.engine.databases[:DATABASES] if everything else [client.db]:
+        db.flush()
+    return "OK"
+
+
+@command("object|encoding", 3, "readonly @keyspace", _SECOND)
+def _encoding(client: Client, args: Arguments) -> Reply:
+    kind = client.db.kind(args[2])
+    nearest = {String: b"raw", List: b"quicklist", SortedSet: b"skiplist", Stream: b"stream"}
+    return None if kind is None else nearest.get(kind, b"hashtable")
+
+
+@command("object|refcount", 3, "readonly @keyspace", _SECOND)
+def _refcount(client: Client, args: Arguments) -> Reply:
+    return 1 if client.db.kind(args[2]) else None
+
+
+@command("object|idletime", 3, "readonly @keyspace", _SECOND, measure=0)
+@command("object|freq", 3, "readonly @keyspace", _SECOND, measure=1)
+def _use(client: Client, args: Arguments, measure: int) -> Reply:
+    return client.engine.eviction.use(client.db.name(args[2]))[measure] if client.db.kind(args[2]) else None
+
+
+@command("memory|usage", -3, "readonly", _SECOND)
+def _usage(client: Client, args: Arguments) -> Reply:
+    for option in (options := Options(args[3:])):
+        choice(option, b"samples")
+        natural(options.value())
+    db, name = client.db, client.db.name(args[2])
+    if not db.live(name):
+        return None
+    key = db.replica.keyspace.keys.get(name)
+    return key.size if key else STRING_OVERHEAD + len(name) + len(db.values[name])

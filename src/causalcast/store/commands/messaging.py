@@ -1,0 +1,75 @@
+"""Publish and subscribe."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.data.operations import Publish
+from causalcast.store.patterns import matcher
+from causalcast.store.pubsub import CHANNEL, PATTERN, SHARD
+from causalcast.store.resp import Arguments, Push, Reply, Several, flat
+from causalcast.store.table import NO_KEYS, command
+
+if TYPE_CHECKING:
+    from causalcast.store.client import Client
+
+_FLAGS: Final = "pubsub noscript"
+
+
+def _confirmation(client: Client, args: Arguments, kind: int, channel: bytes | None) -> Push:
+    channels, patterns, shards = map(len, client.subscriptions)
+    return Push([args[0].lower(), channel, shards if kind == SHARD else channels + patterns])
+
+
+def _confirmed(client: Client, confirmations: Several) -> Several:
+    if client.muted:
+        client.push(confirmations)  # CLIENT REPLY does not silence these
+    return confirmations
+
+
+@command("subscribe", -2, _FLAGS, NO_KEYS, kind=CHANNEL)
+@command("psubscribe", -2, _FLAGS, NO_KEYS, kind=PATTERN)
+@command("ssubscribe", -2, _FLAGS, NO_KEYS, kind=SHARD)
+def _subscribe(client: Client, args: Arguments, kind: int) -> Reply:
+    if kind == PATTERN:
+        for pattern in args[1:]:
+            matcher(pattern)  # a bad one is refused now, not when a message comes
+    replies = Several()
+    for channel in args[1:]:
+        client.engine.pubsub.subscribe(client, kind, channel)
+        replies.append(_confirmation(client, args, kind, channel))
+    return _confirmed(client, replies)
+
+
+@command("unsubscribe", -1, _FLAGS, NO_KEYS, kind=CHANNEL)
+@command("punsubscribe", -1, _FLAGS, NO_KEYS, kind=PATTERN)
+@command("sunsubscribe", -1, _FLAGS, NO_KEYS, kind=SHARD)
+def _unsubscribe(client: Client, args: Arguments, kind: int) -> Reply:
+    replies = Several()
+    for channel in args[1:] or list(client.subscriptions[kind]):
+        client.engine.pubsub.unsubscribe(client, kind, channel)
+        replies.append(_confirmation(client, args, kind, channel))
+    return _confirmed(client, replies or Several([_confirmation(client, args, kind, None)]))
+
+
+@command("publish", 3, "pubsub fast may_replicate", NO_KEYS, sharded=False)
+@command("spublish", 3, "pubsub fast may_replicate", NO_KEYS, sharded=True)
+def _publish(client: Client, args: Arguments, sharded: bool) -> Reply:
+    return client.engine.pubsub.publish(Publish(args[1], args[2], sharded))
+
+
+@command("pubsub|channels", -2, "pubsub", NO_KEYS, kind=CHANNEL)
+@command("pubsub|shardchannels", -2, "pubsub", NO_KEYS, kind=SHARD)
+def _channels(client: Client, args: Arguments, kind: int) -> Reply:
+    return list(filter(matcher(args[2] if args[2:] else b"*"), client.engine.pubsub.subscribers[kind]))
+
+
+@command("pubsub|numsub", -2, "pubsub", NO_KEYS, kind=CHANNEL)
+@command("pubsub|shardnumsub", -2, "pubsub", NO_KEYS, kind=SHARD)
+def _numsub(client: Client, args: Arguments, kind: int) -> Reply:
+    return flat((channel, len(client.engine.pubsub.subscribers[kind].get(channel, ()))) for channel in args[2:])
+
+
+@command("pubsub|numpat", 2, "pubsub", NO_KEYS)
+def _numpat(client: Client, _args: Arguments) -> Reply:
+    return len(client.engine.pubsub.subscribers[PATTERN])

@@ -1,0 +1,136 @@
+"""The settings of CONFIG GET and CONFIG SET. They belong to one site and last as long as its process."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.data.keyspace import DATABASES
+from causalcast.store.errors import ReplyError
+from causalcast.store.numbers import INT_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+POLICIES: Final = (
+    "noeviction",
+    "volatile-ttl",
+    *(f"{keys}-{order}" for keys in ("allkeys", "volatile") for order in ("lru", "lfu", "random")),
+)
+_UNITS: Final = {"": 1, "b": 1, "k": 10**3, "kb": 2**10, "m": 10**6, "mb": 2**20, "g": 10**9, "gb": 2**30}
+_ALL_EVENTS: Final = "g$lshzxetd"
+
+_WITHOUT_EFFECT: Final = {
+    "save": "",
+    "dbfilename": "dump.rdb",
+    "rdb-key-save-delay": "0",
+    "lua-time-limit": "5000",
+    "busy-reply-threshold": "5000",
+    "sanitize-dump-payload": "no",
+    "set-max-intset-entries": "512",
+    "list-compress-depth": "0",
+    "stream-node-max-entries": "100",
+    "tcp-keepalive": "300",
+    **{
+        name.format(encoding): value
+        for encoding in ("ziplist", "listpack")
+        for name, value in {
+            "hash-max-{}-entries": "128",
+            "hash-max-{}-value": "64",
+            "zset-max-{}-entries": "128",
+            "zset-max-{}-value": "64",
+            "list-max-{}-size": "-2",
+        }.items()
+    },
+}
+"""Settings of Redis's internals that tools set or read. They are only remembered."""
+
+
+def byte_count(text: str) -> int:
+    """A size such as `100mb`. Raises `ValueError`."""
+    match = re.fullmatch(r"(\d{1,19})([kmg]?b?)", text.lower())
+    if match is None:
+        raise ValueError("argument must be a memory value, such as 100mb")
+    return int(match[1]) * _UNITS[match[2]]
+
+
+def _number(least: int, most: int, text: str) -> int:
+    if not re.fullmatch(r"-?\d{1,19}", text) or not least <= int(text) <= most:
+        raise ValueError(f"argument must be between {least} and {most} inclusive")
+    return int(text)
+
+
+def _policy(text: str) -> str:
+    if text.lower() not in POLICIES:
+        raise ValueError(f"argument(s) must be one of the following: {', '.join(POLICIES)}")
+    return text.lower()
+
+
+def _events(text: str) -> str:
+    text, known = text.replace("A", _ALL_EVENTS), _ALL_EVENTS + "nKEm"
+    if set(text) - set(known):
+        raise ValueError(f"Invalid event class character. Use 'A{known}'.")
+    return "".join(letter for letter in known if letter in text)
+
+
+_PARSERS: Final[dict[str, Callable[[str], object]]] = {
+    "maxmemory": byte_count,
+    "maxmemory-policy": _policy,
+    "maxmemory-samples": partial(_number, 1, 64),
+    "maxclients": partial(_number, 1, 2**31),
+    "timeout": partial(_number, 0, 2**31),
+    "client-query-buffer-limit": lambda text: max(byte_count(text), 2**20),
+    "min-replicas-to-write": partial(_number, 0, 2**31),
+    "notify-keyspace-events": _events,
+    "slowlog-log-slower-than": partial(_number, -1, INT_MAX),
+    "slowlog-max-len": partial(_number, 0, 2**31),
+    "script-time-limit": partial(_number, 1, 2**31),
+    "home-timeout": partial(_number, 1, 2**31),
+}
+
+
+class Config:
+    """The settings, as attributes named like Redis's."""
+
+    def __init__(self) -> None:
+        self.maxmemory = 0
+        self.maxmemory_policy = "noeviction"
+        self.maxmemory_samples = 5
+        self.maxclients = 10_000
+        self.timeout = 0
+        self.client_query_buffer_limit = 256 * 2**20
+        self.min_replicas_to_write = 0
+        self.notify_keyspace_events = ""
+        self.slowlog_log_slower_than = 10_000
+        self.slowlog_max_len = 128
+        self.script_time_limit = 1000
+        """Milliseconds of processor time, after which a script is ended and rolled back."""
+        self.home_timeout = 5000
+        """Milliseconds that a forwarded command waits for its home."""
+        self.fixed: dict[str, str] = {"databases": str(DATABASES), "cluster-enabled": "no"}
+        """What the command line has decided."""
+        self._remembered = dict(_WITHOUT_EFFECT)
+
+    def texts(self) -> dict[str, str]:
+        """All settings by name."""
+        live = {name: str(getattr(self, name.replace("-", "_"))).replace(_ALL_EVENTS, "A") for name in _PARSERS}
+        return live | self.fixed | self._remembered
+
+    def update(self, texts: dict[str, str]) -> None:
+        """Change all of these settings or none. Raises `ReplyError`."""
+        parsed = {}
+        for name, text in texts.items():
+            failed = f"ERR CONFIG SET failed (possibly related to argument '{name}') - "
+            if name in _PARSERS:
+                try:
+                    parsed[name.replace("-", "_")] = _PARSERS[name](text)
+                except ValueError as error:
+                    raise ReplyError(f"{failed}{error}") from None
+            elif name not in self.fixed and name not in self._remembered:
+                raise ReplyError(f"ERR Unknown option or number of arguments for CONFIG SET - '{name[:128]}'")
+            elif self.fixed.get(name, text) != text:
+                raise ReplyError(f"{failed}can't set immutable config; it follows from the command line")
+        for attribute, value in parsed.items():
+            setattr(self, attribute, value)
+        self._remembered.update((name, text) for name, text in texts.items() if name in _WITHOUT_EFFECT)

@@ -1,0 +1,260 @@
+"""A client's socket: requests in, replies out once the journal allows it, and the bounds on both."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import socket
+import time
+from collections import deque
+from typing import TYPE_CHECKING, Final, cast
+
+from causalcast.store.client import Block, Client, Wait
+from causalcast.store.data.replica import BATCH_BYTES
+from causalcast.store.data.values import KINDS
+from causalcast.store.engine import ARGUMENT_OVERHEAD
+from causalcast.store.errors import ReplyError
+from causalcast.store.resp import NULL_ARRAY, Arguments, Reply, RequestParser, encode
+
+if TYPE_CHECKING:
+    from causalcast.store.site import Site
+
+logger = logging.getLogger("causalcast")
+
+MAX_UNREAD_BYTES: Final = 32 * 2**20
+"""With so much unread, a client's further commands wait, and a subscriber or monitor is closed."""
+MAX_UNAUTHENTICATED_BYTES: Final = 64 * 1024
+COMMANDS_PER_TURN: Final = 1000
+LINGER_S: Final = 10.0
+"""How long a closed client may take to read its last replies."""
+
+
+class Connection(Client, asyncio.Protocol):
+    """One client."""
+
+    def __init__(self, site: Site) -> None:
+        user = site.engine.users.default
+        super().__init__(site.engine, user)
+        self.authenticated = user.enabled and user.nopass
+        self.held = 0
+        """Bytes of replies that wait for the journal."""
+        self._site = site
+        self._loop = asyncio.get_running_loop()
+        self._parser = RequestParser()
+        self._input: deque[bytes] = deque()
+        self._input_bytes = 0
+        self._requests: deque[Arguments] = deque()
+        self._output = bytearray()
+        self._waits_in: Arguments | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._timed_out = self._closing = self._congested = self._scheduled = self._ended = False
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        engine = self.engine
+        self._transport = cast("asyncio.Transport", transport)
+        self._transport.set_write_buffer_limits(MAX_UNREAD_BYTES)
+        self.address, self.local_address = (
+            "{}:{}".format(*(transport.get_extra_info(end) or ("?", 0))) for end in ("peername", "sockname")
+        )
+        with contextlib.suppress(OSError):
+            transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        if len(engine.clients) >= engine.config.maxclients:
+            engine.statistics.events["rejected_connections"] += 1
+            self._fail(ReplyError("ERR max number of clients reached"))
+            return
+        engine.statistics.events["total_connections_received"] += 1
+        self.id = next(engine.client_ids)
+        engine.clients[self.id] = self
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._forget()
+
+    def eof_received(self) -> bool:
+        """Answer what came before the end, as `nc` expects; asyncio keeps no half-closed TLS connection."""
+        self._ended = True
+        self._run()
+        return self._transport.get_extra_info("sslcontext") is None
+
+    def pause_writing(self) -> None:
+        self._congested = True
+
+    def resume_writing(self) -> None:
+        self._congested = False
+        self._run_soon()
+
+    def data_received(self, data: bytes) -> None:
+        # Reading never pauses: clients send a whole pipeline before they read, and a blocked one may hang up.
+        if self._closing:
+            return
+        self._input.append(data)
+        self._input_bytes += len(data) + ARGUMENT_OVERHEAD
+        if not self._scheduled:
+            self._run()
+        if waiting := self._input_bytes + self._parser.held:
+            limit = self.engine.config.client_query_buffer_limit if self.authenticated else MAX_UNAUTHENTICATED_BYTES
+            if waiting > limit:
+                self._fail(ReplyError(f"ERR Protocol error: more than {limit} bytes of requests are waiting"))
+
+    def _run_soon(self) -> None:
+        if not self._scheduled and (self._requests or self._input or self._ended or self._parser.error):
+            self._scheduled = True
+            self._loop.call_soon(self._run)
+
+    def _run(self) -> None:
+        self._scheduled = False
+        self.active = self.engine.replica.now = time.time_ns() // 1_000_000
+        if self._input and not self._requests and self._parser.error is None:
+            data = self._input.popleft()
+            self._input_bytes -= len(data) + ARGUMENT_OVERHEAD
+            self._requests += self._parser.feed(data)
+        if self._waits_in is None and not self._congested and self.held < MAX_UNREAD_BYTES:
+            try:
+                self._execute()
+            except Exception as error:
+                logger.error("%s failed: %r (this is a defect)", self.last and self.last.name, error)
+                self._fail(ReplyError("ERR internal error; see the log of the site"))
+            if self._requests or (self._input and self._parser.error is None):
+                self._run_soon()
+            elif self._parser.error and self._waits_in is None:
+                self._fail(self._parser.error)
+            elif self._ended:
+                self.close()
+        elif self._ended and self._waits_in is not None:
+            self.close()
+        self._site.answer(self)
+
+    def _execute(self) -> None:
+        engine, requests, output = self.engine, self._requests, self._output
+        execute, batch, due = engine.execute, engine.replica.batch, engine.pubsub.due
+        touched = engine.replica.keyspace.touched
+        for _ in range(COMMANDS_PER_TURN):
+            if not requests or len(output) > MAX_UNREAD_BYTES:
+                return
+            args = requests.popleft()
+            reply = execute(self, args)
+            if type(reply) is Block or type(reply) is Wait:
+                self._waits_in = args
+                self._take(reply)
+                engine.follow_up()
+                return
+            if self.muted:
+                self.muted -= 1
+            else:
+                output += encode(reply, self.resp3)
+            if touched or due or len(batch) > BATCH_BYTES:
+                engine.follow_up()
+
+    def _take(self, reply: Reply) -> None:
+        """Go on with the result of a command that waits or has waited."""
+        if isinstance(reply, Wait):
+            self.engine.waiting.unblock(self)
+            self._task = self._loop.create_task(self._await(reply))
+        elif not isinstance(reply, Block):
+            self.resume(reply)
+        elif self._timed_out:
+            self.resume(NULL_ARRAY)
+        else:
+            self.engine.waiting.block(self, reply)
+            if reply.timeout and self._timer is None:
+                self._timer = self._loop.call_later(reply.timeout, self._time_out)
+
+    async def _await(self, wait: Wait) -> None:
+        try:
+            reply = await wait.start()
+        except ReplyError as error:
+            self.engine.statistics.count_error(error)
+            reply = error
+        self._task = None
+        self._take(reply)
+        # Elements may have arrived between the home's answer and this turn.
+        for key in self.block.keys if self.block else ():
+            if self.block and self.db.kind(key) is KINDS[self.block.kind]:
+                self.wake(key)
+        self.engine.follow_up()
+
+    def _time_out(self) -> None:
+        # An attempt at the key's home is awaited, or the element it pops would be lost.
+        self._timed_out = True
+        if self.block is not None:
+            self.resume(NULL_ARRAY)
+
+    def wake(self, key: bytes) -> None:
+        assert self._waits_in is not None
+        self.engine.make_way()
+        self.woken_by = [key]
+        reply = self.engine.execute(self, self._waits_in)
+        self.woken_by = []
+        self._take(reply)
+
+    def resume(self, reply: Reply) -> None:
+        self._stop_waiting()
+        self.active = self.engine.replica.now
+        if self.muted:
+            self.muted -= 1
+        else:
+            self._output += encode(reply, self.resp3)
+        self._site.answer_soon(self)
+        self._run_soon()
+
+    def _stop_waiting(self) -> None:
+        self.engine.waiting.unblock(self)
+        for pending in (self._timer, self._task):
+            if pending is not None:
+                pending.cancel()
+        self._waits_in = self._timer = self._task = None
+        self._timed_out = False
+
+    def push(self, reply: Reply) -> None:
+        if self._closing:
+            return
+        if self._congested or len(self._output) + self.held > 2 * MAX_UNREAD_BYTES:
+            logger.warning("client %s is closed: it has not read %d bytes", self.address, MAX_UNREAD_BYTES)
+            self.abort()
+            return
+        self._output += encode(reply, self.resp3)
+        self._site.answer_soon(self)
+
+    def take_output(self) -> bytes:
+        """The replies so far, which count as `held` until they are passed to `write`."""
+        data = bytes(self._output)
+        self._output.clear()
+        self.held += len(data)
+        self.wrote = False
+        return data
+
+    def write(self, data: bytes) -> None:
+        """Write replies that `take_output` gave."""
+        if self.held >= MAX_UNREAD_BYTES:
+            self._run_soon()
+        self.held -= len(data)
+        if self._transport.is_closing():
+            return
+        self._transport.write(data)
+        if self._closing and not self.held and not self._output:
+            self._transport.close()
+            if self._transport.get_write_buffer_size():
+                self._loop.call_later(LINGER_S, self._transport.abort)
+
+    def _fail(self, error: ReplyError) -> None:
+        if not self._closing:
+            self._output += encode(error)
+            self.close()
+
+    def close(self) -> None:
+        self._forget()
+        self._site.answer_soon(self)
+
+    def abort(self) -> None:
+        """End the session at once."""
+        self._forget()
+        self._transport.abort()
+
+    def _forget(self) -> None:
+        self._closing = True
+        self._requests.clear()
+        self._input.clear()
+        self._stop_waiting()
+        self.engine.release(self)
+        self.engine.clients.pop(self.id, None)

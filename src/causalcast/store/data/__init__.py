@@ -1,0 +1,1 @@
+"""The replicated key space, sans-I/O: values, keys with their deadlines, operations, and the rows that store them."""

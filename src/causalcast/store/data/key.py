@@ -1,0 +1,205 @@
+"""One key as a replicated data type: its type, its deadline, and the leases that tie writes to a deadline.
+
+The state is a function of the writes and of happens-before:
+
+- A write that gives a deadline and names no lease begins a *lease*. Writes that keep that deadline name it.
+- A write that *ends* the key removes what it has seen, and all that names a lease it has seen. An ended lease is not
+  remembered: a write that names an unknown one only removes what it replaces.
+- A write removes what it has seen of other types. Of the types left, the one written last is shown.
+- A stated deadline replaces those it has seen. The latest of those stated for the shown type counts, but of
+  concurrent SETs only the winner's.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from causalcast.datatypes.timeline import Context, epoch_of, label_of
+from causalcast.store.data.operations import NEVER
+from causalcast.store.data.values import KINDS, String, Value
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from causalcast.store.data.operations import Name, Observed, Write
+
+    Changing = Callable[..., None]  # `Keyspace.changing`
+
+
+class Deadline(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A deadline as one write stated it. That of a SET stays, with `at` 0, when replaced: it still beats other SETs."""
+
+    stamp: bytes
+    kind: str
+    at: int
+    of_set: bool = False
+
+
+_Header = tuple[tuple[tuple[bytes, str], ...], tuple[Deadline, ...], tuple[bytes, ...]]
+_decode_header: Final = msgspec.msgpack.Decoder(_Header).decode
+_NOTHING: Final[dict[Any, Any]] = {}
+
+
+class Key:
+    """A key that is no compact string. A write costs O(fields it names); one that ends the key, O(all fields)."""
+
+    __slots__ = ("covered", "deadlines", "heads", "leases", "name", "parts", "size")
+
+    def __init__(self, name: Name) -> None:
+        self.name = name
+        self.parts: dict[str, Value] = {}
+        self.heads: tuple[tuple[bytes, str], ...] = ()
+        """Stamp and kind of the unsettled writes that no other has seen."""
+        self.deadlines: tuple[Deadline, ...] = ()
+        self.leases: tuple[bytes, ...] = ()
+        self.covered = False
+        """Whether an end of the newest lease is known to take everything. If not, the next touch begins a lease."""
+        self.size = 0
+        """Bytes that the key space has counted for this key."""
+
+    def shown(self) -> Value | None:
+        """The value that commands see."""
+        best = None
+        for part in self.parts.values():
+            if part.items and (best is None or self._written(part) > self._written(best)):
+                best = part
+        return best
+
+    def _written(self, part: Value) -> bytes:
+        return max((stamp for stamp, kind in self.heads if kind == part.kind), default=b"")
+
+    def deadline(self, kind: str) -> int:
+        """The deadline that counts while `kind` is shown, or 0 if none is stated."""
+        stated = self.deadlines
+        if len(stated) < 2:
+            return stated[0].at if stated and stated[0].kind == kind else 0
+        winner = max((each.stamp for each in stated if each.of_set), default=b"")
+        return max((d.at for d in stated if d.kind == kind and (not d.of_set or d.stamp == winner)), default=0)
+
+    def part(self, kind: str) -> Value:
+        """The fields of one type."""
+        part = self.parts.get(kind)
+        if part is None:
+            part = self.parts[kind] = KINDS[kind]()
+        return part
+
+    def observed(self, write: Write) -> Observed | None:
+        """The running sums that `write` removes, for its author to send along."""
+        observed: Observed = {}
+        for kind, part in self.parts.items():
+            fields: Iterable[bytes] = part.unsettled if write.ends or kind != write.kind else write.assign or ()
+            for field in fields:
+                cell = part.unsettled.get(field)
+                if cell is not None and not isinstance(cell, bytes) and (sums := cell.observed()):
+                    observed.setdefault(kind, {})[field] = sums
+        return observed or None
+
+    def apply(self, write: Write, context: Context, changing: Changing) -> None:
+        """Apply a write. `changing` is told of each field before it changes."""
+        kind, saw, observed = write.kind, context.saw, write.observed or _NOTHING
+        self.heads = tuple(head for head in self.heads if not saw(head[0])) if context.missed else ()
+        if write.ends:
+            self.leases = tuple(lease for lease in self.leases if not saw(lease))
+            self.deadlines = tuple(d for d in self.deadlines if not saw(label_of(d.stamp) or d.stamp))
+        elif self.deadlines:
+            self._replace_deadlines(write, context)
+        for part in self.parts.values():
+            if write.ends or part.kind != kind:
+                self._clear(part, write.ends, observed.get(part.kind, _NOTHING), context, changing)
+        if not kind:
+            return
+        void = bool(write.lease) and write.lease not in self.leases
+        if write.lease:
+            context = context.labelled(write.lease)
+        else:
+            self.covered = False
+            if write.deadline is not None and write.deadline != NEVER:
+                self.leases = tuple({*self.leases, context.stamp})
+                self.covered = not self.heads
+        if write.deadline is not None and not void:
+            of_set = write.ends and kind == String.kind and bool(write.assign)
+            self.deadlines += (Deadline(context.stamp, kind, write.deadline, of_set),)
+        if write.revives:
+            # Half the clock is before every real reading, and keeps the order among repairs.
+            context = Context(context.origin, context.counter, context.clock // 2, context.epoch, context.missed)
+        self.heads += ((context.stamp, kind),)
+        self._edit(write, void, observed.get(kind, _NOTHING), context, changing)
+
+    def _replace_deadlines(self, write: Write, context: Context) -> None:
+        kept, keeps = [], write.deadline is None or write.revives
+        for each in self.deadlines:
+            if (each.kind == write.kind and keeps) or not context.saw(each.stamp):
+                kept.append(each)
+            elif each.of_set and each.kind == write.kind:
+                kept.append(Deadline(each.stamp, each.kind, 0, of_set=True))
+        self.deadlines = tuple(kept)
+
+    def _clear(self, part: Value, ends: bool, observed: dict[bytes, Any], context: Context, changing: Changing) -> None:
+        def ended(stamp: bytes) -> bool:
+            lease = label_of(stamp)
+            return bool(lease) and context.saw(lease)
+
+        for field in part.items.keys() | part.unsettled.keys():
+            changing(self, part, field)
+            part.assign(field, None, observed.get(field), context)
+            if ends and field in part.unsettled:
+                cell = part.cell(field)
+                cell.discard(ended)
+                part.show(field, cell.value)
+
+    def _edit(self, write: Write, void: bool, observed: dict[bytes, Any], context: Context, changing: Changing) -> None:
+        part = self.part(write.kind)
+        if write.assign:
+            for field, value in write.assign.items():
+                changing(self, part, field)
+                part.assign(field, None if void else value, observed.get(field), context)
+        elif not void and (edit := write.add or write.patch):
+            field, change = edit
+            changing(self, part, field, None if write.add else (change, context))
+            cell = part.cell(field)
+            if write.add:
+                cell.add(change, context)
+            else:
+                cell.patch(change, context)
+            if context.missed and cell.patches and field in part.items:
+                part.outdated = part.outdated or set()
+                part.outdated.add(field)
+            else:
+                part.show(field, cell.value)
+
+    def settle(self, horizon: int, changing: Changing) -> bool:
+        """Drop stable metadata, which changes nothing that is or will be shown. Returns whether none is left."""
+        for part in self.parts.values():
+            for field in part.settle(horizon):
+                changing(self, part, field)
+        if len(self.leases) > 1:
+            # Writes name the newest lease they know, and all that are still to come know the stable ones.
+            newest = max((lease for lease in self.leases if epoch_of(lease) <= horizon), default=b"")
+            self.leases = tuple(lease for lease in self.leases if lease == newest or epoch_of(lease) > horizon)
+        # One epoch later than cells: a removal leaves no trace here, and may be an epoch younger than what it missed.
+        if any(epoch_of(stamp) >= horizon for stamp, _ in self.heads) or any(p.unsettled for p in self.parts.values()):
+            return False
+        shown = self.shown()
+        for part in self.parts.values():
+            if part is not shown:
+                for field in part.items:
+                    changing(self, part, field)
+        self.parts = {} if shown is None else {shown.kind: shown}
+        self.heads, self.covered = (), True
+        if shown is not None and 0 < (at := self.deadline(shown.kind)) < NEVER:
+            self.deadlines = (Deadline(max(self.leases), shown.kind, at),)
+        else:
+            self.deadlines = self.leases = ()
+        return True
+
+    def row(self) -> bytes | None:
+        """All but the fields, as it is stored."""
+        header = self.heads, self.deadlines, self.leases
+        return msgspec.msgpack.encode(header) if any(header) else None
+
+    def restore(self, row: bytes | None) -> None:
+        """The inverse of `row`."""
+        self.heads, self.deadlines, self.leases = ((), (), ()) if row is None else _decode_header(row)
+        self.covered = not self.heads

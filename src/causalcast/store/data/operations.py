@@ -1,0 +1,163 @@
+"""The messages between sites: one byte for the format, then a `Batch` in MessagePack.
+
+A reader ignores elements after those it knows, so a later version may append optional ones within a format. Anything
+else needs a new format, which may be written only once every site has announced it in `Probe.newest_format`.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, TypeAlias
+
+import msgspec
+
+from causalcast.store.errors import StoreError
+
+FORMAT: Final = 1
+"""Of messages and of stored rows."""
+NEVER: Final = 2**63
+"""The deadline of a key without one: later than all others."""
+NO_KIND: Final = ""
+
+Name: TypeAlias = str
+"""A key with its database: one letter, then the key's bytes as Latin-1. It also names the key's row."""
+Observed: TypeAlias = dict[str, dict[bytes, Any]]
+"""By kind and field, the running sums that a removal has seen."""
+
+
+def name_of(database: int, key: bytes) -> Name:
+    """The name of `key` in a database."""
+    return chr(ord("A") + database) + key.decode("latin-1")
+
+
+def database_of(name: Name) -> int:
+    """The number of a name's database."""
+    return ord(name[0]) - ord("A")
+
+
+def key_of(name: Name) -> bytes:
+    """The key within a name."""
+    return name[1:].encode("latin-1")
+
+
+class _Operation(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
+    pass
+
+
+class Put(_Operation, tag=0):
+    """SET, or DEL if `value` is `None`: the short form of a `Write` that ends a key."""
+
+    name: Name
+    value: bytes | None = None
+    deadline: int = NEVER
+
+
+class Write(_Operation, tag=1):
+    """Any change to one key; `Key` gives it its meaning."""
+
+    name: Name
+    kind: str = NO_KIND
+    assign: dict[bytes, bytes | float | None] | None = None
+    """New values by field; `None` removes the field."""
+    add: tuple[bytes, int] | None = None
+    patch: tuple[bytes, Any] | None = None
+    lease: bytes = b""
+    deadline: int | None = None
+    """`None` keeps the deadline."""
+    ends: bool = False
+    observed: Observed | None = None
+    expired: int = 0
+    """The deadline that had passed, if that is why the key ends."""
+    revives: bool = False
+    """A repair after an expiry: it loses against every concurrent assignment, and replaces no deadline."""
+
+
+class Flush(_Operation, tag=2):
+    """The end of every key of a database."""
+
+    database: int
+    observed: dict[Name, Observed]
+
+
+class Publish(_Operation, tag=3):
+    """A message for subscribers."""
+
+    channel: bytes
+    message: bytes
+    sharded: bool = False
+
+
+class Probe(_Operation, tag=4):
+    """A request for `Echo`, by which clocks are compared, and what the others must know of its author."""
+
+    sent_ms: int
+    newest_format: int
+    homes: list[tuple[bytes, str]]
+
+
+class Echo(_Operation, tag=5):
+    """The answer to a `Probe`."""
+
+    to: str
+    sent_ms: int
+
+
+class Forward(_Operation, tag=6):
+    """Commands for the home of their keys."""
+
+    home: str
+    number: int
+    not_after_ms: int
+    """By the home's clock. A request that a partition has delayed must not run after its client has given up."""
+    database: int
+    resp3: bool
+    rules: list[bytes]
+    commands: list[list[bytes]]
+    watched: dict[Name, bytes] | None
+    """For a transaction: digests of the watched keys."""
+
+
+class Answer(_Operation, tag=7):
+    """The reply to a `Forward`, in the same message as its effects; `None` if the request came too late."""
+
+    to: str
+    number: int
+    reply: bytes | None
+    block: tuple[list[bytes], str, float] | None = None
+    """Keys, kind and timeout of a blocking command that found nothing."""
+
+
+Signal: TypeAlias = Publish | Probe | Echo | Forward | Answer
+"""An operation that changes no data."""
+Operation: TypeAlias = Put | Write | Flush | Signal
+
+
+class Batch(msgspec.Struct, array_like=True, gc=False):
+    """The operations of one message."""
+
+    clock: int
+    epoch: int
+    wall_ms: int
+    operations: list[Operation]
+
+
+_decode: Final = msgspec.msgpack.Decoder(Batch).decode
+_ARRAY_32: Final = b"\xdd"
+
+
+def pack(clock: int, epoch: int, wall_ms: int, count: int, operations: bytearray) -> bytes:
+    """The message for `count` operations that are encoded already."""
+    array = msgspec.Raw(_ARRAY_32 + count.to_bytes(4) + operations)
+    return FORMAT.to_bytes() + msgspec.msgpack.encode((clock, epoch, wall_ms, array))
+
+
+def unpack(payload: bytes, origin: str) -> Batch:
+    """The inverse of `pack`. Raises `StoreError`: a site that skipped a message would differ for ever."""
+    if payload[:1] != FORMAT.to_bytes():
+        raise StoreError(
+            f"{origin} writes store format {int.from_bytes(payload[:1])}, and this site reads format {FORMAT}: "
+            f"run the version of causalcast that {origin} runs"
+        )
+    try:
+        return _decode(memoryview(payload)[1:])
+    except msgspec.DecodeError as error:
+        raise StoreError(f"{origin} sent what no site sends ({error}): keep other programs out of the group") from None

@@ -1,0 +1,158 @@
+"""A site's copy of the data: own operations are applied at once and gathered into a batch; others' batches arrive."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.datatypes.timeline import Timeline
+from causalcast.store.data import places, rows
+from causalcast.store.data.keyspace import Keyspace
+from causalcast.store.data.operations import FORMAT, Flush, Put, Write, pack, unpack
+from causalcast.store.data.repair import Repair
+from causalcast.store.errors import StoreError, TooLargeError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, MutableMapping
+
+    from causalcast import Tag
+    from causalcast.datatypes.timeline import Context
+    from causalcast.store.data.operations import Name, Operation, Signal
+
+BATCH_BYTES: Final = 256 * 1024
+"""A batch of this size is sent before the next command."""
+_HEADER_BYTES: Final = 64
+_encode_into: Final = msgspec.msgpack.Encoder().encode_into
+
+
+class Replica:
+    """The key space of one site, on the rows of `state`. The open batch must be sent before another is received."""
+
+    def __init__(self, identity: str, state: MutableMapping[str, bytes], payload_limit: int, new_id: str) -> None:
+        if not state:
+            state[rows.FORMAT_ROW] = b"%d" % FORMAT
+            state[rows.STORE_ROW] = new_id.encode()
+            state[rows.TIMELINE_ROW] = Timeline().dump()
+        if (found := state.get(rows.FORMAT_ROW)) is None:
+            raise StoreError("the journal or group holds the data of another program: give the store its own")
+        if found != b"%d" % FORMAT:
+            raise StoreError(
+                f"the data is in store format {found.decode('latin-1')}, and this site reads format {FORMAT}: "
+                "run the version of causalcast that wrote it"
+            )
+        self.identity = identity
+        self.store_id = state[rows.STORE_ROW].decode()
+        self.timeline = Timeline.load(state[rows.TIMELINE_ROW])
+        self.keyspace = Keyspace(state, self.timeline.horizon)
+        self.now = 0
+        """This site's clock in milliseconds, as its host last set it."""
+        self.value_limit = payload_limit - 2 * BATCH_BYTES
+        self.batch = bytearray()
+        self.context: Context | None = None
+        """That of the open batch, if there is one."""
+        self.repairs: list[Repair] = []
+        self._state = state
+        self._batch_limit = payload_limit - _HEADER_BYTES
+        self._count = self._serial = 0
+        self._timeline_changed = False
+        self._settling: list[Name] = []
+        self._settled_to: int | None = None
+
+    def begin(self) -> Context:
+        """Open a batch unless one is open."""
+        if self.context is None:
+            self.context = self.timeline.begin(self.identity, self.now * 1000)
+        return self.context
+
+    def emit(self, operation: Operation) -> Context:
+        """Add an operation to the batch without applying it. Raises `TooLargeError`."""
+        batch = self.batch
+        size = len(batch)
+        _encode_into(operation, batch, -1)
+        if len(batch) > self._batch_limit:
+            del batch[size:]
+            raise TooLargeError(self.value_limit)
+        self._count += 1
+        return self.context or self.begin()
+
+    def write(self, write: Write) -> None:
+        """Apply an own write and add it to the batch. Raises `TooLargeError` before anything changes."""
+        if key := self.keyspace.keys.get(write.name):
+            write.observed = key.observed(write)
+        self.keyspace.write(write, self.emit(write))
+
+    def places(self, left: bytes | None, right: bytes | None, count: int) -> list[bytes]:
+        """New places in a list between two neighbours."""
+        self._serial += count
+        return places.between(left, right, self.begin(), range(self._serial - count, self._serial))
+
+    @contextlib.contextmanager
+    def atomic(self) -> Iterator[None]:
+        """A block whose writes are taken back if it raises. Blocks may nest."""
+        keyspace, outer = self.keyspace, self.keyspace.undo
+        undo = keyspace.undo = [] if outer is None else outer
+        steps, size, count = len(undo), len(self.batch), self._count
+        try:
+            yield
+        except BaseException:
+            while len(undo) > steps:
+                undo.pop()()
+            del self.batch[size:]
+            self._count = count
+            raise
+        finally:
+            keyspace.undo = outer
+
+    def payload(self) -> bytes:
+        """The open batch as a message. Call `sent` once it has its tag."""
+        context = self.begin()
+        return pack(context.clock, context.epoch, self.now, self._count, self.batch)
+
+    def sent(self) -> None:
+        """Close the batch."""
+        self.timeline.record(self.begin())
+        self.batch.clear()
+        self.context, self._count, self._serial, self._timeline_changed = None, 0, 0, True
+
+    def receive(self, tag: Tag, payload: bytes) -> tuple[int, list[Signal]]:
+        """Apply another site's batch; returns that site's time and the signals. The host then carries out `repairs`."""
+        assert self.context is None
+        batch, keyspace = unpack(payload, tag.origin), self.keyspace
+        context = self.timeline.context(tag, batch.clock, batch.epoch)
+        signals = []
+        for operation in batch.operations:
+            if isinstance(operation, Put):
+                keyspace.put(operation, context)
+            elif isinstance(operation, Write):
+                if operation.expired and context.missed:
+                    self.repairs.append(Repair(self, operation, context))
+                keyspace.write(operation, context)
+            elif isinstance(operation, Flush):
+                keyspace.flush(operation, context)
+            else:
+                signals.append(operation)
+        self.timeline.record(context)
+        self._timeline_changed = True
+        return batch.wall_ms, signals
+
+    def stable(self, tag: Tag) -> None:
+        """Note that a batch is stable."""
+        self._timeline_changed |= self.timeline.stable((tag.origin, tag.counter))
+
+    def settle(self, most: int) -> bool:
+        """Drop the stable metadata of at most so many keys; returns whether more are due."""
+        horizon = self.timeline.horizon
+        if not self._settling and self._settled_to != horizon:
+            self._settling, self._settled_to = list(self.keyspace.unsettled), horizon
+        for _ in range(min(most, len(self._settling))):
+            self.keyspace.settle(self._settling.pop(), horizon)
+        return bool(self._settling)
+
+    def save(self) -> None:
+        """Bring the rows up to date."""
+        self.keyspace.storage.save()
+        if self._timeline_changed:
+            self._state[rows.TIMELINE_ROW] = self.timeline.dump()
+            self._timeline_changed = False

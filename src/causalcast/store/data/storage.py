@@ -1,0 +1,87 @@
+"""The rows of keys that are no compact strings: which have changed, and their writing and reading."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from causalcast.datatypes.timeline import Context, label_of
+from causalcast.store.data import rows
+from causalcast.store.data.operations import Name
+from causalcast.store.data.values import KINDS, Value
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, MutableMapping
+
+    from causalcast.store.data.key import Key
+
+SPARE_PATCH_ROWS: Final = 1000
+"""A field is written whole once so many of its patch rows have been folded into its value."""
+_Field = tuple[Name, str, bytes]
+
+
+class Storage:
+    """A row for each field, so that a write costs what it changes.
+
+    A patch gets a row of its own until its field is next written whole. Otherwise each SETBIT would write its whole
+    bitmap, and, while a site is away, all the patches before it.
+    """
+
+    def __init__(self, state: MutableMapping[str, bytes], keys: dict[Name, Key]) -> None:
+        self._state, self._keys = state, keys
+        self.changed_keys: set[Name] = set()
+        self.changed_fields: set[_Field] = set()
+        self._patch_rows: Counter[_Field] = Counter()
+
+    def load(self, row_names: Iterable[str], key: Callable[[Name], Key], horizon: int) -> None:
+        """Read rows into the keys that `key` finds or makes."""
+        for row_name in row_names:
+            if row_name[0] == rows.KEY_MARK:
+                key(row_name[1:]).restore(self._state[row_name])
+            elif row_name[0] == rows.PATCH_MARK:
+                self._patch_rows[rows.parse_field_row(row_name.partition(":")[2])] += 1
+            elif row_name[0] in KINDS:
+                name, kind, field = rows.parse_field_row(row_name)
+                key(name).part(kind).restore(field, self._state[row_name], horizon)
+        for (name, kind, field), count in self._patch_rows.items():
+            part = key(name).part(kind)
+            cell = part.cell(field)
+            for number in range(count):
+                patch, label, *batch = msgspec.msgpack.decode(self._state[rows.patch_row(number, name, kind, field)])
+                cell.patch(patch, Context(*batch).labelled(label) if label else Context(*batch))
+            part.show(field, cell.value)
+
+    def patched(self, name: Name, part: Value, field: bytes, patch: Any, context: Context) -> None:
+        """Note a patch of a field."""
+        at = name, part.kind, field
+        if at in self.changed_fields or self._patch_rows[at] > len(part.cell(field).patches) + SPARE_PATCH_ROWS:
+            self.changed_fields.add(at)
+            return
+        batch = context.origin, context.counter, context.clock, context.epoch, context.missed
+        row = msgspec.msgpack.encode((patch, label_of(context.stamp), *batch))
+        self._state[rows.patch_row(self._patch_rows[at], *at)] = row
+        self._patch_rows[at] += 1
+
+    def save(self) -> None:
+        """Write the rows of what has changed."""
+        if not self.changed_keys and not self.changed_fields:
+            return
+        keys = self._keys
+        for name in self.changed_keys:
+            self._save(rows.KEY_MARK + name, keys[name].row() if name in keys else None)
+        for at in self.changed_fields:
+            name, kind, field = at
+            part = keys[name].parts.get(kind) if name in keys else None
+            self._save(rows.field_row(*at), None if part is None else part.row(field))
+            for number in range(self._patch_rows.pop(at, 0)):
+                del self._state[rows.patch_row(number, *at)]
+        self.changed_keys.clear()
+        self.changed_fields.clear()
+
+    def _save(self, row_name: str, row: bytes | None) -> None:
+        if row is not None:
+            self._state[row_name] = row
+        elif row_name in self._state:
+            del self._state[row_name]

@@ -1,0 +1,265 @@
+"""The types of values. Each is a map from fields to cells, and differs from the others only in its index.
+
+A new type is a subclass of `Value` with a letter of its own in `KINDS`; replication and storage need no change.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+import msgspec
+from sortedcontainers import SortedList
+
+from causalcast.datatypes.timeline import epoch_of
+from causalcast.store.data.cells import BytesCell, ScoreCell
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.datatypes.cell import Cell
+    from causalcast.datatypes.timeline import Context, Stamp
+
+FIELD_OVERHEAD: Final = 300
+"""Estimated bytes of memory for a field beside its data, which it holds twice: here and in its row."""
+WHOLE: Final = b""
+"""The only field of a string."""
+
+
+class Value:
+    """Fields and their values. Commands read `items`; only `Key` writes."""
+
+    __slots__ = ("_pool", "items", "outdated", "size", "unsettled")
+    kind: ClassVar[str]
+    title: ClassVar[str]
+    cell_type: ClassVar[type[Cell]] = BytesCell
+
+    def __init__(self) -> None:
+        self.items: dict[bytes, Any] = {}
+        self.unsettled: dict[bytes, Stamp | Cell] = {}
+        """A stamp stands for a cell that holds one assignment and nothing else."""
+        self.outdated: set[bytes] | None = None
+        """Fields whose `items` await `refresh`. A late patch replays all others, and a partition makes many late."""
+        self.size = 0
+        self._pool: list[bytes] | None = None
+
+    def __len__(self) -> int:
+        return len(self.items)
+
+    def plain(self) -> Any:
+        """The content without metadata, in an order that is the same at every site."""
+        return sorted(self.items.items())
+
+    def cell(self, field: bytes) -> Cell:
+        """The cell of a field, to be changed and then passed on to `show`."""
+        found = self.unsettled.get(field)
+        if found is None or isinstance(found, bytes):
+            value = self.items.get(field)
+            found = self.unsettled[field] = self.cell_type(value, assigned=[(found, value)] if found else [])
+        return found
+
+    def assign(self, field: bytes, value: Any, observed: Any, context: Context) -> None:
+        """Replace what `context` has seen of a field; `None` removes it."""
+        found = self.unsettled.get(field)
+        if found is None or (isinstance(found, bytes) and context.saw(found)):
+            if value is None:
+                self.unsettled.pop(field, None)
+            else:
+                self.unsettled[field] = context.stamp
+            self.show(field, value)
+            return
+        cell = self.cell(field)
+        if value is None:
+            cell.reset(observed, context)
+        else:
+            cell.assign(value, observed, context)
+        self.show(field, cell.value)
+
+    def show(self, field: bytes, value: Any) -> None:
+        """Make `value` what commands read. A field that stays keeps its position, on which cursors rely."""
+        old = self.items.get(field)
+        if old is not None:
+            self.size -= _size(field, old)
+        if value is None:
+            self.items.pop(field, None)
+        else:
+            self.items[field] = value
+            self.size += _size(field, value)
+            if old is None and self._pool is not None:
+                self._pool.append(field)
+                if len(self._pool) > 2 * len(self.items):
+                    self._pool = None
+        if old != value:
+            self._index(field, old, value)
+
+    def refresh(self) -> None:
+        """Bring `items` up to date."""
+        for field in self.outdated or ():
+            if field in self.unsettled:
+                self.show(field, self.cell(field).value)
+        self.outdated = None
+
+    def remember(self, field: bytes) -> tuple[Any, Stamp | Cell | None]:
+        """The state of a field, for `revert`."""
+        found = self.unsettled.get(field)
+        return (
+            (self.items.get(field), found) if found is None or isinstance(found, bytes) else (found.value, found.copy())
+        )
+
+    def revert(self, field: bytes, value: Any, found: Stamp | Cell | None) -> None:
+        """Give a field an earlier state."""
+        if found is None:
+            self.unsettled.pop(field, None)
+        else:
+            self.unsettled[field] = found
+        self.show(field, value)
+
+    def _index(self, field: bytes, old: Any, new: Any) -> None:
+        pass
+
+    def pick(self, below: Callable[[int], int]) -> bytes:
+        """A field chosen by the random numbers of `below`, in amortized constant time."""
+        if self._pool is None:
+            self._pool = list(self.items)
+        pool = self._pool
+        while pool[at := below(len(pool))] not in self.items:
+            pool[at] = pool[-1]
+            pool.pop()
+        return pool[at]
+
+    def settle(self, horizon: int) -> list[bytes]:
+        """Drop stable metadata, and return the fields whose rows have become shorter."""
+        self.refresh()
+        shorter = []
+        left = {}
+        for field, found in self.unsettled.items():
+            if epoch_of(found) > horizon if isinstance(found, bytes) else not found.settle(horizon):
+                left[field] = found
+            elif not isinstance(found, bytes):
+                shorter.append(field)
+        self.unsettled = left
+        return shorter
+
+    def row(self, field: bytes) -> bytes | None:
+        """A field as it is stored: value and stamp, or no value and a cell."""
+        found, value = self.unsettled.get(field), self.items.get(field)
+        if found is None or isinstance(found, bytes):
+            return None if value is None else msgspec.msgpack.encode((value, found))
+        return msgspec.msgpack.encode((None, found.dump()))
+
+    def restore(self, field: bytes, row: bytes, horizon: int) -> None:
+        """The inverse of `row`."""
+        value, found = msgspec.msgpack.decode(row)
+        if found and value is None:
+            cell = self.unsettled[field] = self.cell_type.load(found)
+            value = cell.value
+        elif found and epoch_of(found) > horizon:
+            self.unsettled[field] = found
+        self.show(field, value)
+
+
+def _size(field: bytes, value: Any) -> int:
+    return FIELD_OVERHEAD + 2 * (len(field) + (len(value) if type(value) is bytes else 8))
+
+
+class String(Value):
+    """A string while it is edited or in conflict; otherwise it is a compact row."""
+
+    __slots__ = ()
+    kind, title = "s", "string"
+
+
+class Hash(Value):
+    """Fields and values."""
+
+    __slots__ = ()
+    kind, title = "h", "hash"
+
+
+class Set(Value):
+    """Members are fields with empty values."""
+
+    __slots__ = ()
+    kind, title = "u", "set"
+
+
+class Ordered(Value):
+    """A value with a sorted index: O(log n) for a change, a rank or a position."""
+
+    __slots__ = ("order",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.order: SortedList[Any] = SortedList()
+
+    def _index(self, field: bytes, old: Any, new: Any) -> None:
+        if old is None:
+            self.order.add(field)
+        elif new is None:
+            self.order.remove(field)
+
+
+class SortedSet(Ordered):
+    """Members are fields, scores their values; `order` holds (score, member)."""
+
+    __slots__ = ()
+    kind, title, cell_type = "z", "zset", ScoreCell
+
+    def _index(self, field: bytes, old: Any, new: Any) -> None:
+        if old is not None:
+            self.order.remove((old, field))
+        if new is not None:
+            self.order.add((new, field))
+
+
+class List(Ordered):
+    """Fields are places: see `places`."""
+
+    __slots__ = ()
+    kind, title = "l", "list"
+
+    def plain(self) -> Any:
+        return [self.items[place] for place in self.order]
+
+
+class Stream(Ordered):
+    """Entries are fields of 16 bytes, their IDs. Each site also keeps the last ID it gave in a longer field.
+
+    Those fields keep an emptied stream alive and its IDs from being given again.
+    """
+
+    __slots__ = ("_tops",)
+    kind, title = "x", "stream"
+    ID_BYTES: Final = 16
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._tops: set[bytes] = set()
+
+    @staticmethod
+    def text(field: bytes) -> bytes:
+        """An ID as clients write it."""
+        return b"%d-%d" % (int.from_bytes(field[:8]), int.from_bytes(field[8:]))
+
+    @classmethod
+    def top_field(cls, site: str) -> bytes:
+        """The field for the last ID that `site` gave."""
+        return bytes(cls.ID_BYTES) + site.encode()
+
+    @property
+    def top(self) -> bytes:
+        """The greatest ID ever given."""
+        return max([bytes(self.ID_BYTES), *self.order[-1:], *(self.items[field] for field in self._tops)])
+
+    def plain(self) -> Any:
+        return self.top, [(field, msgspec.msgpack.decode(self.items[field])) for field in self.order]
+
+    def _index(self, field: bytes, old: Any, new: Any) -> None:
+        if len(field) == self.ID_BYTES:
+            super()._index(field, old, new)
+        elif new is None:
+            self._tops.discard(field)
+        else:
+            self._tops.add(field)
+
+
+KINDS: Final[dict[str, type[Value]]] = {each.kind: each for each in (String, Hash, Set, SortedSet, List, Stream)}

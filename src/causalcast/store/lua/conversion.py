@@ -1,0 +1,77 @@
+"""Replies to Lua values and back, by Redis's rules."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from lupa.lua51 import lua_type
+
+from causalcast.store.errors import ReplyError
+from causalcast.store.numbers import INT_MAX, INT_MIN
+from causalcast.store.resp import BigNumber, Members, NullArray, Pairs, Reply, flat
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.store.lua.libraries import Budget
+
+MAX_DEPTH: Final = 100
+
+
+def to_lua(reply: Reply, table: Callable[[Any], Any], resp3: bool) -> Any:
+    """A command's reply as a script sees it; `table` makes a Lua table."""
+    if type(reply) is bytes or isinstance(reply, int):
+        return reply
+    inner = partial(to_lua, table=table, resp3=resp3)
+    match reply:
+        case None | NullArray():
+            return None if resp3 else False
+        case str() | ReplyError():
+            return table({b"ok" if isinstance(reply, str) else b"err": str(reply).encode("latin-1", "replace")})
+        case float():
+            return table({b"double": reply}) if resp3 else b"%.17g" % reply
+        case bytes():
+            return bytes(reply)
+        case dict() if resp3:
+            return table({b"map": table({key: inner(value) for key, value in reply.items()})})
+        case Members() if resp3:
+            return table({b"set": table(dict.fromkeys(map(inner, reply), True))})
+        case dict():
+            reply = flat(reply.items())
+        case Pairs() if not resp3:
+            reply = flat(reply)
+    return table(list(map(inner, reply)))
+
+
+def from_lua(value: Any, resp3: bool, budget: Budget, depth: int = 0) -> Reply:
+    """A script's result as a reply. Tables are read raw, so no code of the script runs."""
+    budget.spend(value)
+    if isinstance(value, bytes):
+        return value
+    if isinstance(value, bool):
+        return value if resp3 else 1 if value else None
+    if isinstance(value, int | float):
+        return int(value) if INT_MIN <= value <= INT_MAX else INT_MIN
+    if lua_type(value) != "table":
+        return None
+    if depth > MAX_DEPTH:
+        return ReplyError("ERR reached lua stack limit")
+    inner = partial(from_lua, resp3=resp3, budget=budget, depth=depth + 1)
+    table = dict(value.items())
+    match table:
+        case {b"err": bytes(text)}:
+            return ReplyError(text.decode("latin-1").rstrip())
+        case {b"ok": bytes(text)}:
+            return text.decode("latin-1")
+        case {b"double": int(number) | float(number)}:
+            return float(number)
+        case {b"big_number": bytes(text)}:
+            return BigNumber(re.sub(rb"[\r\n]", b" ", text))
+        case {b"map": content} if lua_type(content) == "table":
+            return {inner(key): inner(each) for key, each in content.items() if lua_type(key) is None}
+        case {b"set": content} if lua_type(content) == "table":
+            return Members(map(inner, content.keys()))
+    return [inner(table[index]) for index in itertools.takewhile(table.__contains__, itertools.count(1))]

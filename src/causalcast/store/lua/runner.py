@@ -1,0 +1,364 @@
+"""Scripts and functions: compiled once, run within bounds of time and memory, rolled back if they pass one."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import logging
+import re
+import time
+from dataclasses import dataclass
+from functools import partial
+from importlib import resources
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from lupa.lua51 import LuaError, LuaRuntime, lua_type
+
+from causalcast.store.client import Block, Client
+from causalcast.store.data.keyspace import LIBRARIES
+from causalcast.store.data.operations import key_of
+from causalcast.store.errors import AbortError, ReplyError, shown
+from causalcast.store.info import REDIS_VERSION
+from causalcast.store.lua.conversion import from_lua, to_lua
+from causalcast.store.lua.libraries import BAD_INPUT, BIT, STRUCT, Budget, Codecs, text_of
+from causalcast.store.resp import Arguments, Reply, quoted
+from causalcast.store.table import Command, find
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.store.engine import Engine
+
+logger = logging.getLogger("causalcast")
+
+MAX_MEMORY_BYTES: Final = 256 * 2**20
+MAX_CACHED_SCRIPTS: Final = 10_000
+"""The oldest goes first; its clients get NOSCRIPT and load it again."""
+_INSTRUCTIONS_PER_CHECK: Final = 1000
+_FLAGS: Final = {b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"}
+_NAME: Final = re.compile(rb"\w+").fullmatch
+
+
+class Script(NamedTuple):
+    """A script or function. Without `flags` it is checked at its first write, with them before it runs."""
+
+    name: bytes
+    source: bytes
+    body: Any
+    flags: set[bytes] | None = None
+    description: bytes | None = None
+
+
+class Library(NamedTuple):
+    """The functions that one source registers."""
+
+    name: bytes
+    source: bytes
+    functions: dict[bytes, Script]
+
+
+@dataclass
+class _Run:
+    client: Client | None
+    """`None` while a library is loaded."""
+    read_only: bool = False
+    exempt: bool = False
+    """From `maxmemory`: a script that has written is not stopped half way."""
+    abort: Exception | None = None
+    last_error: str = ""
+    cpu_limit: float = 0.0
+    next_check: float = 0.0
+
+
+def _no_attributes(*_: object) -> None:
+    raise AttributeError
+
+
+def _shebang(source: bytes, option: bytes) -> tuple[bytes, bytes]:
+    """The value of the one known option, and the source without its first line."""
+    line, newline, rest = source.partition(b"\n")
+    language, *options = line.split()
+    if language.lower() != b"#!lua":
+        raise ReplyError(f"ERR Unexpected engine in script shebang: {shown(language)}")
+    for each in options:
+        if not each.startswith(option):
+            raise ReplyError(f"ERR Unknown lua shebang option: {shown(each)}")
+    return b",".join(each.removeprefix(option) for each in options), newline + rest
+
+
+class Scripts:
+    """The interpreter of one site. Scripts are cached here only; libraries are data, and reach every site."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._run = _Run(None)
+        self._registered: dict[bytes, Script] = {}
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget the interpreter and all that it has compiled."""
+        self.cache: dict[bytes, Script] = {}
+        self._libraries: dict[bytes, Library] = {}
+        self._lua: Any = None
+
+    def memory(self) -> int:
+        """Bytes that the interpreter holds."""
+        return self._lua.get_memory_used() if self._lua else 0
+
+    def _start(self) -> None:
+        self._lua = LuaRuntime(
+            encoding=None,
+            register_eval=False,
+            register_builtins=False,
+            unpack_returned_tuples=True,
+            attribute_filter=_no_attributes,
+            max_memory=0,
+        )
+        table = self._lua.table_from
+        self._codecs = codecs = Codecs(table)
+        api: dict[str, Callable[..., Any]] = {
+            "pcall": self._call,
+            "sha1hex": self._sha1hex,
+            "log": self._log,
+            "setresp": self._setresp,
+            "acl_check_cmd": self._may,
+            "register_function": self._register,
+        }
+        modules = {b"redis": api, b"cjson": codecs.cjson, b"cmsgpack": codecs.cmsgpack, b"struct": STRUCT, b"bit": BIT}
+        libraries = {
+            module: table({name.encode(): partial(self._serve, each) for name, each in functions.items()})
+            for module, functions in modules.items()
+        }
+        host = {
+            b"must_abort": self._must_abort,
+            b"version": REDIS_VERSION.encode(),
+            b"version_number": int.from_bytes(map(int, REDIS_VERSION.split("."))),
+            b"collect_above_kb": MAX_MEMORY_BYTES // 4096,
+        }
+        sandbox = resources.files(__package__).joinpath("sandbox.lua").read_bytes()
+        self._compile, self._enter, codecs.null = self._lua.execute(
+            sandbox, table(host), table(libraries), _INSTRUCTIONS_PER_CHECK
+        )
+
+    def _compiled(self, source: bytes, name: bytes) -> Any:
+        self._engine.databases[LIBRARIES].require_room(len(source))
+        if self._lua is None:
+            self._start()
+        body, problem = self._compile(source, name)
+        if body is None:
+            raise ReplyError(f"ERR Error compiling script (new function): {problem.decode('latin-1')}")
+        return body
+
+    def load(self, source: bytes) -> Script:
+        """Compile and cache a script."""
+        sha = self._sha1hex(source)
+        if sha not in self.cache:
+            flags, code = None, source
+            if source.startswith(b"#!"):
+                listed, code = _shebang(source, b"flags=")
+                flags = set(filter(None, listed.split(b",")))
+                if flags - _FLAGS:
+                    raise ReplyError(f"ERR Unexpected flag in script shebang: {shown(min(flags - _FLAGS))}")
+            if self.memory() > MAX_MEMORY_BYTES // 2:
+                self.reset()
+            self.cache[sha] = Script(sha, source, self._compiled(code, b"@user_script"), flags)
+            if len(self.cache) > MAX_CACHED_SCRIPTS:
+                del self.cache[next(iter(self.cache))]
+        return self.cache[sha]
+
+    def cached(self, sha: bytes) -> Script:
+        """The script with this SHA-1."""
+        if sha.lower() not in self.cache:
+            raise ReplyError("NOSCRIPT No matching script. Please use EVAL.")
+        return self.cache[sha.lower()]
+
+    def portable(self, entry: Command, args: Arguments) -> Arguments:
+        """A request that another site can run without this one's cache."""
+        if entry.name.startswith("evalsha"):
+            return [entry.name.replace("sha", "").encode(), self.cached(args[1]).source, *args[2:]]
+        if entry.name.startswith("eval"):
+            self.load(args[1])
+        return args
+
+    def compile_library(self, source: bytes) -> Library:
+        """Run a library's source, which registers its functions."""
+        if source in self._libraries:
+            return self._libraries[source]
+        if not source.startswith(b"#!"):
+            raise ReplyError("ERR Missing library metadata")
+        name, code = _shebang(source, b"name=")
+        if not _NAME(name):
+            raise ReplyError("ERR Library names can only contain letters, numbers, or underscores(_)")
+        self._registered = {}
+        result = self._execute(Script(name, source, self._compiled(code, b"@user_function")), _Run(None), [], [])
+        if isinstance(result, ReplyError):
+            raise result
+        if not self._registered:
+            raise ReplyError("ERR No functions registered")
+        return Library(name, source, self._registered)
+
+    def libraries(self) -> list[Library]:
+        """The stored libraries, in order of name."""
+        db = self._engine.databases[LIBRARIES]
+        sources = (db.string(key_of(name)) or b"" for name in sorted(db.values))
+        self._libraries = {source: self.compile_library(source) for source in sources}
+        return list(self._libraries.values())
+
+    def function(self, name: bytes) -> Script:
+        """The function of this name."""
+        for library in self.libraries():
+            if name in library.functions:
+                return library.functions[name]
+        raise ReplyError("ERR Function not found")
+
+    def run(self, caller: Client, script: Script, keys: Arguments, arguments: Arguments, read_only: bool) -> Reply:
+        """Run a script. Its writes before an ordinary error stay, as in Redis."""
+        engine, flags = self._engine, script.flags
+        if flags is not None and b"no-writes" not in flags:
+            if read_only:
+                raise ReplyError("ERR Can not execute a script with write flag using *_ro command.")
+            engine.require_writable()
+            if b"allow-oom" not in flags:
+                engine.require_memory()
+        with contextlib.suppress(ReplyError):
+            engine.require_memory()  # evict now, not between the script's reads and its writes
+        client = Client(engine, caller.user, caller.db.number)
+        client.scripted, client.address = True, "lua"
+        run = _Run(client, read_only or b"no-writes" in (flags or ()), exempt=flags is not None)
+        with engine.atomic():
+            reply = self._execute(script, run, keys, arguments)
+        if isinstance(reply, ReplyError):
+            reply.counted = bool(run.last_error) and str(reply).startswith(run.last_error)
+            raise reply
+        return reply
+
+    def _execute(self, script: Script, run: _Run, keys: Arguments, arguments: Arguments) -> Reply:
+        lua, seconds = self._lua, self._engine.config.script_time_limit / 1000
+        self._run, run.cpu_limit, run.next_check = run, time.thread_time() + seconds, time.monotonic() + seconds
+        self._codecs.reset()
+        tables = lua.table_from(keys), lua.table_from(arguments)
+        try:
+            lua.set_max_memory(MAX_MEMORY_BYTES)
+            ok, result, where = self._enter(script.body, *tables)
+        except LuaError:
+            ok, result, where = False, b"not enough memory", b""
+        finally:
+            lua.set_max_memory(0)
+        if run.abort:
+            raise run.abort
+        if not ok and result == b"not enough memory":
+            raise AbortError(f"ERR the script needs more than {MAX_MEMORY_BYTES} bytes of memory; nothing was written")
+        reply = from_lua(result, run.client is not None and run.client.resp3, Budget())
+        if ok:
+            return reply
+        if not isinstance(reply, ReplyError):
+            reply = f"ERR {reply.decode('latin-1') if isinstance(reply, bytes) else 'unknown error'}"
+        return ReplyError(f"{reply} script: {shown(script.name)}, on {shown(where)}.")
+
+    # Called from Lua
+
+    def _must_abort(self) -> bool:
+        # Processor time decides, so that a loaded machine ends no script; the wall clock is cheaper to read.
+        run = self._run
+        if time.monotonic() > run.next_check and time.thread_time() > run.cpu_limit:
+            limit = self._engine.config.script_time_limit
+            run.abort = AbortError(f"ERR Script killed after script-time-limit ({limit} ms); nothing was written")
+        # The sandbox calls this after each `_serve`, when the results are safely in Lua.
+        self._lua.set_max_memory(MAX_MEMORY_BYTES)
+        return run.abort is not None
+
+    def _serve(self, function: Callable[..., Any], *values: Any) -> tuple[Any, ...]:
+        # Lua reports a refused allocation by longjmp, which must not cross Python's frames.
+        self._lua.set_max_memory(0)
+        try:
+            result = function(*values)
+        except BAD_INPUT as error:
+            return False, str(error).encode(errors="replace")
+        except Exception as error:
+            self._run.abort = error
+            return False, b"aborted"
+        return (True, *result) if isinstance(result, tuple) else (True, result)
+
+    @property
+    def _client(self) -> Client:
+        if self._run.client is None:
+            raise ValueError("a library cannot call commands while it is loaded")
+        return self._run.client
+
+    def _call(self, *values: Any) -> Any:
+        engine, client, entry = self._engine, self._client, None
+        try:
+            entry, args = _request(values)
+            self._check(entry, args)
+        except AbortError:
+            raise
+        except ReplyError as error:
+            reply: Reply = engine.reject(client, entry, error)
+        else:
+            reply = engine.call(client, entry, args)
+        if isinstance(reply, ReplyError):
+            self._run.last_error = str(reply)
+        return to_lua(reply.at_once if isinstance(reply, Block) else reply, self._lua.table_from, client.resp3)
+
+    def _check(self, entry: Command, args: Arguments) -> None:
+        engine, run = self._engine, self._run
+        if "noscript" in entry.flags:
+            raise ReplyError("ERR This Redis command is not allowed from script")
+        engine.authorize(self._client, entry, args)
+        if not entry.replicates:
+            return
+        if run.read_only:
+            raise ReplyError("ERR Write commands are not allowed from read-only scripts.")
+        engine.homes.require_here(entry.keys(args))
+        if not run.exempt:
+            engine.require_writable()
+            if "denyoom" in entry.flags:
+                engine.require_memory()
+            run.exempt = entry.writes
+
+    def _may(self, *values: Any) -> bool:
+        try:
+            return self._client.user.objection(*_request(values)) is None
+        except ReplyError:
+            raise ValueError("Invalid command passed to redis.acl_check_cmd()") from None
+
+    def _setresp(self, version: Any) -> None:
+        if version not in {2, 3}:
+            raise ValueError("RESP version must be 2 or 3.")
+        self._client.resp3 = version == 3
+
+    @staticmethod
+    def _sha1hex(*values: Any) -> bytes:
+        if len(values) != 1:
+            raise ValueError("wrong number of arguments")
+        return hashlib.sha1(text_of(values[0]), usedforsecurity=False).hexdigest().encode()
+
+    @staticmethod
+    def _log(level: int, *parts: Any) -> None:
+        levels = (logging.DEBUG, logging.DEBUG, logging.INFO, logging.WARNING)
+        logger.log(levels[level], "script: %.1000s", quoted([b" ".join(map(text_of, parts))]))
+
+    def _register(self, name: Any, body: Any = None) -> None:
+        if self._run.client is not None:
+            raise ValueError("redis.register_function can only be called on FUNCTION LOAD command")
+        given = dict(name.items()) if lua_type(name) == "table" else {b"function_name": name, b"callback": body}
+        name, body, listed = given.get(b"function_name"), given.get(b"callback"), given.get(b"flags")
+        flags = set(listed.values()) if listed and lua_type(listed) == "table" else set()
+        if not _NAME(name) or name in self._registered or lua_type(body) != "function" or flags - _FLAGS:
+            raise ValueError("redis.register_function takes a new name, a function, and known flags")
+        description = text_of(given[b"description"]) if b"description" in given else None
+        self._registered[name] = Script(name, b"", body, flags, description)
+
+
+def _request(values: tuple[Any, ...]) -> tuple[Command, Arguments]:
+    if not values:
+        raise ReplyError("ERR Please specify at least one argument for this redis lib call")
+    if not set(map(type, values)) <= {bytes, int, float}:
+        raise ReplyError("ERR Lua redis lib command arguments must be strings or integers")
+    args = [value if type(value) is bytes else b"%.17g" % value for value in values]
+    try:
+        return find(args), args
+    except ReplyError as error:
+        if str(error).startswith("ERR unknown"):
+            raise ReplyError("ERR Unknown Redis command called from script") from None
+        raise ReplyError("ERR Wrong number of args calling Redis command from script") from None

@@ -1,0 +1,201 @@
+-- The world of a script. It sees only `globals`, read-only, and never holds a Python object: each function of the host
+-- is wrapped in a closure, and reports failure as (false, message).
+local host, libraries, instructions_per_check = ...
+
+local aborted = false
+local protected = setmetatable({}, {__mode = "k"})
+
+local function refuse()
+  error("Attempt to modify a readonly table", 2)
+end
+
+local sealed = setmetatable({}, {__newindex = refuse, __metatable = false})
+protected[sealed] = {}
+
+local function read_only(content)
+  local proxy = setmetatable({}, {__index = content, __newindex = refuse, __metatable = sealed})
+  protected[proxy] = content
+  return proxy
+end
+
+-- For functions that write to their first argument past its metatable.
+local function guarded(write)
+  return function(target, ...)
+    if protected[target] then refuse() end
+    return write(target, ...)
+  end
+end
+
+-- No script can catch its own end: every function that catches errors passes its results through here.
+local function unless_aborted(...)
+  if aborted then error("aborted", 0) end
+  return ...
+end
+
+local function check_time()
+  aborted = aborted or host.must_abort()
+  unless_aborted()
+end
+
+local function checked(ok, ...)
+  check_time()
+  if not ok then error((...), 3) end
+  return ...
+end
+
+local function wrapped(functions)
+  local library = {}
+  for name, call in pairs(functions) do
+    library[name] = function(...) return checked(call(...)) end
+  end
+  return library
+end
+
+local function pick(source, names)
+  local library = {}
+  for name in names:gmatch("%S+") do library[name] = source[name] end
+  return library
+end
+
+local function is_error(value)
+  return type(value) == "table" and type(rawget(value, "err")) == "string"
+end
+
+local globals = pick(_G, "assert error gcinfo getmetatable ipairs next rawequal select tonumber tostring type _VERSION")
+local environment = read_only(globals)
+globals._G = environment
+globals.rawset = guarded(rawset)
+globals.setmetatable = guarded(setmetatable)
+
+function globals.rawget(source, key) return rawget(protected[source] or source, key) end
+function globals.collectgarbage(option) return collectgarbage(option == "count" and option or "step") end
+
+function globals.pairs(source)
+  local content = protected[source]
+  if content then return function(_, key) return next(content, key) end end
+  return pairs(source)
+end
+
+-- Lua 5.1 computes the number of results in a C int.
+function globals.unpack(list, first, last)
+  if not (first or last) then return unpack(list) end
+  first, last = first or 1, last or #list
+  if not (math.abs(first) < 2 ^ 30 and math.abs(last) < 2 ^ 30) then error("too many results to unpack", 2) end
+  return unpack(list, first, last)
+end
+
+local function with_text_error(ok, ...)
+  unless_aborted()
+  if not ok and is_error((...)) then return ok, (...).err end
+  return ok, ...
+end
+
+function globals.pcall(...) return with_text_error(pcall(...)) end
+
+-- A handler runs inside the hook that raised the error, where no hook would end it.
+function globals.xpcall(body, handler)
+  return unless_aborted(xpcall(body, function(problem) return aborted or handler(problem) end))
+end
+
+local function compile(source, name)
+  if source:byte(1) == 27 then return nil, "binary chunks are not loaded" end
+  local chunk, problem = loadstring(source, name)
+  return chunk and setfenv(chunk, environment), problem
+end
+
+function globals.loadstring(source) return compile(tostring(source), "=(loadstring)") end
+
+-- The debug library keeps a hook for each coroutine. It is set only while one runs, or its entry would stay for ever.
+local coroutines = pick(coroutine, "create running status yield")
+
+local function unhooked(thread, ...)
+  debug.sethook(thread)
+  check_time()
+  return ...
+end
+
+function coroutines.resume(thread, ...)
+  if coroutine.status(thread) ~= "suspended" then return coroutine.resume(thread) end
+  debug.sethook(thread, check_time, "", instructions_per_check)
+  return unhooked(thread, coroutine.resume(thread, ...))
+end
+
+function coroutines.wrap(body)
+  local thread = coroutine.create(body)
+  return function(...) return checked(coroutines.resume(thread, ...)) end
+end
+
+local redis = wrapped(libraries.redis)
+redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
+redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
+redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = host.version, host.version_number
+
+function redis.call(...)
+  local reply = redis.pcall(...)
+  if is_error(reply) then error(reply) end
+  return reply
+end
+
+function redis.status_reply(text) return {ok = text} end
+function redis.replicate_commands() return true end
+
+function redis.error_reply(text)
+  if type(text) ~= "string" then return {err = "ERR wrong number or type of arguments"} end
+  text = text:gsub("^-", "")
+  return {err = text:find(" ") and text or "ERR " .. text}
+end
+
+function redis.set_repl(flags)
+  if flags ~= redis.REPL_ALL then error("Invalid replication flags: every write reaches every site", 2) end
+end
+
+local cjson = wrapped(libraries.cjson)
+cjson.null = newproxy()
+
+local repeated = string.rep
+function string.rep(text, count) return text == "" and text or repeated(text, count) end
+getmetatable("").__metatable = sealed
+table.insert = guarded(table.insert)
+
+for name, library in pairs({
+  redis = redis, cjson = cjson, cmsgpack = wrapped(libraries.cmsgpack), struct = wrapped(libraries.struct),
+  bit = wrapped(libraries.bit), string = string, table = table, math = math, coroutine = coroutines,
+}) do
+  globals[name] = read_only(library)
+end
+
+setmetatable(globals, {__index = function(_, name)
+  error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+end})
+
+local where
+
+local function locate(problem)
+  for level = 2, 12 do
+    local frame = debug.getinfo(level, "Sl")
+    if frame and frame.source:find("^@user_") then
+      where = frame.source .. ":" .. frame.currentline
+      break
+    end
+  end
+  return problem
+end
+
+local running = false
+
+local function check_script()
+  if running and debug.getinfo(2, "f").func ~= running then check_time() end
+end
+
+local function run(body, keys, arguments)
+  aborted, running, where = false, run, "?"
+  globals.KEYS, globals.ARGV = keys, arguments
+  debug.sethook(check_script, "", instructions_per_check)
+  local ok, result = xpcall(function() return body(keys, arguments) end, locate)
+  debug.sethook()
+  globals.KEYS, globals.ARGV = nil, nil
+  collectgarbage(collectgarbage("count") > host.collect_above_kb and "collect" or "step")
+  return ok, result, where
+end
+
+return compile, run, cjson.null

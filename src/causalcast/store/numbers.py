@@ -1,0 +1,91 @@
+"""Numbers as Redis reads and prints them."""
+
+from __future__ import annotations
+
+import decimal
+import math
+import re
+from fractions import Fraction
+from typing import Final
+
+from causalcast.store.errors import ReplyError
+
+INT_MIN: Final = -(2**63)
+INT_MAX: Final = 2**63 - 1
+NOT_INTEGER: Final = "ERR value is not an integer or out of range"
+NOT_FLOAT: Final = "ERR value is not a valid float"
+
+_INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]*+").fullmatch
+_DECIMAL: Final = re.compile(rb"[+-]?(\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d{1,4})?").fullmatch
+_INFINITY: Final = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE).fullmatch
+_EXACT: Final = decimal.Context(prec=decimal.MAX_PREC, Emax=decimal.MAX_EMAX)
+_MAX_FLOAT_CHARACTERS: Final = 5 * 1024
+_MANTISSA_BITS: Final = 64
+_MAX_EXTENDED: Final = 1 << 16384
+_PLACES: Final = 17
+
+
+def integer(text: bytes, error: str = NOT_INTEGER, least: int = INT_MIN, most: int = INT_MAX) -> int:
+    """A 64-bit integer in canonical form. Raises `ReplyError(error)`."""
+    if len(text) <= 20 and _INTEGER(text) and least <= (number := int(text)) <= most:
+        return number
+    raise ReplyError(error)
+
+
+def natural(text: bytes) -> int:
+    """An integer that is not negative."""
+    return integer(text, "ERR value is out of range, must be positive", 0)
+
+
+def double(text: bytes, error: str = NOT_FLOAT) -> float:
+    """A float that neither overflows nor underflows, or an infinity. Raises `ReplyError(error)`."""
+    if match := _DECIMAL(text):
+        number = float(text)
+        if math.isfinite(number) and (number or not match[1].strip(b"0.")):
+            return number
+    elif _INFINITY(text):
+        return float(text)
+    raise ReplyError(error)
+
+
+def integer_sum(text: bytes, amount: int) -> bytes:
+    """The exact sum, also beyond 64 bits, which concurrent increments can reach. Other text stays as it is."""
+    if not _INTEGER(text):
+        return text
+    if len(text) < 100:
+        return b"%d" % (int(text) + amount)
+    return format(_EXACT.add(decimal.Decimal(text.decode()), amount), "f").encode()
+
+
+def extended(text: bytes, error: str = NOT_FLOAT) -> Fraction | None:
+    """A number as an x87 `long double`, which Redis uses for INCRBYFLOAT; `None` for an infinity."""
+    if _INFINITY(text):
+        return None
+    if len(text) < _MAX_FLOAT_CHARACTERS and _DECIMAL(text):
+        number = _rounded(Fraction(decimal.Decimal(text.decode())))
+        if abs(number) < _MAX_EXTENDED:
+            return number
+    raise ReplyError(error)
+
+
+def float_sum(text: bytes, amount: bytes, error: str = NOT_FLOAT) -> bytes:
+    """The result of INCRBYFLOAT, computed in integers so that it is the same on every processor."""
+    left, right = extended(text, error), extended(amount)
+    if left is None or right is None or abs(total := _rounded(left + right)) >= _MAX_EXTENDED:
+        raise ReplyError("ERR increment would produce NaN or Infinity")
+    digits = decimal.Decimal(round(total * 10**_PLACES)).scaleb(-_PLACES, _EXACT)
+    return format(digits, "f").rstrip("0").rstrip(".").encode()
+
+
+def _rounded(number: Fraction) -> Fraction:
+    exponent = number.numerator.bit_length() - number.denominator.bit_length()
+    exponent += abs(number) >= Fraction(2) ** exponent
+    unit = Fraction(2) ** (exponent - _MANTISSA_BITS)
+    return round(number / unit) * unit
+
+
+def span(start: int, stop: int, length: int) -> tuple[int, int]:
+    """Inclusive indexes, of which negative ones count from the end, as the bounds of a slice."""
+    start = max(start + length, 0) if start < 0 else start
+    stop = stop + length + 1 if stop < 0 else min(stop + 1, length)
+    return (start, stop) if start < stop else (0, 0)

@@ -1,0 +1,40 @@
+"""Redis's glob patterns. They differ from `fnmatch` in escapes, negation and unclosed brackets."""
+
+from __future__ import annotations
+
+import functools
+import re
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.errors import ReplyError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+MAX_PATTERN_BYTES: Final = 4096
+_TOKEN: Final = re.compile(rb"\[(\^?)((?:\\.|[^\]]-.|[^\]])*+)\]?|\\.|.", re.DOTALL)
+_MEMBER: Final = re.compile(rb"\\(.)|(.)-(.)|(.)", re.DOTALL)
+
+
+@functools.lru_cache(maxsize=4096)
+def matcher(pattern: bytes) -> Callable[[bytes], object]:
+    """A test for `pattern` that takes O(pattern x text): what stands between two stars is matched only once."""
+    if len(pattern) > MAX_PATTERN_BYTES:
+        raise ReplyError(f"ERR a pattern has at most {MAX_PATTERN_BYTES} bytes, not {len(pattern)}")
+    runs = [b""]
+    for token in _TOKEN.finditer(pattern):
+        if token[0] == b"*":
+            runs.append(b"")
+        elif token[2] is not None:
+            runs[-1] += _class(token[1], token[2])
+        else:
+            runs[-1] += b"." if token[0] == b"?" else re.escape(token[0][-1:])
+    middle = b"".join(b"(?>.*?%b)" % run for run in runs[1:-1])
+    return re.compile(runs[0] + middle + (b".*" + runs[-1] if runs[1:] else b""), re.DOTALL).fullmatch
+
+
+def _class(negation: bytes, members: bytes) -> bytes:
+    if not members:
+        return b"." if negation else b"(?!)"
+    ranges = map(b"".join, _MEMBER.findall(members))
+    return b"[%b%b]" % (negation, b"".join(rb"\x%02x-\x%02x" % (min(ends), max(ends)) for ends in ranges))

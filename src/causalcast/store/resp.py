@@ -1,0 +1,223 @@
+"""RESP2 and RESP3: requests from bytes, replies to bytes.
+
+A reply is a Python value: `bytes` is a bulk string, `str` a status, `ReplyError` an error, and `int`, `float`, `bool`,
+`None`, `list` and `dict` are what they seem. The classes here are the remaining forms.
+
+hiredis is not used: it parses replies, so it knows no inline commands and allocates whatever a count announces.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final, TypeAlias
+
+from causalcast.store.errors import ReplyError
+from causalcast.store.numbers import integer
+
+Reply: TypeAlias = Any
+Arguments: TypeAlias = list[bytes]
+
+MAX_LINE_BYTES: Final = 64 * 1024
+MAX_ARGUMENTS: Final = 1024 * 1024
+MAX_BULK_BYTES: Final = 512 * 1024 * 1024
+MAX_REPLY_BYTES: Final = 256 * 1024 * 1024
+
+
+class Members(list[Any]):
+    """A set in RESP3."""
+
+
+class Push(list[Any]):
+    """A message that no request has asked for."""
+
+
+class Pairs(list[Any]):
+    """Pairs: nested in RESP3, flat in RESP2."""
+
+
+class Several(list[Any]):
+    """Any number of replies to one request."""
+
+
+class Verbatim(bytes):
+    """Text for people."""
+
+
+class BigNumber(bytes):
+    """The digits of an integer of any size."""
+
+
+class Encoded(bytes):
+    """A reply that is in RESP already."""
+
+
+class NullArray:
+    """RESP2's second null."""
+
+
+NULL_ARRAY: Final = NullArray()
+_AGGREGATES: Final[dict[type, bytes]] = {list: b"*", tuple: b"*", Pairs: b"*", Members: b"~", Push: b">"}
+
+
+def encode(reply: Reply, resp3: bool = False) -> bytes:
+    """A reply as bytes. Only scripts nest replies deeply, and they bound the depth."""
+    kind = type(reply)
+    if kind is bytes:
+        return b"$%d\r\n%b\r\n" % (len(reply), reply)
+    if kind is int:
+        return b":%d\r\n" % reply
+    if kind is str:
+        return b"+OK\r\n" if reply == "OK" else b"+%b\r\n" % _line(reply)
+    if reply is None:
+        return b"_\r\n" if resp3 else b"$-1\r\n"
+    if kind is dict:
+        head = b"%%%d\r\n" % len(reply) if resp3 else b"*%d\r\n" % (2 * len(reply))
+        reply = flat(reply.items())
+    elif kind in _AGGREGATES:
+        if kind is Pairs and not resp3:
+            reply = flat(reply)
+        head = b"%b%d\r\n" % (_AGGREGATES[kind] if resp3 else b"*", len(reply))
+    elif kind is Several:
+        head = b""
+    else:
+        return _scalar(reply, resp3)
+    data = bytearray(head)
+    for each in reply:
+        data += b"$%d\r\n%b\r\n" % (len(each), each) if type(each) is bytes else encode(each, resp3)
+        if len(data) > MAX_REPLY_BYTES:
+            return b"-ERR the reply exceeds %d bytes; ask for less at a time\r\n" % MAX_REPLY_BYTES
+    return bytes(data)
+
+
+def flat(pairs: Any) -> list[Any]:
+    """The elements of pairs in one list."""
+    return [element for pair in pairs for element in pair]
+
+
+def _scalar(reply: Reply, resp3: bool) -> bytes:
+    match reply:
+        case float():
+            return b",%.17g\r\n" % reply if resp3 else encode(b"%.17g" % reply)
+        case ReplyError():
+            return b"-%b\r\n" % _line(str(reply))
+        case NullArray():
+            return b"_\r\n" if resp3 else b"*-1\r\n"
+        case bool():
+            return (b"#t\r\n" if reply else b"#f\r\n") if resp3 else b":%d\r\n" % reply
+        case Encoded():
+            return bytes(reply)
+        case Verbatim() if resp3:
+            return b"=%d\r\ntxt:%b\r\n" % (len(reply) + 4, reply)
+        case BigNumber() if resp3:
+            return b"(%b\r\n" % reply
+        case bytes():
+            return encode(bytes(reply))
+    raise TypeError(f"{type(reply).__name__} is no reply")
+
+
+def _line(text: str) -> bytes:
+    return text.encode("latin-1", "backslashreplace").replace(b"\r", b" ").replace(b"\n", b" ")
+
+
+_ESCAPES: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a", b'"': b'"', b"\\": b"\\"}
+_QUOTING: Final = {byte: f"\\x{byte:02x}" for byte in range(256) if not 32 <= byte < 127} | {
+    ord(byte): "\\" + letter.decode() for letter, byte in _ESCAPES.items()
+}
+_WORD: Final = re.compile(rb"""([^\s"']*+)(?:"((?:\\.|[^"\\])*+)"|'((?:\\'|[^'])*+)')?(?:\s+|$)""", re.DOTALL)
+_ESCAPE: Final = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))", re.DOTALL)
+
+
+def quoted(arguments: Arguments) -> str:
+    """A command as MONITOR prints it and `redis-cli` reads it."""
+    return " ".join(f'"{argument.decode("latin-1").translate(_QUOTING)}"' for argument in arguments)
+
+
+def words(line: bytes) -> Arguments:
+    """The arguments of an inline command."""
+    line, found, at = line.strip(), [], 0
+    while at < len(line):
+        word = _WORD.match(line, at)
+        if word is None:
+            raise ReplyError("ERR Protocol error: unbalanced quotes in request")
+        text = _ESCAPE.sub(lambda m: bytes([int(m[1], 16)]) if m[1] else _ESCAPES.get(m[2], m[2]), word[2] or b"")
+        found.append(word[1] + text + (word[3] or b"").replace(b"\\'", b"'"))
+        at = word.end()
+    return found
+
+
+_LINES: Final = {b"*%d" % count: 2 * count + 1 for count in range(1, 256)}
+_SIZES: Final = {b"$%d" % size: size for size in range(4096)}
+
+
+class RequestParser:
+    """An incremental parser, linear in its input however that is cut. After an `error` it must not be fed again."""
+
+    __slots__ = ("_arguments", "_buffer", "_missing", "_size", "error", "held")
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+        self._arguments: Arguments = []
+        self._missing = 0
+        self._size = -1
+        self.held = 0
+        """Bytes received of the request that is not complete."""
+        self.error: ReplyError | None = None
+
+    def feed(self, data: bytes) -> list[Arguments]:
+        """The requests that `data` completes."""
+        requests = []
+        if not self.held:
+            # Most reads hold whole requests with short arguments free of CRLF: split, then check the lengths.
+            lines = data.split(b"\r\n")
+            at, last = 0, len(lines) - 1
+            announced, actual = list(map(_SIZES.get, lines)), list(map(len, lines))
+            while (count := _LINES.get(lines[at])) and (end := at + count) <= last:
+                if announced[at + 1 : end : 2] != actual[at + 2 : end : 2]:
+                    break
+                requests.append(lines[at + 2 : end : 2])
+                at = end
+            if at == last and not lines[last]:
+                return requests
+            data = data[sum(actual[:at]) + 2 * at :]
+        self._buffer += data
+        self.held += len(data)
+        try:
+            while self._step():
+                if not self._missing:
+                    if self._arguments:
+                        requests.append(self._arguments)
+                    self._arguments, self.held = [], len(self._buffer)
+        except ReplyError as error:
+            self.error = error
+        return requests
+
+    def _step(self) -> bool:
+        buffer = self._buffer
+        if self._size >= 0:
+            if len(buffer) < self._size + 2:
+                return False
+            self._arguments.append(bytes(buffer[: self._size]))
+            del buffer[: self._size + 2]
+            self._size = -1
+            self._missing -= 1
+            return True
+        end = buffer.find(b"\n", 0, MAX_LINE_BYTES)
+        if end < 0:
+            if len(buffer) >= MAX_LINE_BYTES:
+                raise ReplyError("ERR Protocol error: too big inline request")
+            return False
+        line = bytes(buffer[:end]).removesuffix(b"\r")
+        del buffer[: end + 1]
+        if self._missing:
+            if line[:1] != b"$":
+                raise ReplyError(f"ERR Protocol error: expected '$', got '{line[:1].decode('latin-1')}'")
+            self._size = integer(line[1:], "ERR Protocol error: invalid bulk length", 0, MAX_BULK_BYTES)
+        elif line[:1] == b"*":
+            count = integer(line[1:], "ERR Protocol error: invalid multibulk length", most=MAX_ARGUMENTS)
+            self._missing = max(count, 0)
+        else:
+            self._arguments = words(line)
+            # A web page can make a browser post lines of its choice to a port on loopback.
+            if self._arguments and self._arguments[0].lower() in {b"post", b"host:"}:
+                raise ReplyError("ERR Protocol error: this port speaks RESP, not HTTP")
+        return True

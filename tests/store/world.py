@@ -1,0 +1,157 @@
+"""Real engines on a simulated causal broadcast, with virtual clocks, restarts from the rows, and joins."""
+
+from __future__ import annotations
+
+from causalcast import Tag
+from causalcast.model import Roster
+from causalcast.store.acl import Users
+from causalcast.store.client import Client
+from causalcast.store.config import Config
+from causalcast.store.data.operations import key_of
+from causalcast.store.data.replica import Replica
+from causalcast.store.engine import Engine
+from causalcast.store.reclaiming import sweep
+from causalcast.store.resp import words
+
+ROSTER = Roster(tuple("abcde"))
+
+
+class Node:
+    def __init__(self, world, slot, state, counts):
+        self.world, self.slot, self.state, self.counts = world, slot, state, counts
+        self.name, self.skew = ROSTER.names[slot], 0
+        self.unstable = []
+        self.start()
+
+    def start(self):
+        # Rows come back in no particular order.
+        self.state = dict(sorted(self.state.items(), reverse=self.world.now % 2 == 0))
+        self.replica = Replica(self.name, self.state, self.world.payload_limit, "test")
+        self.engine = Engine(self.replica, self, Config(), Users())
+        self.client = Client(self.engine, self.engine.users.default)
+
+    def restart(self):
+        self.flush()
+        self.start()
+
+    def others(self):
+        return [node.name for node in self.world.nodes if node is not self]
+
+    def connected(self):
+        return self.others() if self.world.whole else []
+
+    def has_room(self):
+        return True
+
+    def refusal(self):
+        return ""
+
+    def flush(self):
+        if self.replica.context is not None:
+            self.counts[self.slot] += 1
+            tag = Tag(self.name, self.counts[self.slot], (), tuple(self.counts), ROSTER)
+            self.world.logs[self.slot].append((tag, self.replica.payload()))
+            self.unstable.append(tag)
+            self.replica.sent()
+        self.replica.save()
+
+    def __call__(self, line, *more):
+        self.replica.now = self.world.now + self.skew
+        reply = self.engine.execute(self.client, [*words(line.encode()), *more])
+        self.engine.follow_up()
+        return reply
+
+    def deliverable(self):
+        heads = [
+            (slot, log[self.counts[slot]]) for slot, log in enumerate(self.world.logs) if len(log) > self.counts[slot]
+        ]
+        return [
+            (slot, *message)
+            for slot, message in heads
+            if all(k == slot or count <= self.counts[k] for k, count in enumerate(message[0].counts))
+        ]
+
+    def deliver(self, slot, tag, payload):
+        self.flush()
+        self.replica.now = self.world.now + self.skew
+        self.counts[slot] += 1
+        self.unstable.append(tag)
+        self.engine.receive(tag, payload)
+        self.flush()
+
+    def catch_up(self):
+        while ready := self.deliverable():
+            self.deliver(*ready[0])
+
+    def stabilize(self):
+        """Report stability as early as any protocol could: once all that can still come has seen the message."""
+        self.flush()
+        pasts = []
+        for node in self.world.nodes:
+            log, taken = self.world.logs[node.slot], self.counts[node.slot]
+            pasts.append(log[taken][0].counts if taken < len(log) else node.counts)
+        for tag in list(self.unstable):
+            if all(past[ROSTER.slots[tag.origin]] >= tag.counter for past in pasts):
+                self.unstable.remove(tag)
+                self.replica.stable(tag)
+        if self.slot not in self.world.never_settling:
+            self.replica.settle(10**6)
+        if self.replica.timeline.idle:
+            self.replica.begin()
+        self.flush()
+
+    def sweep(self):
+        self.replica.now = self.world.now + self.skew
+        sweep(self.engine, 10**6)
+
+    def content(self):
+        """All keys with their deadlines, expired or not."""
+        self.replica.now = 0
+        return {n: (db.plain(key_of(n)), db.deadlines.get(n)) for db in self.engine.databases for n in db.values}
+
+
+class World:
+    def __init__(self, size=1, payload_limit=2**24):
+        self.now, self.whole, self.payload_limit = 1_700_000_000_000, True, payload_limit
+        self.never_settling = set()
+        self.logs = [[] for _ in ROSTER.names]
+        self.nodes = [Node(self, slot, {}, [0] * len(self.logs)) for slot in range(size)]
+
+    def join(self, contact):
+        """Add a site with the rows of its contact."""
+        contact.flush()
+        self.nodes.append(Node(self, len(self.nodes), dict(contact.state), list(contact.counts)))
+
+    def exchange(self):
+        for node in self.nodes:
+            node.flush()
+        while any(node.deliverable() for node in self.nodes):
+            for node in self.nodes:
+                node.catch_up()
+
+    def settle(self):
+        for _ in range(7):
+            self.exchange()
+            for node in self.nodes:
+                node.stabilize()
+        self.exchange()
+
+    def disturb(self, rng):
+        """One random step of the network or of a site's own upkeep."""
+        node, draw = rng.choice(self.nodes), rng.random()
+        self.now += rng.randrange(3)
+        if draw < 0.6:
+            for _ in range(rng.choice((1, 2, 20))):
+                ready = [each for each in node.deliverable() if self.whole or (each[0] == 0) == (node.slot == 0)]
+                if ready:
+                    node.deliver(*rng.choice(ready))
+        elif draw < 0.85:
+            before = node.content()
+            node.stabilize()
+            assert node.content() == before
+        elif draw < 0.97:
+            node.sweep()
+        else:
+            before = node.content()
+            node.restart()
+            assert node.content() == before
