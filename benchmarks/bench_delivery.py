@@ -5,7 +5,8 @@ it, and takes everything that comes. The bare mesh moves the same payloads with 
 one write a message and peer, no order, no acknowledgement, no reconnection. CPU time counts from when all are connected
 until every member has delivered everything and, with causalcast, has seen every message become stable; waiting for the
 disk is no CPU time and not in it. Members of `tcb` are fixed, those of `tcb-dynamic` have all joined before; both
-without and with a journal.
+without and with a journal. Two more kinds keep the application's effects: one says `done` after each event, one writes
+a row of `state` for each message, among 1,000 keys. The last column compares a kind with that of `BASES`.
 
 A second table, `delivery_one_a_turn`, has the case that is hardest for tags: each member gives way to the event loop
 after each message, so that writes are small and nearly every message has one of every member just before it. A third,
@@ -52,12 +53,19 @@ BURST = 64
 LENGTH = struct.Struct("!I")
 DYNAMIC = "tcb-dynamic"
 DYNAMIC_JOURNAL = "tcb-dynamic, journal"
+DONE = "tcb-dynamic, journal, done"
+STATE = "tcb-dynamic, journal, state"
+KEYS = [f"key {number}" for number in range(1_000)]
+BASES = {DYNAMIC: "none", DYNAMIC_JOURNAL: "interval", DONE: DYNAMIC_JOURNAL, STATE: DYNAMIC_JOURNAL}
+"""The kind that each of these replaces or extends."""
 KINDS = {
     "bare": "bare mesh",
     "none": "tcb",
     DYNAMIC: DYNAMIC,
     "interval": "tcb, journal, interval",
     DYNAMIC_JOURNAL: "tcb-dynamic, journal, interval",
+    DONE: "tcb-dynamic, journal, interval, done events",
+    STATE: "tcb-dynamic, journal, interval, state",
     "every-message": "tcb, journal, every-message",
 }
 """What is measured, and what it is called: the bare mesh, `tcb` by durability, `tcb-dynamic` without and with one."""
@@ -159,17 +167,39 @@ async def run_bare(index: int, load: Load, control: Connection) -> None:
     server.close()
 
 
-def member_of(index: int, size: int, known: list[int], kind: str, folder: str) -> Group:
+class Replica:
+    """The application that keeps its state in the group."""
+
+    state: causalcast.State
+
+    def __init__(self, messages: int) -> None:
+        self.unstable = messages
+        self.complete = asyncio.Event()
+
+    def apply(self, message: causalcast.Message) -> None:
+        self.state[KEYS[message.tag.counter % len(KEYS)]] = message.payload
+
+    def observe(self, event: causalcast.Event) -> None:
+        if type(event) is Stable:
+            self.unstable -= 1
+            if not self.unstable:
+                self.complete.set()
+
+
+def member_of(index: int, size: int, known: list[int], kind: str, folder: str, replica: Replica) -> Group:
     """The member `index`, before it is entered; those that are larger listen at the ports `known`."""
     names = [f"m{number}" for number in range(size)]
-    if kind in (DYNAMIC, DYNAMIC_JOURNAL):
+    if kind in BASES:
         return causalcast.open(
             names[index],
             listen="127.0.0.1:0",
             stack=DYNAMIC,
             join=[f"127.0.0.1:{port}" for port in known[-1:]],
-            journal=f"{folder}/journal" if kind == DYNAMIC_JOURNAL else None,
+            journal=f"{folder}/journal" if kind != DYNAMIC else None,
             durability="interval",
+            redeliver=kind == DONE,
+            apply=replica.apply if kind == STATE else None,
+            observe=replica.observe if kind == STATE else None,
         )
     ports = [1] * (size - len(known)) + known
     peers = {name: f"127.0.0.1:{port}" for name, port in zip(names, ports, strict=True) if name != names[index]}
@@ -177,12 +207,13 @@ def member_of(index: int, size: int, known: list[int], kind: str, folder: str) -
         names[index],
         listen="127.0.0.1:0",
         peers=peers,
+        stack="tcb",
         journal=f"{folder}/journal",
         durability=cast("Durability", kind),
     )
 
 
-async def take_all(group: Group, load: Load, expected: int) -> None:
+async def take_all(group: Group, load: Load, expected: int, *, done: bool) -> None:
     """Take events until everything that counts has come.
 
     It asks for exact types, since what this loop costs is no cost of the group.
@@ -194,6 +225,8 @@ async def take_all(group: Group, load: Load, expected: int) -> None:
             delivered += 1
         elif kind is Stable:
             stable += 1
+        if done:
+            group.done()
         if delivered == expected and (not load.until_stable or stable == load.speakers * load.messages):
             return
 
@@ -204,7 +237,10 @@ async def run_causalcast(index: int, load: Load, control: Connection, kind: str)
     speaks = index > 0 or not load.stopped
     async with AsyncExitStack() as exits:
         folder = exits.enter_context(tempfile.TemporaryDirectory())
-        group = await exits.enter_async_context(member_of(index, load.members, known, kind, folder))
+        replica = Replica(load.speakers * load.messages)
+        group = await exits.enter_async_context(member_of(index, load.members, known, kind, folder, replica))
+        if kind == STATE:
+            replica.state = group.state
         control.send(int(group.address.rpartition(":")[2]))
         while len(group.members) < load.members or not all(link.connected for link in group.links()):
             await asyncio.sleep(0.01)
@@ -219,7 +255,10 @@ async def run_causalcast(index: int, load: Load, control: Connection, kind: str)
                     await asyncio.sleep(0)
 
         sending = asyncio.create_task(broadcast())
-        await take_all(group, load, (load.speakers - speaks) * load.messages)
+        if kind == STATE:
+            await replica.complete.wait()
+        else:
+            await take_all(group, load, (load.speakers - speaks) * load.messages, done=kind == DONE)
         control.send((time.process_time() - start, time.monotonic() - began))
         await sending
         await asyncio.to_thread(control.recv)
@@ -284,6 +323,7 @@ def costs(load: Load, rounds: int) -> list[Case]:
                 "messages": total,
                 "us_per_delivery": median(spent[kind]),
                 "ratio_to_bare_mesh": median(map(truediv, spent[kind], spent["bare"])),
+                **({"ratio_to_base": median(map(truediv, spent[kind], spent[BASES[kind]]))} if kind in BASES else {}),
             },
         )
         for kind, name in KINDS.items()
