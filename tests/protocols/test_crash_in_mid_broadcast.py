@@ -10,10 +10,12 @@ import pytest
 from causalcast.protocols import STACKS, Stack
 from causalcast.protocols.dissemination import Direct, relay
 from causalcast.protocols.membership.dot_repair import Repair
+from causalcast.simulation import NS_PER_MS, Crash, process_names
 from causalcast.simulation.explorer import Case, Outcome, explore
 from causalcast.simulation.local import Promptness
 from causalcast.simulation.steps import Broadcast, Restart, Suspect
 from causalcast.simulation.world import World
+from tests.protocols.overlay.judged import hash_of, judged
 from tests.protocols.test_tcb_dynamic import crash_having_told, through
 
 TIMED = {"vcube-tree", "single-tree", "vcube-tree-tcb", "tcb-plumtree", "locamu"}
@@ -70,3 +72,17 @@ def test_what_is_kept_is_bounded(name: str, monkeypatch: pytest.MonkeyPatch) -> 
     process: Any = run.processes["b"]
     ((_, _, kept),) = process.dissemination.snapshot().windows
     assert len(kept) <= 8
+
+
+@pytest.mark.parametrize(
+    "name", [name for name, stack in STACKS.items() if stack.survives_crashes and name not in EXPLORED]
+)
+def test_in_the_simulator_all_survivors_get_it_or_none(name: str) -> None:
+    sent_ns = 20_000 * NS_PER_MS
+    survivors = process_names(5)[1:]
+    outcomes = set()
+    for reached in survivors:
+        crash = Crash("p0", sent_ns + hash_of("p00") % 97 * NS_PER_MS + 1, reaches=(reached,))
+        run, _ = judged(STACKS[name], 5, times=[sent_ns], speakers={"p0"}, faults=[crash], until_ns=6 * sent_ns)
+        outcomes.add(run.counters.deliveries)
+    assert outcomes - {0} == {len(survivors)}

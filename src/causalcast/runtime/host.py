@@ -569,10 +569,11 @@ class Host(BaseHost):
         journal = self._journal
         assert journal is not None
         if not journal.closed and not self._echoes and self.commit():
-            rows = self.rows()
-            process = self._process.snapshot()
-            state = encode_state(process, self._links, self.queue, rows, self._moving_state(), self.undone)
-            self._written(self._replace(journal, state))
+            self._written(self._replace(journal, self.snapshot(self.rows())))
+
+    def snapshot(self, rows: int) -> bytes:
+        """All that must not be forgotten, while the trace has so many `rows`."""
+        return encode_state(self._process.snapshot(), self._links, self.queue, rows, self._moving_state(), self.undone)
 
     def _replace(self, journal: Journal, snapshot: bytes) -> bool:
         return journal.replace(snapshot)

@@ -50,7 +50,7 @@ class Owner(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Header(msgspec.Struct, frozen=True, array_like=True):
-    """What never changes in a journal."""
+    """What only a take-over changes in a journal."""
 
     owner: Owner
     incarnation: int
@@ -156,7 +156,9 @@ class JournalFile:
             self._execute("REPLACE INTO log VALUES (?, ?, ?)", (number, data, zlib.crc32(data, number)))
         self.number = number
 
-    def replace(self, number: int, state: bytes, rows: Mapping[str, bytes | None]) -> None:
+    def replace(
+        self, number: int, state: bytes, rows: Mapping[str, bytes | None], header: Header | None = None
+    ) -> None:
         """Put a snapshot in the place of the volumes up to `number`, and change `rows`. O(snapshot + changes)."""
         execute = self._execute
         step = min(ROWS_AT_ONCE, self._connection.getlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER) // 3)
@@ -166,6 +168,9 @@ class JournalFile:
                 "UPDATE snapshot SET number = ?, data = ?, checksum = ?", (number, state, zlib.crc32(state, number))
             )
             execute("DELETE FROM log")
+            if header is not None:
+                data = _encode(header)
+                execute("UPDATE journal SET header = ?, checksum = ?", (data, zlib.crc32(data, 0)))
             while some := list(islice(changes, step)):
                 if gone := [key for key, value in some if value is None]:
                     execute(f"DELETE FROM state WHERE key IN ({','.join('?' * len(gone))})", gone)

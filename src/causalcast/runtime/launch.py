@@ -24,6 +24,7 @@ from causalcast.runtime.journaled_host import JournaledHost
 from causalcast.runtime.limits import JOIN_ATTEMPTS
 from causalcast.runtime.link import Identity, roster_digest
 from causalcast.runtime.session_host import SessionHost
+from causalcast.runtime.takeover import convert
 from causalcast.runtime.threads import in_thread
 from causalcast.runtime.tree_host import TreeHost
 
@@ -114,6 +115,7 @@ class Launch:
         """Start a host; `made` gets each that is tried, and the caller closes the last. Raises as entering a group."""
         will: Will | None = None
         attempts = 1
+        before = await self._take_over()
         while True:
             host = await self._make_host()
             made(host)
@@ -144,8 +146,32 @@ class Launch:
             else:
                 # With `apply` the group's state makes up for all that it has missed; other applications must be told.
                 if not (host.over and self.dynamics.apply is not None):
-                    return past
+                    return past and (before or past)
             await host.close()
+
+    async def _take_over(self) -> Past | None:
+        """Convert a journal of `tcb` that is opened with the production stack; returns what its trace may lack."""
+        path = self.journal
+        if path is None or self.stack.name != PRODUCTION_STACK:
+            return None
+        old = Owner(self.me.group, self.me.name, self.roster.names, "tcb", self.me.frame_limit)
+        if await in_thread(lambda: owner_of(path)) != old:
+            return None
+        if self.dynamics.apply is not None:
+            raise JournalError(f"the journal {path} was written by 'tcb' and has no state; open it without apply=")
+        journal = await in_thread(lambda: Journal(path, old, self._durability), Journal.close)
+        host = Host(self.me, self.roster, protocols.stack(old.stack), self.listen, self.peers, None, journal)
+        try:
+            past = host.recover()
+            # Each step is a row of the trace. The last is this recovery, which the converted journal records itself.
+            snapshot = host.snapshot(past.rows + len(past.steps) - 1 if past else 0)
+        finally:
+            await host.close()
+        await in_thread(lambda: convert(path, old, self.owner, snapshot, self.peers))
+        host.log(
+            logging.WARNING, f"its journal has changed from 'tcb' to {PRODUCTION_STACK!r}; all members must change"
+        )
+        return past
 
     async def _make_host(self) -> Host | SessionHost:
         path, stack = self.journal, self.stack

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from causalcast.protocols import STACKS
+from causalcast.protocols.dissemination.safelinks import Along, SafeLinks
 from causalcast.simulation import Churn, Crash, Partition, process_names
 from causalcast.simulation.properties import own_tables
 from tests.protocols.overlay.judged import judged
@@ -54,3 +55,17 @@ def test_the_flood_is_caught_on_a_changing_overlay() -> None:
     _, judge = judged(STACKS["flood"], NODES, times=TIMES, answers=5 * NODES, faults=FAULTS["two halves"],
                       until_ns=300 * S)  # fmt: skip
     assert judge.faults["P3"] > 100
+
+
+@pytest.mark.parametrize("name", CAUSAL)
+def test_no_control_message_passes_a_process_twice(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In a small group the random walk of a join returns to where it has been; as a route it would never end."""
+    forward = SafeLinks._along
+
+    def checked(links: SafeLinks, message: Along) -> None:
+        assert len(set(message.path)) == len(message.path)
+        forward(links, message)
+
+    monkeypatch.setattr(SafeLinks, "_along", checked)
+    for seed in range(5):
+        judged(STACKS[name], 5, times=[], seed=seed, until_ns=60 * S)

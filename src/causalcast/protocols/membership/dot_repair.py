@@ -130,7 +130,10 @@ class Repair:
                 membership.port.send([name], Refusal("all members that had its join were evicted"))
         else:
             again = membership.listens_to(name) and (supply.parked or (supply.more and name in self._waiting()))
-        if again:
+        if again and membership.ordering.delivered == before and name not in self._sources:
+            # Asking at once could bring the same dots for ever, if they wait for a hollow one: the timer asks.
+            self._sources.append(name)
+        elif again:
             self.fetch(name)
         else:
             self._ask_next()

@@ -202,6 +202,7 @@ class DottedOrdering(Ordering):
 
     def _beyond(self, have: Mapping[str, int], last: Mapping[str, int]) -> Iterator[Dotted]:
         """The dots above `have`, in causal order: all in pages, and those in memory up to `last`."""
+        have = {column: max(count, self.graph.hollow.get(column, 0)) for column, count in have.items()}
         yield from self.backlog.beyond(have)
         paged = self.backlog.pages[-1].mark if self.backlog.pages else {}
         spans = [self.graph.between(column, max(have[column], paged.get(column, 0)), last[column]) for column in last]
@@ -262,6 +263,7 @@ class DottedOrdering(Ordering):
             for column in columns_of(name):
                 del self.taken[column], self.delivered[column]
             self._last.pop(name, None)
+            self.graph.hollow.pop(name, None)
             self.phantoms.forget(name)
         self._rename(self._vectors.view.without(names, epoch))
 
@@ -342,6 +344,7 @@ class DottedOrdering(Ordering):
             born=vectors.view.born,
             backlog=self.backlog.transfer(copied),
             final_counts=tuple(self._membership.evictions.final_counts.items()),
+            hollow=tuple(self.graph.hollow.items()),
         )
 
     def heard(self, name: ProcessId) -> tuple[int, ...]:
@@ -383,6 +386,7 @@ class DottedOrdering(Ordering):
                 self.graph.enter(node)
         self._deliveries = len(state.nodes)
         self.phantoms.install(state)
+        self.graph.hollow = dict(state.hollow)
         if not has_state:
             self.backlog.unseen = dict(self.taken)
 
@@ -404,6 +408,7 @@ class DottedOrdering(Ordering):
                 nodes_state(nodes, self._vectors.lanes),
                 membership_state(self._membership),
                 self.backlog.snapshot(),
+                tuple(self.graph.hollow.items()),
             )
         )
 
@@ -426,6 +431,7 @@ class DottedOrdering(Ordering):
         }
         restore_membership(self._membership, state.membership)
         self.phantoms.restore(state.phantoms, len(self._vectors.view))
+        self.graph.hollow = dict(state.hollow)
         if state.backlog is not None:
             self.backlog.restore(state.backlog)
 

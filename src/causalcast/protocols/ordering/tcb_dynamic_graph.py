@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 class DotGraph:
     """Dots that are not stable here, or whose stability the application was not told of."""
 
-    __slots__ = ("_witnesses", "nodes", "pending")
+    __slots__ = ("_witnesses", "hollow", "nodes", "pending")
 
     def __init__(self) -> None:
         self.nodes: dict[RawDot, DotNode] = {}
@@ -34,6 +34,8 @@ class DotGraph:
         """By member that `has_of` was asked about, a dot of it that was here then."""
         self.pending: dict[ProcessId, int] = {}
         """By member, how many dots have come and are not delivered."""
+        self.hollow: dict[ProcessId, int] = {}
+        """By origin, up to which message payloads may be missing: see `takeover`."""
 
     def __getstate__(self) -> tuple[dict[RawDot, DotNode], dict[ProcessId, int]]:
         # The explorer compares states by it: witnesses follow from what was asked, and say nothing of the process.
@@ -116,7 +118,11 @@ class DotGraph:
     def held(self, names: Collection[ProcessId], without: Collection[RawDot]) -> tuple[Dotted, ...]:
         """All that has come of `names` and is here, apart from some dots."""
         columns = {column for name in names for column in columns_of(name)}
-        dots = sorted(dot for dot in self.nodes if dot[0] in columns and dot not in without)
+        dots = sorted(
+            dot
+            for dot in self.nodes
+            if dot[0] in columns and dot not in without and dot[1] > self.hollow.get(dot[0], 0)
+        )
         return tuple(filter(None, (self.nodes[dot].message for dot in dots)))
 
     def hopeless(self, names: Collection[ProcessId]) -> list[DotNode]:

@@ -228,6 +228,8 @@ class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
     backlog: BacklogState | None = None
     final_counts: tuple[RawDot, ...] = ()
     """See `Evictions.final_counts`."""
+    hollow: tuple[RawDot, ...] = ()
+    """See `DotGraph.hollow`."""
 
 
 class DotNode(msgspec.Struct, eq=False, gc=False):

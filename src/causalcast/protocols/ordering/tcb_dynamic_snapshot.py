@@ -93,6 +93,7 @@ class DynamicState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     nodes: list[DotNodeState]
     membership: MembershipState
     backlog: BacklogState | None = None
+    hollow: tuple[RawDot, ...] = ()
 
 
 def vectors_state(vectors: Vectors, nodes: Iterable[DotNode]) -> VectorsState:
