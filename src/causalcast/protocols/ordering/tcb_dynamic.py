@@ -89,10 +89,11 @@ class DynamicTCB(DottedOrdering):
         counter = self.taken[me] + 1
         context, seen = self._contexts.speak(me, counter)
         message = DottedMessage(me, counter, context, payload, seen, topic)
-        node = self._add_own(message, me)
+        # Where it follows only the last one, nothing was taken since.
+        last = self.graph.nodes.get(context[0]) if context == ((me, counter - 1),) else None
+        node = self._add_own(message, me, last)
         view = vectors.view
-        counts = tuple(self.taken.values())[: len(view.names)]
-        node.tag = tag = Tag(me, counter, context if seen is None else seen, counts, view)
+        node.tag = tag = Tag(me, counter, context if seen is None else seen, vectors.lanes.head(node.past), view)
         if seen is None and not topic:
             node.kept = payload
         self._send(message)
@@ -118,7 +119,7 @@ class DynamicTCB(DottedOrdering):
         self._membership.taken(message)
         return node
 
-    def _add_own(self, message: Dotted, column: str) -> DotNode:
+    def _add_own(self, message: Dotted, column: str, last: DotNode | None = None) -> DotNode:
         counter = message.counter
         vectors = self._vectors
         if counter >= vectors.lanes.limit:
@@ -126,7 +127,8 @@ class DynamicTCB(DottedOrdering):
         self.taken[column] = self.delivered[column] = counter
         if self._idle.news:
             self._idle.spoke()
-        past = vectors.lanes.pack(self.taken.values())
+        lanes = vectors.lanes
+        past = last.past + lanes.units[vectors.view.columns[column]] if last else lanes.pack(self.taken.values())
         node = DotNode(column, counter, DELIVERED, 0, self._deliveries, past, None, message)
         self.graph.nodes[column, counter] = node
         self._deliveries += 1
@@ -137,24 +139,30 @@ class DynamicTCB(DottedOrdering):
         if not self._vectors.heard:
             self._report(self._vectors.settle(self.delivered))
 
-    def take(self, event: Event) -> None:
+    def take(self, event: Event) -> None:  # noqa: PLR0912 - runs twice for each message
         """The application receives `event`: the context moves now, or the stable dot leaves the graph."""
-        membership, backlog = self._membership, self.backlog
+        membership = self._membership
         # `isinstance` is quick to say that something is of a class of events, and slow to say that it is not.
         if type(event) is Stable:
             tag = event.tag
-            dot = tag.origin, tag.counter
-            del self.graph.nodes[dot]
-            if backlog.pages and dot == backlog.last_told:
-                backlog.last_told = None
+            del self.graph.nodes[tag.origin, tag.counter]
+            if self.backlog.pages and (tag.origin, tag.counter) == self.backlog.last_told:
+                self.backlog.last_told = None
                 self.release()
-        elif isinstance(event, Delivered):
+        elif type(event) is Delivered:
             if membership.state == LEAVING:
                 return
-            tag = event.message.tag
+            tag, contexts, backlog = event.message.tag, self._contexts, self.backlog
             origin, counter = tag.origin, tag.counter
-            before = self._apart.pop((origin, counter), None) if self._apart else None
-            self._contexts.took_message(origin, counter, tag.context, before)
+            if self._apart or contexts.seen is not None:
+                contexts.took_message(origin, counter, tag.context, self._apart.pop((origin, counter), None))
+            else:
+                # The usual case of the same, without a call.
+                dots = contexts.dots
+                for name, count in tag.context:
+                    if dots.get(name) == count:
+                        del dots[name]
+                dots[origin] = counter
             self.taken[origin] = counter
             if not self._idle.news and membership.speaks:
                 self._idle.took()

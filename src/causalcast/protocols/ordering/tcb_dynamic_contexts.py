@@ -18,12 +18,12 @@ if TYPE_CHECKING:
 class Contexts:
     """The dots taken that no other dot taken has in its past, of both kinds and among messages."""
 
-    __slots__ = ("_seen", "dots")
+    __slots__ = ("dots", "seen")
 
     def __init__(self) -> None:
         self.dots: dict[str, int] = {}
         """Of both kinds, by column."""
-        self._seen: dict[str, int] | None = None
+        self.seen: dict[str, int] | None = None
         """Among messages; `None`: the same."""
 
     def of_dot(self) -> tuple[RawDot, ...]:
@@ -32,13 +32,13 @@ class Contexts:
 
     def of_tag(self) -> tuple[RawDot, ...] | None:
         """Those among messages; `None`: the same."""
-        return None if self._seen is None else tuple(self._seen.items())
+        return None if self.seen is None else tuple(self.seen.items())
 
     def speak(self, column: str, counter: int) -> tuple[tuple[RawDot, ...], tuple[RawDot, ...] | None]:
         """Both contexts of a message that this process makes now, and that follows all that was taken."""
-        before = tuple(self.dots.items()), None if self._seen is None else tuple(self._seen.items())
+        before = tuple(self.dots.items()), None if self.seen is None else tuple(self.seen.items())
         self.dots = {column: counter}
-        self._seen = None
+        self.seen = None
         return before
 
     def emitted(self, column: str, counter: int) -> None:
@@ -57,10 +57,10 @@ class Contexts:
             if dots.get(name) == count:
                 del dots[name]
         dots[origin] = counter
-        if self._seen is not None:
-            _move(self._seen, origin, counter, of_tag)
-            if self._seen == dots:
-                self._seen = None
+        if self.seen is not None:
+            _move(self.seen, origin, counter, of_tag)
+            if self.seen == dots:
+                self.seen = None
 
     def took(self, column: str, counter: int, before: Iterable[RawDot]) -> None:
         """A dot that follows `before` counts as taken, and the application knows nothing of it."""
@@ -70,12 +70,12 @@ class Contexts:
     def restore(self, of_dot: tuple[RawDot, ...], of_tag: tuple[RawDot, ...] | None) -> None:
         """Take up from there."""
         self.dots = dict(of_dot)
-        self._seen = None if of_tag is None else dict(of_tag)
+        self.seen = None if of_tag is None else dict(of_tag)
 
     def _part(self) -> None:
         """Something changes one of both only."""
-        if self._seen is None:
-            self._seen = dict(self.dots)
+        if self.seen is None:
+            self.seen = dict(self.dots)
 
 
 def _move(context: dict[str, int], column: str, counter: int, before: Iterable[RawDot]) -> None:
