@@ -171,6 +171,18 @@ def test_only_a_majority_evicts(names: str, evicts: bool) -> None:
     assert member(run, "z").listens_to("a")
 
 
+def test_the_successors_of_a_deploy_evict_the_member_that_was_dead_throughout() -> None:
+    run = world("a b z", "c d")
+    run.do(Crash("z"))
+    for old, new in ("ac", "bd"):
+        run.do(Join(new, old))
+        run.settle()
+        member(run, old).leave(["z"])
+        run.settle()
+    vote_apart(run, {"z"})
+    assert others(run, "c") == ["d"]
+
+
 def test_a_vote_that_is_taken_back_does_not_count() -> None:
     run = world("ann bob cat")
     member(run, "bob").votes.cast(["cat"])
@@ -196,10 +208,11 @@ def test_two_sides_never_evict_each_other_whoever_was_joining_or_leaving() -> No
         run = world(" ".join("abcde"[: draw.randint(2, 5)]), "x y z")
         for _ in range(draw.randint(1, 5)):
             inside = [name for name in run.roster if name not in run.absent and state(run, name) == "member"]
-            if run.absent and draw.random() < 0.7:
+            if run.absent and draw.random() < 0.5:
                 run.do(Join(min(run.absent), draw.choice(inside)))
             elif len(inside) > 1:
-                run.do(Leave(draw.choice(inside)))
+                leaver = member(run, draw.choice(inside))
+                leaver.leave([name for name in leaver.present() if draw.random() < 0.5])
             for _ in range(draw.randrange(50)):
                 if steps := run.enabled(fifo=True):
                     run.do(draw.choice(steps))

@@ -223,8 +223,8 @@ class DynamicHost(Host):
                 self.membership.put_out()
             case inputs.Noticed(event, lost):
                 self.queue.extend(lost if event is None else (event,))
-            case inputs.Left():
-                self._process.leave()
+            case inputs.Left(absent):
+                self.membership.leave(absent)
             case inputs.LetGo(peer, code):
                 self._loose.pop(peer)[1].cancel()
                 self._dynamic.let_go(peer, code)
@@ -355,7 +355,7 @@ class DynamicHost(Host):
         if self.over or not self.leaves or not self.life.entered:
             return
         if not self._retired and not self.membership.leaving:
-            self.perform(inputs.Left())
+            self.perform(inputs.Left(self.pacing.absent()))
         links = self._dynamic.links.values()
         await self.until(lambda: self._retired or not any(link.incarnation for link in links), FAREWELL_S)
         while any(self._lacks(link) and (link.connected or self._is_owed(link)) for link in links):

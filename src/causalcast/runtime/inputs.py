@@ -128,6 +128,9 @@ class LetGo(Input, frozen=True, array_like=True, gc=False, tag=16):
 class Left(Input, frozen=True, array_like=True, gc=False, tag=17):
     """The application has this member leave."""
 
+    absent: tuple[str, ...] = ()
+    """The members that it could not reach then."""
+
 
 class Ended(Input, frozen=True, array_like=True, gc=False, tag=18):
     """This member was closed for good."""

@@ -82,6 +82,10 @@ class Pacing:
         if self._soon is not None:
             self._soon.cancel()
 
+    def absent(self) -> tuple[ProcessId, ...]:
+        """The members that have no connection, or have missed their heartbeats."""
+        return tuple(name for name in self._host.membership.present() if not self._is_heard(name, ABSENT_S))
+
     def check_hope(self) -> None:
         """Raises `NoRoomError` if the backlog is full because of a silent member, and no majority has evicted it."""
         host = self._host

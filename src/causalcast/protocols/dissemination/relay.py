@@ -9,6 +9,7 @@ Keeps P1, and P2 unless a survivor lacks more of the crashed member than is kept
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import msgspec
@@ -105,7 +106,18 @@ class Relay(Direct):
         if origin != sender and origin not in self._wanted:
             raise ProtocolViolationError(f"{sender!r} sent a message in the name of {origin!r}")
         self.upward(message)
-        if self._keep(origin, message) and (origin != sender or origin in self.suspected):
+        payload = getattr(message, "payload", None)
+        if payload is None:
+            return
+        counter = getattr(message, "counter", 0) or self._counter(message)
+        window = self._windows.get(origin) or self._windows.setdefault(origin, Window({}))
+        if counter <= window.dropped or counter in window.messages:
+            return
+        window.messages[counter] = message
+        window.size += len(payload)
+        if not counter % TRIM_MESSAGES or window.size > KEPT_LATEST[1]:
+            self._trim(origin, window)
+        if origin != sender or origin in self.suspected:
             if not self._to_offer:
                 self._port.set_timer(OFFER_DELAY_NS, OFFER_TIMER)
             self._to_offer.add(origin)
@@ -115,27 +127,16 @@ class Relay(Direct):
         counts = getattr(message, "counts", None)
         return int(getattr(message, "counter", 0) or (counts[self._slots[message.origin]] if counts else 0))
 
-    def _keep(self, origin: ProcessId, message: Any) -> bool:
-        """Returns whether `message` is new, and no phantom."""
-        payload = getattr(message, "payload", None)
-        if payload is None:
-            return False
-        counter = getattr(message, "counter", 0) or self._counter(message)
-        window = self._windows.get(origin)
-        if window is None:
-            window = self._windows[origin] = Window({})
-        if counter <= window.dropped or counter in window.messages:
-            return False
-        window.messages[counter] = message
-        window.size += len(payload)
-        if not counter % TRIM_MESSAGES or window.size > KEPT_LATEST[1]:
-            self._trim(origin, window)
-        return True
-
     def _trim(self, origin: ProcessId, window: Window) -> None:
         most, most_bytes = KEPT_LATEST if self.stable_count is None else KEPT_UNSTABLE
         stable = 0 if self.stable_count is None else self.stable_count(origin)
         messages, dropped, size = window.messages, window.dropped, window.size
+        count = min(len(messages), max(stable - dropped, len(messages) - most, 0))
+        oldest = range(dropped + 1, dropped + 1 + count)
+        if all(map(messages.__contains__, oldest)):
+            # What the loop below would do, in one pass.
+            size -= sum(map(len, map(attrgetter("payload"), map(messages.pop, oldest))))
+            dropped += count
         while messages and (dropped < stable or len(messages) > most or size > most_bytes):
             dropped = dropped + 1 if dropped + 1 in messages else min(messages)
             size -= len(messages.pop(dropped).payload)

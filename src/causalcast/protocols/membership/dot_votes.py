@@ -3,9 +3,11 @@
 Two sides of a partition may disagree about who is a member, so "more than half of those I know" can hold on both. Let
 S be the members whose join is stable here, and V the voters against x. Then x is evicted when
 
-    2 |V & S| > |S| + |members outside S and V| + |members whose leave is not stable|
+    2 |V & S| > |S| + |members outside S and V|
 
 Only members that everybody knows count in favour, and everybody whom the other side might count is counted against.
+So a leaver counts until its leave is stable. It votes against those that it could not reach, if all of them are on the
+other side: without that, one deploy during an absence would leave no majority for good.
 Cost: one message to each member when a vote changes. Source: ours.
 """
 
@@ -77,13 +79,17 @@ class Votes:
         while self._due and membership.speaks:
             self._due = False
             for name in sorted(self.own):
-                if membership.listens_to(name) and self._is_majority(self.against(name)):
+                if membership.listens_to(name) and self._is_outvoted(name):
                     membership.evictions.begin(name)
 
-    def _is_majority(self, voters: set[ProcessId]) -> bool:
+    def _is_outvoted(self, name: ProcessId) -> bool:
         membership = self._membership
         unstable = membership.ordering.unstable_changes()
-        members = {membership.name, *membership.present()}
+        leaves = [dot for dot in unstable if isinstance(dot, LeaveDot)]
+        present = {membership.name, *membership.present()}
+        this_side = present - self.own
+        voters = self.against(name)
+        voters.update(dot.origin for dot in leaves if name in dot.absent and this_side.isdisjoint(dot.absent))
+        members = present.union(dot.origin for dot in leaves)
         settled = members - {dot.member for dot in unstable if isinstance(dot, JoinDot)}
-        leavers = sum(isinstance(dot, LeaveDot) for dot in unstable)
-        return 2 * len(voters & settled) > len(settled) + len(members - settled - voters) + leavers
+        return 2 * len(voters & settled) > len(settled) + len(members - settled - voters)

@@ -237,8 +237,8 @@ class DotMembership(Membership):
         self.is_calm = False
         self.joins.ask(contact)
 
-    def leave(self) -> None:
-        """See `Process.leave`. Raises `NotAMemberError` once it has left, or is leaving."""
+    def leave(self, absent: Sequence[ProcessId] = ()) -> None:
+        """See `Process.leave` and `LeaveDot.absent`. Raises `NotAMemberError` once it has left, or is leaving."""
         if self.state in {LEAVING, OUT}:
             raise NotAMemberError(f"{self.name!r} is {self.state}: it cannot leave once more")
         if self.state == JOINING:
@@ -248,7 +248,7 @@ class DotMembership(Membership):
         self.state = LEAVING
         self.is_calm = False
         self.ordering.is_silent()
-        self.ordering.emit(lambda counter, context: LeaveDot(self.name, counter, context))
+        self.ordering.emit(lambda counter, context: LeaveDot(self.name, counter, context, tuple(absent)))
         self.joins.pass_on()
         self.ordering.settle()
 

@@ -43,6 +43,8 @@ class LeaveDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=152
 
     counter: int
     context: tuple[RawDot, ...]
+    absent: tuple[str, ...] = ()
+    """The members that it could not reach: its last vote."""
 
 
 class EvictDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=153):
