@@ -7,6 +7,7 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
+from causalcast.protocols.tree.shape import parent
 from chaos.faults import plan
 from chaos.members import ChaosError, Member, Report, lasting_port, rows, suffer, workload
 from chaos.proxy import Network
@@ -20,40 +21,56 @@ if TYPE_CHECKING:
 
 POLL_SECONDS: Final = 0.5
 OPEN_SECONDS: Final = 60.0
+TREE: Final = ("r", "r.a", "r.a.a", "r.a.a.a", "r.b", "r.a.b", "r.b.a")
 
 
 async def run_fixed(setting: Setting, count: int, durability: str) -> Report:
-    """Everything but the audit."""
-    names = [f"m{number}" for number in range(count)]
+    """Everything but the audit, with founding members of the default stack."""
+    return await _run(setting, [f"m{number}" for number in range(count)], durability, tree=False)
+
+
+async def run_tree(setting: Setting, count: int, durability: str) -> Report:
+    """Everything but the audit, with nodes of `locamu`."""
+    return await _run(setting, TREE[:count], durability, tree=True)
+
+
+async def _run(setting: Setting, names: Sequence[str], durability: str, *, tree: bool) -> Report:
     faults = list(plan(names, setting.seconds, setting.seed, pause=setting.pause))
     ports = {name: lasting_port() for name in names}
     async with Network() as network:
         for name, port in ports.items():
             await network.add(name, port)
         members = [
-            Member(name, ports[name], setting.folder, _options(name, network, setting.folder, durability))
+            Member(name, ports[name], setting.folder, _options(name, network, setting.folder, durability, tree=tree))
             for name in names
         ]
         by_name = {member.name: member for member in members}
         try:
             for member in members:
                 await member.start()
+                if tree:
+                    await _opened([member])
+                    await member.subscribe("all")
             await _opened(members)
             striking = (_strike(fault, by_name, network) for fault in faults)
             await suffer(workload(lambda: members, setting.rate, setting.seed), striking, setting)
             await asyncio.gather(*(member.scrape() for member in members))
-            await _complete(members, setting.folder / "trace", setting.heal_seconds)
+            await _complete(members, setting.folder / "trace", setting.heal_seconds, stable=not tree)
             for member in members:
                 await member.end()
         finally:
             for member in members:
                 member.destroy()
-    return Report(Counter(fault.kind for fault in faults), count, sum(member.lives for member in members))
+    return Report(Counter(fault.kind for fault in faults), len(names), sum(member.lives for member in members))
 
 
-def _options(name: str, network: Network, folder: Path, durability: str) -> tuple[str, ...]:
+def _options(name: str, network: Network, folder: Path, durability: str, *, tree: bool) -> tuple[str, ...]:
+    journal = ("--journal", str(folder / f"{name}.journal"), "--durability", durability)
+    if tree:
+        join = ("--join", f"127.0.0.1:{network.ports[parent(name)]}") if parent(name) else ()
+        return ("--stack", "locamu", "--advertise", f"127.0.0.1:{network.ports[name]}", *join, *journal)
     peers = ",".join(f"{peer}=127.0.0.1:{port}" for peer, port in network.ports.items() if peer != name)
-    return ("--peers", peers, "--journal", str(folder / f"{name}.journal"), "--durability", durability)
+    return ("--peers", peers, *journal)
 
 
 async def _opened(members: Sequence[Member]) -> None:
@@ -81,7 +98,7 @@ async def _strike(fault: Fault, members: dict[str, Member], network: Network) ->
         await network.partition(fault.members, members, fault.lasts)
 
 
-async def _complete(members: Sequence[Member], traces: Path, seconds: float) -> None:
+async def _complete(members: Sequence[Member], traces: Path, seconds: float, *, stable: bool) -> None:
     """Wait until every message is delivered and stable everywhere, for so long: the audit tells if it is."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
@@ -89,6 +106,8 @@ async def _complete(members: Sequence[Member], traces: Path, seconds: float) -> 
             member.check()
         found = [rows(traces / f"{member.name}.jsonl") for member in members]
         sent = sum(each["broadcast"] for each in found)
-        if all(each["broadcast"] + each["deliver"] == sent == each["stable"] for each in found):
+        if all(
+            each["broadcast"] + each["deliver"] == sent and (not stable or each["stable"] == sent) for each in found
+        ):
             return
         await asyncio.sleep(POLL_SECONDS)

@@ -59,6 +59,7 @@ class Member:
         """The marked lines that it has printed."""
         self.supervised = False
         """An eviction is no error: it is started again."""
+        self._command = ""
         self._port = port
         self._http = lasting_port()
         self._folder = folder
@@ -129,8 +130,18 @@ class Member:
             return ""
         self._lines += 1
         line = f"{MARK if marked else ''}{self.name}/{self._lines}"
-        pipe.write(f"{line}\n".encode())
+        pipe.write(f"{self._command}{line}\n".encode())
         return line
+
+    async def subscribe(self, topic: str) -> None:
+        """Have it subscribe to `topic`, and publish its lines there from now on."""
+        assert self._process is not None
+        assert self._process.stdin is not None
+        self._process.stdin.write(f"sub {topic}\n".encode())
+        self._command = f"pub {topic} "
+        async with asyncio.timeout(LAST_SECONDS):
+            while not rows(self._folder / "trace" / f"{self.name}.jsonl")["subscribe"]:
+                await asyncio.sleep(0.1)
 
     async def scrape(self) -> None:
         """Probe it and read its metrics. Raises `ChaosError` if a process that goes on does not answer well."""

@@ -1,4 +1,4 @@
-"""A run: three groups, one after the other; the faults of each, the healing, the audit, and what is printed of them."""
+"""A run: four groups, one after the other; the faults of each, the healing, the audit, and what is printed of them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from causalcast.audit.errors import AuditError
 from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import finding_lines, summary_table, write_report
 from chaos.faults import PAUSE_SECONDS
-from chaos.fixed import run_fixed
+from chaos.fixed import run_fixed, run_tree
 from chaos.members import ChaosError, Setting, rows
 from chaos.moving import run_moving
 from chaos.service import run_service
@@ -33,11 +33,12 @@ HEAL_SECONDS: Final = 120.0
 """After the faults: until everything must be delivered and stable everywhere."""
 
 Engine: TypeAlias = Literal["spark", "local"]
-Part: TypeAlias = Literal["fixed", "moving", "service"]
+Part: TypeAlias = Literal["fixed", "moving", "service", "tree"]
 WHAT: Final[dict[Part, str]] = {
     "fixed": "founding members with journals",
     "moving": "members with journals that come and go",
     "service": "replicas of one configuration, without journals or an operator",
+    "tree": "nodes of a tree with journals",
 }
 
 
@@ -74,7 +75,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         str,
         typer.Option(
             help="`fixed`: the same members all the time; `moving`: members that come and go; `both` of these; "
-            "`service`: one configuration and no journals; or `all`."
+            "`service`: one configuration and no journals; `tree`: the stack locamu; or `all`."
         ),
     ] = "all",
     seed: Annotated[int, typer.Option(help="Decides the faults; the run itself is real and never the same.")] = 1,
@@ -90,9 +91,13 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
 
     Exits with 0 if nothing is lost, repeated, out of order or not stable at last, and with 1 otherwise.
     """
-    parts: list[Part] = [part for part in WHAT if group in (part, "all") or (group == "both" and part != "service")]
+    parts: list[Part] = [
+        part for part in WHAT if group in (part, "all") or (group == "both" and part in ("fixed", "moving"))
+    ]
     if not parts:
-        raise typer.BadParameter(f"{group!r} is none of fixed, moving, both, service and all", param_hint="--group")
+        raise typer.BadParameter(
+            f"{group!r} is none of fixed, moving, both, service, tree and all", param_hint="--group"
+        )
     console = Console(width=None if sys.stdout.isatty() else PIPE_WIDTH, quiet=json)
     shutil.rmtree(out, ignore_errors=True)
     outcomes = []
@@ -120,7 +125,7 @@ def main() -> None:
 def _run_part(part: Part, setting: Setting, members: int, durability: str, engine: Engine) -> Outcome:
     folder = setting.folder
     (folder / "trace").mkdir(parents=True)
-    run_group = {"fixed": run_fixed, "moving": run_moving, "service": run_service}[part]
+    run_group = {"fixed": run_fixed, "moving": run_moving, "service": run_service, "tree": run_tree}[part]
     report = asyncio.run(run_group(setting, members, durability))
     result = run_audit(
         [folder / "trace"], out=folder / "audit", engine=engine, progress=lambda step: setting.say(f"  {step}")

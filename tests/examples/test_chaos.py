@@ -65,8 +65,9 @@ def outcome_of(group: str, tmp_path: Path, least: int) -> dict[str, Any]:
 
 
 @pytest.mark.soak
-def test_the_audit_passes_after_faults_of_every_kind(tmp_path: Path) -> None:
-    outcome = outcome_of("fixed", tmp_path, 15)
+@pytest.mark.parametrize("group", ["fixed", "tree"])
+def test_the_audit_passes_after_faults_of_every_kind(tmp_path: Path, group: str) -> None:
+    outcome = outcome_of(group, tmp_path, 15)
     assert all(outcome["faults"].values())
     assert (
         outcome["members"]

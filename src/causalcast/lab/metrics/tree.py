@@ -63,7 +63,9 @@ class _Publishers:
         self._random = random.Random(1)
         self._paths = layout(names, 2).paths
         self._scopes = {parent(path) for path in self._paths.values() if path.count(".") > 1} if subtrees else set()
-        self._publishers = frozenset(sorted(names, key=lambda _: self._random.random())[:publishers])
+        drawn = sorted(names, key=lambda _: self._random.random())
+        # A single publisher is a leaf in trees of every size: an inner one would send three copies, not two.
+        self._publishers = frozenset(drawn[:publishers] if publishers > 1 else names[-1:])
         self._interval_ns = NS_PER_S // rate if rate else 0
         # Few publishers, and publishers with many topics, need more rounds to show their mean.
         self.warm_up = max(8 if subtrees else 2, 16 // publishers)
