@@ -129,6 +129,11 @@ class Journal:
             return False
         return self._bytes + (self._volume.used if self._volume is not None else 0) >= len(self.state)
 
+    @property
+    def failure(self) -> str:
+        """Why the file cannot be written now, although small inputs may still fit into the tail; empty if it can."""
+        return self._writer.failure
+
     def append(self, entry: AnyInput) -> None:
         """One more input; written by the next `commit`."""
         self._batch.append(entry)
@@ -223,7 +228,7 @@ class Journal:
             self._writer.move(volume)
 
     def _unwritable(self, result: str) -> JournalError:
-        why = f" ({self._writer.failure})" if self._writer.failure else ""
+        why = f" ({self.failure})" if self.failure else ""
         return JournalError(f"the journal {self.path} cannot be written{why}, so {result}; make room on its disk")
 
     # ------------------------------------------------------------------ waiting for the disk
