@@ -63,7 +63,8 @@ def keeper(name: str, folder: Path, at: dict[str, str]) -> Group:
 
 async def speak(group: Group) -> None:
     while True:
-        for _ in range(random.randrange(1, 5)):
+        # On a slow machine the load must not outgrow the short lives of the victim.
+        for _ in range(random.randrange(1, 5) if group.status().unstable < 40 else 0):
             await group.broadcast(os.urandom(20))
         await asyncio.sleep(0.01)
 
@@ -86,8 +87,13 @@ async def sink(group: Group, folder: Path) -> None:
 def victim(folder: Path, at: dict[str, str], ready: Connection) -> None:
     async def main() -> None:
         async with keeper("c", folder, at) as c, member("d", folder, at, redeliver=True) as d:
-            ready.send(None)
-            await asyncio.gather(speak(c), sink(d, folder))
+            await asyncio.gather(speak(c), sink(d, folder), report(d))
+
+    async def report(group: Group) -> None:
+        deliveries = random.randrange(150)
+        while group.status().deliveries < deliveries:
+            await asyncio.sleep(0.001)
+        ready.send(None)
 
     logging.disable(logging.WARNING)
     vars(journal)["JOURNAL_INPUTS"] = 150  # so that kills meet snapshots
@@ -107,7 +113,7 @@ def test_kills_lose_and_repeat_nothing(tmp_path: Path) -> None:
             await asyncio.to_thread(process.start)
             try:
                 await until(lambda: early or ready.poll() or not process.is_alive(), 60)
-                await asyncio.sleep(random.uniform(0, 0.2 if early else 0.5))
+                await asyncio.sleep(random.uniform(0, 0.2 if early else 0.1))
                 assert process.is_alive()
             finally:
                 process.kill()
