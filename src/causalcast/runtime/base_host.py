@@ -46,6 +46,8 @@ class BaseHost:
         """This process was evicted: nothing comes after the events in the queue."""
         self.left = False
         """It has left: likewise."""
+        self.unwritable = ""
+        """What the journal needs, while it cannot be written."""
         self.ending = ""
         """Why it is over, if not by an eviction."""
         self.failure: CausalcastError | None = None

@@ -78,8 +78,6 @@ class DynamicHost(Host):
         """The application's state, with `apply`."""
         self.busy = False
         """The application has not asked for an event since it took the last one."""
-        self.unwritable = ""
-        """With `apply`: what the journal needs before anything more is sent."""
         self.violation = ""
         """What was wrong with the last thing that its contact sent."""
         self._frame_limit = me.frame_limit
@@ -252,10 +250,11 @@ class DynamicHost(Host):
 
     @property
     def has_room(self) -> bool:
+        # With `apply` a step cannot be refused in its middle, so none begins while the journal is unwritable.
         return (
             not self._full
             and (self._allowed > 0 or self._allows())
-            and not (self.admission.pausing or self.unwritable)
+            and not (self.admission.pausing or (self.unwritable and self.dynamics.apply is not None))
             and not (self._backlog.size and (self.is_out_of_room or self.pages.trouble))
         )
 

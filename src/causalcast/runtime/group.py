@@ -234,7 +234,7 @@ class Group(Receiver):
             untaken=self.untaken,
             pending=sum(host.process.pending(name) for name in members if name != host.name),
             unstable=host.process.unstable,
-            obstacle="" if host.has_room else host.obstacle,
+            obstacle=host.unwritable if host.has_room else host.obstacle,
             tables=host.process.tables(),
             links=links,
             version=__version__,

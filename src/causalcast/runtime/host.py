@@ -71,8 +71,6 @@ if TYPE_CHECKING:
     from causalcast.runtime.recovery import HostState, MovingState, Sent
     from causalcast.runtime.tls import Tls
 
-logger = logging.getLogger("causalcast")
-
 
 class Host(BaseHost):
     """`Port` to a process, `MeshHost` to its links, and the queue towards its application."""
@@ -544,18 +542,20 @@ class Host(BaseHost):
             self._checkpoint_soon()
 
     def _written(self, done: bool) -> bool:
-        """Say once that the journal cannot be written, and once that it can again."""
-        if done == self._journal_fails:
-            self._journal_fails = not done
-            assert self._journal is not None
-            if done:
-                logger.warning("%s: the journal %s can be written again", self.name, self._journal.path)
+        """Say once that the journal cannot be written, and once that it can again; returns `done`."""
+        journal = self._journal
+        assert journal is not None
+        # A small record may still fit into the tail while the file takes nothing.
+        fails = not done or (self._journal_fails and bool(journal.failure))
+        if fails != self._journal_fails:
+            self._journal_fails = fails
+            self.unwritable = f"room on the disk of the journal {journal.path}" if fails else ""
+            if fails:
+                text = f"the journal {journal.path} cannot be written: nothing is sent or acknowledged until it can"
+                self.log(logging.ERROR, text)
             else:
-                logger.error(
-                    "%s: the journal %s cannot be written: nothing is sent or acknowledged until it can",
-                    self.name,
-                    self._journal.path,
-                )
+                self.log(logging.WARNING, f"the journal {journal.path} can be written again")
+            self.notify()
         return done
 
     def _checkpoint_soon(self) -> None:

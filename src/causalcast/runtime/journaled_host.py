@@ -95,13 +95,6 @@ class JournaledHost(DynamicHost):
         else:
             super()._write_ahead(journal, entry)
 
-    def _written(self, done: bool) -> bool:
-        if self._atomic and done == self._journal_fails:
-            # A step cannot be refused in its middle, so none begins.
-            self.unwritable = "" if done else f"room on the disk of the journal {self._journal.path}"
-            self.notify()
-        return super()._written(done)
-
     def _commit_soon(self) -> None:
         if not self._committing and not self._journal.closed:
             self._committing = True
