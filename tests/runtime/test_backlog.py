@@ -62,6 +62,7 @@ def test_the_backlog_survives_kills_and_is_given_back(tmp_path: Path) -> None:
             assert host_of(a).process.tables()["graph"] < 100
             files = list(tmp_path.rglob("*-backlog"))
             assert len(files) == 2
+            assert a.status().backlog_bytes == a.links()[-1].backlog_bytes > 10_000
             c = await crowd.open("c", a)
             await send(c, 1)
             await all_have(1_001, a, b, c)

@@ -40,6 +40,8 @@ class LinkState(msgspec.Struct, frozen=True):
     """Bytes of these frames."""
     reason: str | None
     """Why the last connection ended, or the last attempt failed; `None` if neither has happened."""
+    backlog_bytes: int = 0
+    """Bytes of the backlog on disk that the peer lacks; peers share them."""
 
 
 class _Handover(asyncio.Protocol):

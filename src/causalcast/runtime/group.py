@@ -8,6 +8,8 @@ import time
 from threading import get_ident
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from causalcast.model import (
     Delivered,
     Event,
@@ -208,7 +210,9 @@ class Group(Receiver):
 
     def links(self) -> tuple[LinkState, ...]:
         """The state of the link to every other member, in order of name."""
-        return self._running.mesh.states()
+        host = self._running
+        sizes = host.membership.ordering.backlog_sizes() if isinstance(host, DynamicHost) else {}
+        return tuple(replace(link, backlog_bytes=sizes.get(link.peer, 0)) for link in host.mesh.states())
 
     def status(self) -> Status:
         """How this member is doing now."""

@@ -40,6 +40,7 @@ _GAUGES: Final = {
     "pending": "Messages received that wait for a cause.",
     "unstable": "Own messages that are not known to be stable: the lag of stability.",
     "resend_bytes": "Bytes kept for peers until they acknowledge them, or can be written.",
+    "backlog_bytes": "Bytes kept on disk for absent members.",
 }
 _LABELLED: Final[tuple[tuple[str, str, str, Callable[[Status], Mapping[str, float]]], ...]] = (
     ("table_entries", "Entries of a table of the stack.", "table", lambda status: status.tables),

@@ -94,9 +94,10 @@ class Pacing:
 
     def full_backlog(self) -> str:
         """What a broadcast waits for while the backlog is at its bound."""
-        host = self._host
+        host, ordering = self._host, self._host.membership.ordering
+        last = [name for name, size in ordering.backlog_sizes().items() if size == ordering.backlog.size]
         return (
-            f"{self.describe(host.membership.ordering.laggards())}, for which the backlog has reached its limit of "
+            f"{self.describe(last)}, for which the backlog has reached its limit of "
             f"{host.dynamics.backlog_limit:,} bytes; bring that member back, evict it, or raise backlog_limit"
         )
 

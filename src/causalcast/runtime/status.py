@@ -59,3 +59,8 @@ class Status(msgspec.Struct, frozen=True):
     def resend_bytes(self) -> int:
         """Bytes kept for peers until they acknowledge them, or can be written."""
         return sum(link.resend_bytes for link in self.links)
+
+    @property
+    def backlog_bytes(self) -> int:
+        """Bytes on disk for the member that lacks most; `backlog_limit` bounds them."""
+        return max((link.backlog_bytes for link in self.links), default=0)

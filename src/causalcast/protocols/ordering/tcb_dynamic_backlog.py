@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast.model import ProtocolViolationError
-from causalcast.protocols.ordering.tcb_dynamic_messages import BacklogState, Dotted, Page, column_of
+from causalcast.protocols.ordering.tcb_dynamic_messages import BacklogState, Dotted, DottedMessage, Page, column_of
 from causalcast.protocols.wire import UNDECODABLE
 
 if TYPE_CHECKING:
@@ -37,8 +37,8 @@ MARKS: Final = 48
 MARKS_WHILE_ABSENT: Final = 4
 """The same while a member is known to be far behind."""
 
-CACHED_PAGES: Final = 4
-"""Pages that are kept decoded."""
+CACHED_PAGES: Final = 12
+"""Pages that are kept decoded: from being supplied to a member until it has taken them."""
 
 
 class Contents(msgspec.Struct, array_like=True, dict=True):
@@ -129,9 +129,15 @@ class Backlog:
 
     def beyond(self, have: Mapping[str, int]) -> Iterator[Dotted]:
         """The dots in pages that `have`, which names every column, does not cover; in causal order."""
-        first = bisect_left(self.pages, 1, key=lambda page: not is_within(page.mark, have))
-        for page in self.pages[first:]:
-            yield from [dot for dot in self.read(page).dots if dot.counter > have[column_of(dot)]]
+        for page in self.lacking(have):
+            dots = self.read(page).dots
+            yield from [
+                dot for dot in dots if dot.counter > have[dot.origin if type(dot) is DottedMessage else column_of(dot)]
+            ]
+
+    def lacking(self, have: Mapping[str, int]) -> list[Page]:
+        """The pages that `have` does not cover."""
+        return self.pages[bisect_left(self.pages, 1, key=lambda page: not is_within(page.mark, have)) :]
 
     def numbers_after(self, number: int) -> list[int]:
         """The numbers of the pages after page `number`."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from heapq import merge
 from typing import TYPE_CHECKING, Final
 
-from causalcast.model import Message
+from causalcast.model import Message, Tag
 from causalcast.model.view import View
 from causalcast.protocols.membership.dot_snapshot import membership_state, restore_membership
 from causalcast.protocols.ordering.base import Ordering
@@ -43,7 +43,7 @@ from causalcast.protocols.ordering.tcb_graph import DELIVERED, RECEIVED, SLOT, S
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
 
-    from causalcast.model import ProcessId, RawDot, Tag
+    from causalcast.model import ProcessId, RawDot
     from causalcast.protocols.membership.dots import DotMembership
     from causalcast.protocols.ordering.tcb_dynamic_messages import TransferredEviction, TransferredMember
     from causalcast.protocols.ordering.tcb_dynamic_vectors import Span
@@ -126,7 +126,7 @@ class DottedOrdering(Ordering):
             node.stage = STABLE
             tag = node.tag
             if tag is not None:
-                tell(tag, "" if type(node.kept) is bytes else node.topic)
+                tell(tag, kept.topic if type(kept := node.kept) is DottedMessage else "")
                 continue
             self._membership.votes.count_again()
             if node.taken:
@@ -193,7 +193,7 @@ class DottedOrdering(Ordering):
         nodes = []
         for index, (dot, past) in enumerate(zip(contents.dots, pasts, strict=True), RESTORED + self._deliveries):
             if type(dot) is DottedMessage and dot.counter > unseen[dot.origin]:
-                tag = tag_of(dot, past[:members], view)
+                tag = Tag(dot.origin, dot.counter, dot.context if dot.seen is None else dot.seen, past[:members], view)
                 node = DotNode(dot.origin, dot.counter, DELIVERED, 0, index, pack(past), tag, dot)
                 graph[dot.origin, dot.counter] = node
                 nodes.append(node)
@@ -456,10 +456,12 @@ class DottedOrdering(Ordering):
         past = self._vectors.heard.get(name)
         return 0 if past is None else sum(self._vectors.messages(past)) - self._vectors.count(past, name)
 
-    def laggards(self) -> list[ProcessId]:
-        """The members that lack something of the oldest page."""
-        vectors, mark = self._vectors, self.backlog.pages[0].mark if self.backlog.pages else {}
-        return [name for name, past in vectors.heard.items() if not is_within(mark, vectors.by_column(past))]
+    def backlog_sizes(self) -> dict[ProcessId, int]:
+        """By other member, the bytes of the pages that it lacks."""
+        if not self.backlog.pages:
+            return {}
+        have = {name: self._vectors.by_column(past) for name, past in self._vectors.heard.items()}
+        return {name: sum(page.size for page in self.backlog.lacking(counts)) for name, counts in have.items()}
 
     def tables(self) -> dict[str, int]:
         """See `Process.tables`."""
