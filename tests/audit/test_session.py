@@ -10,6 +10,7 @@ import subprocess
 from typing import TYPE_CHECKING
 
 import pytest
+from py4j.protocol import Py4JNetworkError
 
 from causalcast.audit import pipeline
 from causalcast.audit.engine import daemon, session
@@ -117,6 +118,14 @@ def test_what_a_worker_says_is_told_while_spark_can_tell(spark: SparkSession) ->
         engine.run("", full, [0])
     with pytest.raises(EnvironmentUnusable, match=r"^a Spark job failed: ZeroDivisionError: of nothing$"):
         engine.run("", broken, [0])
+
+
+def test_an_interrupt_that_breaks_the_connection_to_java_is_an_interrupt(spark: SparkSession) -> None:
+    broken = Py4JNetworkError("Answer from Java side is empty")
+    broken.__context__ = KeyboardInterrupt()
+
+    with pytest.raises(KeyboardInterrupt), SparkEngine(spark, None)._job(""):
+        raise broken
 
 
 def test_a_worker_that_spark_hung_up_on_ends_without_a_word(monkeypatch: pytest.MonkeyPatch) -> None:

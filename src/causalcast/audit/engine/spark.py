@@ -106,6 +106,11 @@ class SparkEngine:
             with step(self.say, name, partial(self._figures, group)):
                 yield
         except (Py4JError, PySparkException) as error:
+            cause: BaseException | None = error
+            while cause is not None:
+                if isinstance(cause, KeyboardInterrupt):  # it broke the connection to Java
+                    raise KeyboardInterrupt from None
+                cause = cause.__context__
             reason = said(str(getattr(error, "java_exception", error)))
             if re.search("ModuleNotFoundError|PYTHON_VERSION_MISMATCH|Cannot run program", reason):
                 reason += f": set PYSPARK_PYTHON to a Python that has causalcast[audit] {__version__} on every executor"

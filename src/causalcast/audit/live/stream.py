@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from pyspark.sql.datasource import DataSource, SimpleDataSourceStreamReader
 
 from causalcast.audit.engine.spark import SparkEngine, said
-from causalcast.audit.errors import AuditError, InputUnusable
+from causalcast.audit.errors import AuditError, EnvironmentUnusable, InputUnusable
 from causalcast.audit.live.follow import Lines, poll
 
 if TYPE_CHECKING:
@@ -97,8 +97,10 @@ def stream(
                 if query.lastProgress is None or query.status["isDataAvailable"]:
                     busy = time.monotonic()
             if (failure := query.exception()) is not None:
-                reason = said(str(failure)).rpartition("InputUnusable: ")[2]
-                raise InputUnusable(f"{folder}: cannot be followed: {reason}")
+                _, ours, reason = said(str(failure)).rpartition("InputUnusable: ")
+                if ours:
+                    raise InputUnusable(f"{folder}: cannot be followed: {reason}")
+                raise EnvironmentUnusable(f"Spark's stream failed ({reason}): start watch again, or use --engine local")
         finally:
             ended.set()
             with stepping:  # lets a step finish
