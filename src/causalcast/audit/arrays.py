@@ -95,7 +95,12 @@ def keys_of(*columns: Ints) -> Ints:
             key, reach = _ranks(key)
         if reach * width >= _LARGEST:
             following, width = _ranks(following)
-        key, reach = key * width + following, reach * width
+        if reach == 1:
+            key = following
+        elif width > 1:
+            key *= width
+            key += following
+        reach *= width
     return key
 
 
@@ -106,7 +111,9 @@ def _from_zero(column: Ints) -> tuple[Ints, int]:
     low, high = int(column.min()), int(column.max())
     if high - low >= _LARGEST:
         return _ranks(column)
-    return column.astype(np.int64) - low, high - low + 1
+    if low == high:
+        return np.zeros(column.size, dtype=np.int64), 1
+    return np.subtract(column, low, dtype=np.int64), high - low + 1
 
 
 def _ranks(column: Ints) -> tuple[Ints, int]:

@@ -158,7 +158,7 @@ class TopicBuilder:
         parts = self.elsewhere(origin) or {self.topic: sent}
         if sent.size == 0 or self.topic != min(parts):
             return []
-        numbers = np.unique(np.concatenate((*parts.values(), lost)))
+        numbers = np.sort(np.concatenate((*parts.values(), lost)), kind="stable")
         start = numbers[:1] - 1 if self.members[origin].joined_late else np.zeros(1, dtype=np.int64)
         before = np.concatenate((start, numbers[:-1]))
         at = np.flatnonzero(numbers - before > 1)[:MAX_GAPS]

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-TASKS_PER_CORE: Final = 4
+TASKS_PER_CORE: Final = 8
 """Spark tasks for each core, up to which the tasks of a stage get one each."""
 ROWS_PER_TASK: Final = 1_000_000
 """Rows of a DataFrame that a stage is given at once."""

@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from causalcast.audit.arrays import places, starts_of
+from causalcast.audit.arrays import heads_of, order_of, places, starts_of
 from causalcast.audit.columns import LogColumns, merge, shrink, taken
 from causalcast.audit.events import CRASH, EVICT, NO_VALUE
 
@@ -145,8 +145,8 @@ def bundle(table: pa.Table, piece: Ints | None = None) -> Bundle:
     seq = _numbers(table, "seq")
     event = _numbers(table, "event").astype(np.int8)
     group = process if piece is None else piece * len(names) + process
-    order = _by_group_and_seq(group, seq)
-    heads = np.flatnonzero(np.append(True, group[order][1:] != group[order][:-1])) if order.size else _NONE
+    order = order_of(group, seq)
+    heads = np.flatnonzero(heads_of(group[order]))
     place = np.empty(order.size, dtype=np.int64)
     place[order] = np.arange(order.size)
     peer_rows, peers = _peers(table, event, place)
@@ -161,12 +161,13 @@ def bundle(table: pa.Table, piece: Ints | None = None) -> Bundle:
         "payload": _numbers(table, "payload_bytes"),
         "overhead": _numbers(table, "overhead_bytes"),
     }
+    small = {name: shrink(values) for name, values in columns.items()}
     return Bundle(
         names=list(names),
         piece=np.zeros(heads.size, dtype=np.int64) if piece is None else piece[order[heads]],
         process=process[order[heads]],
         starts=np.append(heads, order.size),
-        columns={name: shrink(values[order]) for name, values in columns.items()},
+        columns={name: values if isinstance(values, tuple) else values[order] for name, values in small.items()},
         peer_rows=peer_rows,
         peers=peers,
         tag_rows=tag_rows,
@@ -174,13 +175,6 @@ def bundle(table: pa.Table, piece: Ints | None = None) -> Bundle:
         tag_origin=tag_origin,
         tag_counter=tag_counter,
     )
-
-
-def _by_group_and_seq(group: Ints, seq: Ints) -> Ints:
-    """Return the order by group, then seq: one stable sort, quick on the sorted runs that files are made of."""
-    if seq.size and int(seq.max()) < 2**36 and int(group.max()) < 2**27:
-        return np.argsort((group << 36) | seq, kind="stable")
-    return np.lexsort((seq, group))
 
 
 def _codes(table: pa.Table, column: str, names: dict[str, int]) -> Ints:

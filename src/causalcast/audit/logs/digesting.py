@@ -54,18 +54,21 @@ class _Digest:
         rows, log, count = self.rows, self.log, len(self.processes)
         order = _in_order(rows, log)
         keep, repeated, conflicts = _one_row_per_seq(rows, log, order, count)
-        missing, missing_rows = _gaps(log[order], rows.seq[order], count)
+        owners = log[order]
+        missing, missing_rows = _gaps(owners, rows.seq[order], count)
         traffic, links = count_links(self.own, rows, log, keep)
         messages = keep[rows.event[keep] <= STABLE]
         topic = rows.topic[messages]
-        by_section = order_of(log[messages], topic)
-        messages, topic = messages[by_section], topic[by_section]
-        heads = heads_of(log[messages], topic)
+        if (topic != topic[:1]).any():
+            by_section = order_of(log[messages], topic)
+            messages, topic = messages[by_section], topic[by_section]
+        whose = log[messages]
+        heads = heads_of(whose, topic)
         section = np.cumsum(heads) - 1
         at = np.flatnonzero(heads)
         sections = np.searchsorted(log[messages[at]], np.arange(count + 1))
         event = rows.event[messages]
-        mine = rows.origin[messages] == self.own[log[messages]]
+        mine = rows.origin[messages] == self.own[whose]
         sent, first = self._sent(messages, section, (event == BROADCAST) & mine)
         foreign = (event == BROADCAST) & ~mine
         delivered, stable = event == DELIVER, event == STABLE
@@ -87,7 +90,7 @@ class _Digest:
             missing_rows=missing_rows,
             missing=missing,
             conflicts=conflicts,
-            spans=spans_of(log[order], rows.time[order], count),
+            spans=spans_of(owners, rows.time[order], count),
             traffic=traffic,
             marks=marks,
             sections=sections,
@@ -242,6 +245,8 @@ class _Parts:
 
 def _in_order(rows: LogColumns, log: Ints) -> Ints:
     """Return the rows log by log, each log in its order."""
+    if bool(((log[1:] > log[:-1]) | ((log[1:] == log[:-1]) & (rows.seq[1:] > rows.seq[:-1]))).all()):
+        return np.arange(log.size)
     order = order_of(log, rows.seq)
     key, seq = log[order], rows.seq[order]
     if bool(((key[1:] != key[:-1]) | (seq[1:] > seq[:-1])).all()):
