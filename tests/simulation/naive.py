@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import heapq
 import random
+from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
@@ -172,6 +173,7 @@ class Naive:
         """Every copy sent over a link that has not been given to its receiver, in order."""
         self.held: dict[tuple[str, str], list[dict[str, Any]]] = {}
         self.active: list[Fault] = []
+        self.detected: set[str] = set()
         self.hosts = {name: NaiveHost(self, name) for name in self.roster}
         for host in self.hosts.values():
             host.process = self.stack.process(host, self.roster)
@@ -279,6 +281,14 @@ class Naive:
     def hold(self, copy: dict[str, Any]) -> None:
         if not self.hosts[copy["link"][0]].crashed:
             self.held.setdefault(copy["link"], []).append(copy)
+        else:
+            self.detect(copy["link"][0])
+
+    def detect(self, name: str) -> None:
+        if self.stack.relays and name not in self.detected:
+            self.detected.add(name)
+            for host in self.hosts.values():
+                self.at(self.tick_after(10**9), partial(host.now_or_later, partial(host.process.suspect, name)))
 
     def is_cut(self, link: tuple[str, str]) -> bool:
         for fault in self.active:
@@ -329,3 +339,4 @@ class Naive:
             self.trace.append(TraceEvent(name, host.rows, "crash", time_ns=self.now))
             for link in [link for link in self.held if link[0] == name]:
                 del self.held[link]
+                self.detect(name)

@@ -70,9 +70,16 @@ def test_what_a_crashed_process_sent_arrives() -> None:
     assert times["p1"] == list(range(6, 55))
 
 
-def test_what_a_fault_holds_is_lost_with_its_sender() -> None:
+def test_what_a_fault_holds_is_lost_with_its_sender_until_a_survivor_relays_it() -> None:
     times, _ = run(Cut("p0", "p1", 20 * MS, 50 * MS), Crash("p0", 40 * MS))
-    assert (times["p1"], times["p2"]) == (list(range(6, 20)), list(range(6, 45)))
+    assert (times["p1"][:14], times["p2"]) == (list(range(6, 20)), list(range(6, 45)))
+    assert [time > 1040 for time in times["p1"][14:]] == [True] * 25
+
+
+def test_a_crash_in_mid_broadcast_is_detected_and_repaired() -> None:
+    times, _ = run(Crash("p0", 40 * MS, reaches=("p2",)))
+    assert (times["p1"][:34], times["p2"]) == (list(range(6, 40)), list(range(6, 45)))
+    assert [time > 1040 for time in times["p1"][34:]] == [True] * 5
 
 
 def test_a_paused_process_catches_up_at_once() -> None:

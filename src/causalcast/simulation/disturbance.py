@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 from collections import deque
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from causalcast.model import Roster
 from causalcast.simulation import world
@@ -24,6 +24,9 @@ if TYPE_CHECKING:
     from causalcast.simulation.faults import Fault
     from causalcast.simulation.queue import Call
     from causalcast.simulation.simulator import Simulator
+
+DETECTION_NS: Final = 1_000_000_000
+"""After so long survivors are told of a crash that lost messages, where their repair waits for a failure detector."""
 
 Block: TypeAlias = "Callable[[ProcessId, ProcessId], bool]"
 """Whether a fault stops what goes from one process to another."""
@@ -56,6 +59,7 @@ class Disturbances:
         """Of FIFO links, the numbers of copies that have not come through, in order."""
         self._reaches: dict[ProcessId, tuple[ProcessId, ...]] = {}
         """Of processes that crashed in the middle of a broadcast, the receivers that still get their copies."""
+        self._detected: set[ProcessId] = set()
         self._early: dict[int, Copy] = {}
         """Copies that wait for one before them on their FIFO link."""
 
@@ -172,6 +176,8 @@ class Disturbances:
         self._held.setdefault((copy.sender, copy.receiver), []).append(copy)
 
     def _lose(self, copy: Copy) -> None:
+        if self._simulator.stack.relays:
+            self._detect(copy.sender)
         self._simulator.counters.lost += 1
         awaited = self._awaited.get((copy.sender, copy.receiver))
         if awaited is not None and not self._hosts[copy.sender].absent:
@@ -211,6 +217,8 @@ class Disturbances:
         host.crash()
         if crash.reaches is not None:
             self._reaches[name] = crash.reaches
+            if self._simulator.stack.relays or self._simulator.stack.suspects:
+                self._detect(name)
             for other in self._hosts.values():
                 if not other.absent and other.name not in crash.reaches:
                     self._simulator.counters.lost += other.drop_waiting(name)
@@ -218,7 +226,14 @@ class Disturbances:
         self._simulator.log(host, "crash")
         self._end(name)
         for link in [link for link in self._held if link[0] == name]:
-            self._simulator.counters.lost += len(self._held.pop(link))
+            for copy in self._held.pop(link):
+                self._lose(copy)
+
+    def _detect(self, crashed: ProcessId) -> None:
+        if crashed not in self._detected:
+            self._detected.add(crashed)
+            for name in self._simulator.roster.others(crashed):
+                self._at(DETECTION_NS, self._suspect, Suspicion(name, crashed, 0))
 
     def _go_down(self, name: ProcessId, _: None) -> None:
         host = self._hosts[name]
