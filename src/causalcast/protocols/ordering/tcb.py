@@ -134,11 +134,11 @@ class TCB:
 
     def take(self, event: Event) -> None:
         """The application receives `event`: the context moves now, or the stable dot leaves the graph."""
-        if isinstance(event, Delivered):
+        if type(event) is Delivered:
             self._take(event.message.tag)
             if not self._idle.news:
                 self._idle.took()
-        elif isinstance(event, Stable):
+        elif type(event) is Stable:
             del self._graph[event.tag.origin, event.tag.counter]
 
     def _take(self, tag: Tag) -> None:
