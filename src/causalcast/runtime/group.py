@@ -241,6 +241,7 @@ class Group(Receiver):
             obstacle=host.unwritable if host.has_room else host.obstacle,
             tables=host.process.tables(),
             links=links,
+            backlog_bytes=host.membership.ordering.backlog.size if isinstance(host, DynamicHost) else 0,
             version=__version__,
             identity=host.name,
             phase=self._phase(host),

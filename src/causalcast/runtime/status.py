@@ -49,6 +49,8 @@ class Status(msgspec.Struct, frozen=True):
     """Members that it has not heard for ten seconds, and for how many seconds."""
     conflict: str = ""
     """Not empty once it has met another group of the same name."""
+    backlog_bytes: int = 0
+    """Bytes on disk for absent members; `backlog_limit` bounds them."""
 
     @property
     def connected(self) -> int:
@@ -59,8 +61,3 @@ class Status(msgspec.Struct, frozen=True):
     def resend_bytes(self) -> int:
         """Bytes kept for peers until they acknowledge them, or can be written."""
         return sum(link.resend_bytes for link in self.links)
-
-    @property
-    def backlog_bytes(self) -> int:
-        """Bytes on disk for the member that lacks most; `backlog_limit` bounds them."""
-        return max((link.backlog_bytes for link in self.links), default=0)
