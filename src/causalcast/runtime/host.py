@@ -333,8 +333,8 @@ class Host(BaseHost):
         assert self.undone is not None
         for _ in range(count):
             self.undone.popleft()
-        self._journal.append(Done(count))
-        self._written(self._journal.commit())
+        if (written := self._journal.done(count)) == self._journal_fails:
+            self._written(written)
 
     def commit(self) -> bool:
         """Store the inputs so far, so that they survive this process; returns whether that worked."""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, Literal, TypeAlias, get_args
 import msgspec
 
 from causalcast.runtime.disk import finished, when_done
-from causalcast.runtime.inputs import AnyInput, Taken, Tally
+from causalcast.runtime.inputs import AnyInput, Done, Taken, Tally
 from causalcast.runtime.journal_file import JournalError, JournalFile, Owner, explain, owner_of, tail_of
 from causalcast.runtime.journal_writer import Writer
 from causalcast.runtime.limits import JOURNAL_BYTES, JOURNAL_INPUTS
@@ -33,6 +33,7 @@ Durability: TypeAlias = Literal["every-message", "interval", "none"]
 DURABILITIES: Final[tuple[str, ...]] = get_args(Durability)
 
 _encode: Final = msgspec.msgpack.Encoder().encode
+_ONE_DONE: Final = msgspec.msgpack.encode([Done(1)])
 _decode_inputs: Final = msgspec.msgpack.Decoder(list[AnyInput]).decode
 
 
@@ -153,6 +154,15 @@ class Journal:
             return True
         self._add_tally()
         self._batch.append(Taken(time_ns))
+        return self.commit()
+
+    def done(self, count: int) -> bool:
+        """Append that events are done, and `commit`. Like takes, these bring the next snapshot closer only by size."""
+        volume = self._volume
+        if count == 1 and not self._batch and volume is not None and volume.put(_ONE_DONE):
+            self._unsynced = self._untallied = True
+            return True
+        self._batch.append(Done(count))
         return self.commit()
 
     def commit(self) -> bool:

@@ -222,7 +222,7 @@ class DynamicTCB(DottedOrdering):
 
     def receive(self, message: BroadcastMessage) -> None:
         """A dot or phantom of another member arrived from it."""
-        if type(message) is not DottedMessage or not self._deliver_at_once(message):
+        if type(message) is not DottedMessage or not (self._deliver_at_once(message) or self._queue_up(message)):
             self._receive(message)
 
     def follow(self, sender: ProcessId, messages: Iterator[WireMessage]) -> WireMessage | None:
@@ -256,7 +256,7 @@ class DynamicTCB(DottedOrdering):
         """Deliver messages of `origin` by the quickest way that fits each; returns the first that is anything else."""
         message = next(messages, None)
         while type(message) is DottedMessage and message.origin == origin:
-            if not self._deliver_at_once(message):
+            if not self._deliver_at_once(message) and not self._queue_up(message):
                 otherwise(message)
             message = next(messages, None)
             if type(message) is DottedMessage and message.context == self._last.get(origin):
@@ -307,10 +307,15 @@ class DynamicTCB(DottedOrdering):
             self.settle()
         return True
 
+    def _queue_up(self, message: DottedMessage) -> bool:
+        """Let a message wait that follows only its origin's previous one, which waits; returns whether it is one."""
+        membership = self._membership
+        return membership.is_calm and membership.repair.stood is not None and self.graph.queue_up(message)
+
     def _receive(self, message: BroadcastMessage) -> None:
         if self._membership.keeps(message) or not self._membership.accepts(message.origin):
             return
-        if isinstance(message, Spoken):
+        if type(message) is Spoken:
             if min((counter for _, counter in message.context), default=1) < 1:
                 raise ProtocolViolationError(f"no context can be {message.context}")
             self.phantoms.receive(message)
@@ -407,7 +412,7 @@ class DynamicTCB(DottedOrdering):
         for dot in before:
             if self.delivered.get(dot[0], 0) < dot[1]:
                 self.graph.wait(node, dot)
-        if isinstance(message, EvictDot):
+        if type(message) is EvictDot:
             self._membership.evictions.hear(message)
         if not node.waits and node.stage == RECEIVED:
             self._deliver(node)
@@ -417,23 +422,24 @@ class DynamicTCB(DottedOrdering):
         origin, counter, context = message.origin, message.counter, message.context
         if origin == self._me:
             raise ProtocolViolationError(f"a dot of {origin!r} came back to {origin!r}: is the name used twice?")
-        dots = dict(context)
+        dots, (mine, my_other) = dict(context), self._mine
         if (
             counter < 1
             or len(dots) != len(context)
             or dots.get(column, counter - 1) != counter - 1
-            or any(dots.get(mine, 0) > self.taken[mine] for mine in self._mine)
-            or min(dots.values(), default=1) < 1
+            or dots.get(mine, 0) > self.taken[mine]
+            or dots.get(my_other, 0) > self.taken[my_other]
+            or (dots and min(dots.values()) < 1)
         ):
             raise ProtocolViolationError(f"{column}:{counter} is no dot, or its context cannot be {context}")
-        if isinstance(message, JoinDot | EvictDot) and not is_process_name(message.member):
+        if (type(message) is JoinDot or type(message) is EvictDot) and not is_process_name(message.member):
             raise ProtocolViolationError(f"{message.member!r} cannot name a process")
         if column not in self.delivered and all(self.delivered.get(name, 0) >= dots[name] for name in dots):
             raise ProtocolViolationError(f"{origin!r} has not joined this group")
 
     def _deliver(self, first: DotNode) -> None:
         """Deliver `first` and all that becomes deliverable with it."""
-        ready = [first]
+        ready, vectors = [first], self._vectors
         for node in ready:
             message, column = node.message, node.column
             assert message is not None
@@ -442,39 +448,45 @@ class DynamicTCB(DottedOrdering):
                 # Only one that sends what no member does comes to this.
                 self.graph.leave(node)
                 continue
-            if node.counter >= self._vectors.lanes.limit:
-                self._vectors.widen(self.graph.nodes.values())
-            own = (column, node.counter)
-            vectors = self._vectors
-            itself = node.counter * vectors.lanes.units[vectors.view.columns[column]]
-            node.past = self._past(vectors.lanes.join(vectors.heard[message.origin], (itself,)), message.context)
+            if node.counter >= vectors.lanes.limit:
+                vectors.widen(self.graph.nodes.values())
+            own, slot = (column, node.counter), vectors.view.columns[column]
+            past = vectors.heard[message.origin] + vectors.lanes.units[slot]
+            # In a burst a message adds itself, and nothing else, to what its origin was heard to have.
+            alone = message.context == self._last.get(column)
+            node.past = past if alone else self._past(past, message.context)
             node.stage = DELIVERED
             node.index = self._deliveries
             self._deliveries += 1
             self.delivered[column] = node.counter
-            if isinstance(message, DottedMessage):
-                self._last[column] = (own,)
             for after in node.succ or ():
                 after.waits -= 1
                 if not after.waits and after.stage == RECEIVED:
                     ready.append(after)
             node.succ = None
             if isinstance(message, DottedMessage):
+                self._last[column] = (own,)
                 self._pass_on(message, node)
             else:
                 self._hidden.append(node)
+            if alone and vectors.all_have is not None:
+                vectors.heard[column] = past
+                if vectors.all_have.rise(slot, past, slot, node.counter):
+                    self._report(vectors.settle(self.delivered))
+                continue
             self._hear(message.origin, node.past)
             if not isinstance(message, DottedMessage):
                 self._membership.delivered(message, node)
 
     def _pass_on(self, message: DottedMessage, node: DotNode) -> None:
         """The message of `node`, which is delivered, goes to the application."""
-        if self._membership.leaving:
+        if self._membership.state == LEAVING:
             # It is owed nothing any more, and gets nothing that nobody else might get.
             node.taken = True
             self.taken[node.column] = node.counter
             return
-        tag = self._tag(message, node.past)
+        seen, vectors = message.context if message.seen is None else message.seen, self._vectors
+        tag = Tag(node.column, node.counter, seen, vectors.lanes.head(node.past), vectors.view)
         node.tagged(message, tag)
         if message.seen is not None:
             self._apart[node.column, node.counter] = message.context

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId, RawDot
     from causalcast.protocols.ordering.lanes import Lanes
-    from causalcast.protocols.ordering.tcb_dynamic_messages import Dotted
+    from causalcast.protocols.ordering.tcb_dynamic_messages import Dotted, DottedMessage
 
 
 class DotGraph:
@@ -63,6 +63,18 @@ class DotGraph:
         node.kept = message
         self.received_one_more(message.origin)
         return node
+
+    def queue_up(self, message: DottedMessage) -> bool:
+        """`receive` and `wait` in one, for a new message that follows only a waiting one of its origin."""
+        origin, counter = dot = message.origin, message.counter
+        previous = origin, counter - 1
+        before = self.nodes.get(previous)
+        if before is None or before.stage != RECEIVED or message.context != (previous,) or dot in self.nodes:
+            return False
+        self.nodes[dot] = node = DotNode(origin, counter, RECEIVED, 1, 0, 0, None, message)
+        before.succ = [*before.succ, node] if before.succ else [node]
+        self.pending[origin] += 1
+        return True
 
     def received_one_more(self, origin: ProcessId) -> None:
         """A dot has come, and is not delivered."""
