@@ -104,7 +104,7 @@ $(VENV)/.has-store: $(VENV)/.has-python pyproject.toml constraints.txt
 	@touch $@
 
 $(VENV)/.has-clients: $(VENV)/.has-store conformance/requirements.txt
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt -r conformance/requirements.txt
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -r conformance/requirements.txt
 	@touch $@
 
 $(VENV)/.has-redis: $(VENV)/.has-python

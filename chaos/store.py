@@ -31,24 +31,26 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 CLOCKS: Final = {"paris": 0, "tokyo": 3600, "lima": -3600, "oslo": 0, "cairo": 0}
-FAULTS: Final = ("kill", "stop", "cut", "full disk")
+FAULTS: Final = ("cut", "full disk", "kill", "stop")
 FULL_AT_BYTES: Final = 100_000
 DAY_S: Final = 86_400
-SESSIONS: Final = 4
+SESSIONS: Final = 2
+REGISTERS: Final = 2
 
 
 class Sessions:
     """Sessions that change sites at every step, and their history for `causalcast history`."""
 
-    def __init__(self, name: str, *, with_tokens: bool) -> None:
+    def __init__(self, name: str, client: Any, *, with_tokens: bool) -> None:
+        client.mset({f"{name}:{key}": 0 for key in range(REGISTERS)})
         self.name, self._with_tokens = name, with_tokens
         self._sessions: list[list[str]] = [[] for _ in range(SESSIONS)]
-        self._ended: list[list[str]] = []
+        self._ended = [[f"w {key} 0" for key in range(REGISTERS)]]
         self._tokens: dict[int, bytes] = {}
 
     def step(self, client: Any, rng: random.Random, value: int) -> None:
         """Read or write one key in one session."""
-        number, key = rng.randrange(SESSIONS), rng.randrange(5)
+        number, key = rng.randrange(SESSIONS), rng.randrange(REGISTERS)
         if self._with_tokens and number in self._tokens:
             client.execute_command("CAUSAL", "AFTER", self._tokens[number], 100)
         pipeline, steps = client.pipeline(transaction=False), self._sessions[number]
@@ -56,7 +58,7 @@ class Sessions:
             found, self._tokens[number] = (
                 pipeline.get(f"{self.name}:{key}").execute_command("CAUSAL", "TOKEN").execute()
             )
-            steps.append(f"r {key} {int(found or 0)}")
+            steps.append(f"r {key} {int(found)}")
             return
         steps.append(f"w {key} {value}")
         try:
@@ -81,7 +83,9 @@ class Workload:
     def __init__(self, sites: list[SiteProcess], rng: random.Random) -> None:
         self._clients = [connect(site.port, socket_timeout=0.5) for site in sites]
         self._rng, self._numbers = rng, itertools.count(1)
-        self.sessions = Sessions("tokens", with_tokens=True), Sessions("control", with_tokens=False)
+        self.sessions = [
+            Sessions(name, sites[0].client, with_tokens=name == "tokens") for name in ("tokens", "control")
+        ]
         self.outcomes: Counter[str] = Counter()
         self._counted: set[int] = set()
         self._deleted: set[str] = set()
@@ -104,7 +108,7 @@ class Workload:
 
     def _step(self, client: Any, number: int) -> None:
         rng = self._rng
-        match rng.randrange(8):
+        match rng.randrange(12):
             case 0:
                 client.pipeline().incr("count").sadd("counted", number).set("ballast", bytes(100_000)).execute()
                 self._counted.add(number)
@@ -176,13 +180,15 @@ def main() -> int:
     with Cluster(folder, "--home=queue=paris", "--set=home-timeout=400") as cluster:
         sites = [cluster.add(name, clock_ahead_s=ahead) for name, ahead in list(CLOCKS.items())[: options.sites]]
         workload, end = Workload(sites, rng), time.monotonic() + options.seconds
+        cluster.converge()
+        turns = itertools.cycle(FAULTS)
         while time.monotonic() < end:
             workload.run(1)
             with contextlib.ExitStack() as stack:
                 for site in rng.sample(sites, rng.randint(1, 2)):
-                    faults[fault := rng.choice(FAULTS)] += 1
+                    faults[fault := next(turns)] += 1
                     stack.enter_context(suffering(cluster, site, fault))
-                workload.run(rng.choice((1, 2, 4, 12)))
+                workload.run(rng.choice((2, 4, 6, 12)))
         print(f"seed {options.seed}; faults {dict(faults)}; requests {dict(workload.outcomes)}", flush=True)
         print(f"all {len(sites)} sites are equal: {cluster.converge()}")
         until(lambda: not any(site.client.info("causal")["unsettled_keys"] for site in sites), "the metadata to go")

@@ -52,7 +52,7 @@ def run(source: Path, unit: str) -> Counter[str]:
         Cluster(Path(folder), direct=True) as cluster,
         log.open("w") as output,
     ):
-        site = cluster.add("judged", "--durability", "interval", "--set", "script-time-limit=10000")
+        site = cluster.add("judged", "--durability", "none", "--set", "script-time-limit=10000")
         line = ["tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(site.port), "--durable"]
         # needs:repl also leaves out the tests that would point a server at another address.
         line += ["--single", f"unit/{unit}", "--tags", "-slow -needs:debug -needs:repl", "--ignore-encoding"]

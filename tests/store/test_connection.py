@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import random
 import socket
 
 import pytest
@@ -75,6 +76,20 @@ def test_a_reply_that_would_fill_the_memory_is_an_error(site):
     site.client.set("large", bytes(2**20))
     with pytest.raises(redis.ResponseError, match="reply"):
         site.client.mget(["large"] * 2000)
+
+
+def test_the_short_cut_for_get_and_set_changes_no_reply(site):
+    lines = ["get k", "GET k", "get", "set k 1", "SET k 22", "set k 3 pxat 1", "set k 4 ex 900", "incr k", "del k"]
+    lines += ["sadd k x", "watch k", "multi", "exec", "exec", "select 1", "select 0"]
+    data = "\r\n".join(["flushall", *random.Random(1).choices(lines, k=900), "quit\r\n"]).encode()
+    found = []
+    for threshold in (0, 10_000):
+        site.client.config_set("slowlog-log-slower-than", threshold)
+        with dial(site) as link, link.makefile("rb") as replies:
+            link.sendall(data)
+            found.append(replies.read())
+    assert found[0] == found[1]
+    assert found[0].count(b"$2\r\n22") > 3
 
 
 def test_idle_clients_are_bounded(site):

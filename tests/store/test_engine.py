@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import random
 import re
+from pathlib import Path
 
 import msgspec
 import pytest
 
+import causalcast
 from causalcast.store.acl import Users
 from causalcast.store.client import Block, Wait
 from causalcast.store.config import POLICIES
@@ -18,7 +20,7 @@ from causalcast.store.resp import encode
 from causalcast.store.server import is_loopback
 from causalcast.store.table import every_command
 from tests.store.test_convergence import RUNS
-from tests.store.world import World
+from tests.store.world import ROSTER, World
 
 
 @pytest.fixture
@@ -151,6 +153,21 @@ def test_a_message_may_grow_within_its_format_and_another_format_is_refused():
     assert unpack(b"\1" + grown, "tokyo").operations == [Put("Ak", b"v")]
     with pytest.raises(StoreError, match="tokyo writes store format 2, and this site reads format 1"):
         unpack(b"\2" + grown, "tokyo")
+
+
+def test_the_rows_and_messages_of_format_1_keep_their_meaning():
+    """The file holds one site's rows in mid-conflict, and all messages so far. It must never be written again."""
+    state, messages, content = msgspec.msgpack.decode(Path(__file__).with_name("format_1.msgpack").read_bytes())
+    world = World(3)
+    restarted, _, receiver = world.nodes
+    restarted.state = state
+    restarted.start()
+    for origin, counts, payload in messages:
+        slot = ROSTER.slots[origin]
+        world.logs[slot].append((causalcast.Tag(origin, counts[slot], (), tuple(counts), ROSTER), payload))
+    receiver.catch_up()
+    for node in (restarted, receiver):
+        assert msgspec.msgpack.decode(msgspec.msgpack.encode(node.content())) == content
 
 
 def test_no_arguments_make_a_command_fail_with_anything_but_a_reply():

@@ -16,6 +16,7 @@ import trustme
 
 import causalcast
 from causalcast.cli.app import _run
+from chaos.store import suffering
 from chaos.store_sites import connect, free_port, redis_server, until
 
 EVERY_TYPE = r"""
@@ -103,6 +104,29 @@ def test_a_full_backlog_refuses_writes_and_names_the_absent_site(cluster):
     cluster.converge()
     until(lambda: paris.client.info("causal")["accepts_writes"])
     assert (tokyo.client.get("last"), paris.client.delete("k")) == (last, 1)
+
+
+def test_on_a_full_disk_reads_go_on_and_writes_are_refused_until_there_is_room(cluster):
+    site = cluster.add("paris")
+    impatient, acknowledged = connect(site.port, socket_timeout=1), []
+
+    def refused():
+        try:
+            with contextlib.suppress(redis.TimeoutError):
+                acknowledged.append(impatient.pipeline().incr("n").set("ballast", bytes(2**20)).execute()[0])
+        except redis.ResponseError as error:
+            return "MISCONF" in str(error)
+        return False
+
+    site.client.set("k", 1)
+    with suffering(cluster, site, "full disk"):
+        until(refused)
+        assert site.client.get("k") == b"1"
+    until(lambda: site.client.info("causal")["accepts_writes"])
+    last = site.client.incr("n")
+    site.kill()
+    site.start()
+    assert int(site.client.get("n")) == last > len(acknowledged)
 
 
 def test_export_and_import_keep_all_types_and_deadlines(cluster, capsys):

@@ -10,6 +10,7 @@ import time
 from collections import deque
 from typing import TYPE_CHECKING, Final, cast
 
+from causalcast.store import express
 from causalcast.store.client import Block, Client, Wait
 from causalcast.store.data.replica import BATCH_BYTES
 from causalcast.store.data.values import KINDS
@@ -88,8 +89,11 @@ class Connection(Client, asyncio.Protocol):
         # Reading never pauses: clients send a whole pipeline before they read, and a blocked one may hang up.
         if self._closing:
             return
-        self._input.append(data)
-        self._input_bytes += len(data) + ARGUMENT_OVERHEAD
+        if self._requests or self._input or self._parser.error:
+            self._input.append(data)
+            self._input_bytes += len(data) + ARGUMENT_OVERHEAD
+        else:
+            self._requests += self._parser.feed(data)
         if not self._scheduled:
             self._run()
         if waiting := self._input_bytes + self._parser.held:
@@ -123,15 +127,22 @@ class Connection(Client, asyncio.Protocol):
                 self.close()
         elif self._ended and self._waits_in is not None:
             self.close()
-        self._site.answer(self)
+        if self.wrote or self._closing or self._site.unsaved():
+            self._site.answer_soon(self)
+        elif self._output and not self._transport.is_closing():
+            self._transport.write(bytes(self._output))
+            self._output.clear()
 
     def _execute(self) -> None:
         engine, requests, output = self.engine, self._requests, self._output
         execute, batch, due = engine.execute, engine.replica.batch, engine.pubsub.due
         touched = engine.replica.keyspace.touched
-        for _ in range(COMMANDS_PER_TURN):
-            if not requests or len(output) > MAX_UNREAD_BYTES:
-                return
+        left = len(requests) - COMMANDS_PER_TURN
+        while requests and len(requests) > left and len(output) <= MAX_UNREAD_BYTES:
+            if requests[0][0] in express.NAMES and express.run(self, requests, output):
+                if touched or len(batch) > BATCH_BYTES:
+                    engine.follow_up()
+                continue
             args = requests.popleft()
             reply = execute(self, args)
             if type(reply) is Block or type(reply) is Wait:

@@ -39,6 +39,8 @@ if TYPE_CHECKING:
     from causalcast.store.resp import Arguments, Reply
 
 BASE_MEMORY: Final = 1024
+LEAST_SLOW_S: Final = 0.001
+"""With a lower threshold of the slow log, GET and SET are timed one by one too."""
 RETRY_S: Final = 0.005
 """How often a command that waits for room or for the end of a pause looks again."""
 ARGUMENT_OVERHEAD: Final = 64
@@ -126,6 +128,9 @@ class Engine:
         self._guarded = bool(
             config.maxmemory or config.min_replicas_to_write or self.homes.patterns or self.paused_until
         )
+        watching = self._notes_use or config.notify_keyspace_events or self._slow < LEAST_SLOW_S
+        self.unobserved = not self._guarded and not watching
+        """No setting needs to see each GET and SET."""
 
     @property
     def used_memory(self) -> int:

@@ -29,7 +29,7 @@ class TooLargeError(AbortError):
 
     def __init__(self, limit: int) -> None:
         super().__init__(
-            f"ERR write exceeds maximum allowed size: a value, transaction or script may write {limit} bytes; split it"
+            f"ERR string exceeds maximum allowed size: a command, transaction or script writes at most {limit} bytes"
         )
 
 

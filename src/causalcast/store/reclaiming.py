@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import heapq
 import random
 from functools import partial
@@ -11,6 +12,7 @@ from causalcast import member_name
 from causalcast.datatypes.timeline import dot_of
 from causalcast.store.data.keyspace import DATABASES
 from causalcast.store.data.operations import Name, key_of
+from causalcast.store.errors import TooLargeError
 
 if TYPE_CHECKING:
     from causalcast.store.data.database import Database
@@ -50,9 +52,11 @@ def sweep(engine: Engine, most: int) -> bool:
         author = dot_of(replica.keyspace.lease(name))[0]
         if (engine.homes.of(key_of(name)) or member_name(author if author in present else min(present))) == engine.name:
             engine.make_way()
-            db.remove_expired(key_of(name))
-        else:
-            heapq.heappush(timers, (replica.now + RECHECK_MS, name))
+            # The removal names the key's unsettled sums, which may be too many until an absent site is back.
+            with contextlib.suppress(TooLargeError):
+                db.remove_expired(key_of(name))
+                continue
+        heapq.heappush(timers, (replica.now + RECHECK_MS, name))
     return True
 
 

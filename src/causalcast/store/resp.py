@@ -170,15 +170,18 @@ class RequestParser:
             # Most reads hold whole requests with short arguments free of CRLF: split, then check the lengths.
             lines = data.split(b"\r\n")
             at, last = 0, len(lines) - 1
-            announced, actual = list(map(_SIZES.get, lines)), list(map(len, lines))
+            size = _SIZES.get
             while (count := _LINES.get(lines[at])) and (end := at + count) <= last:
-                if announced[at + 1 : end : 2] != actual[at + 2 : end : 2]:
+                line = at + 2
+                while line < end and size(lines[line - 1]) == len(lines[line]):
+                    line += 2
+                if line < end:
                     break
                 requests.append(lines[at + 2 : end : 2])
                 at = end
             if at == last and not lines[last]:
                 return requests
-            data = data[sum(actual[:at]) + 2 * at :]
+            data = data[sum(map(len, lines[:at])) + 2 * at :]
         self._buffer += data
         self.held += len(data)
         try:

@@ -172,12 +172,9 @@ class Site:
             self._scheduled = True
             self._loop.call_soon(self._end_turn)
 
-    def answer(self, connection: Connection) -> None:
-        """Write a connection's replies: now, if nothing that they may depend on is on its way to the journal."""
-        if self._replica.context is None and self._unsynced_since is None and not connection.wrote:
-            connection.write(connection.take_output())
-        else:
-            self.answer_soon(connection)
+    def unsaved(self) -> bool:
+        """Whether a write on which a reply may depend is on its way to the journal."""
+        return self._replica.context is not None or self._unsynced_since is not None
 
     def answer_soon(self, connection: Connection) -> None:
         """Write a connection's replies once this turn's batch is in the journal."""
@@ -280,6 +277,7 @@ class Site:
                 if replica.keyspace.unsettled and replica.timeline.idle:
                     replica.begin()
                 if (connected := self.connected()) != probed and connected:
+                    engine.make_way()
                     replica.emit(Probe(replica.now, FORMAT, engine.homes.patterns))
                 probed = connected
             if time.monotonic() > next_probe:
@@ -348,7 +346,10 @@ class Site:
 
     def report(self) -> dict[str, Any]:
         status, replica, homes = self.group.status(), self._replica, self.engine.homes
-        connected, kept = self.connected(), {link.peer: link.resend_bytes for link in status.links}
+        connected, kept = (
+            self.connected(),
+            {link.peer: max(link.resend_bytes, link.backlog_bytes) for link in status.links},
+        )
         links: list[dict[str, Any]] = []
         for peer in self.others():
             probe = self._probes.get(member_name(peer))

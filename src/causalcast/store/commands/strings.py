@@ -69,8 +69,8 @@ def _get(client: Client, args: Arguments) -> Reply:
 @command("set", -3, _SLOW_WRITE)
 def _set(client: Client, args: Arguments) -> Reply:
     db, key = client.db, args[1]
-    if len(args) == 3 and not db.notifying:
-        db.put(key, args[2])
+    if len(args) == 3:
+        _put(db, key, args[2])
         return "OK"
     given = _options(args[3:], b"nx", b"xx", b"get", b"keepttl")
     deadline = _given_deadline(client, args, given)
