@@ -89,3 +89,23 @@ def test_the_programs_exit_closes_a_journal_in_order(tmp_path):
     for dot in ("a:1\n", "a:2\n"):
         done = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, check=True)
         assert (done.stdout, done.stderr) == (dot, "")
+
+
+def test_the_next_loop_begins_with_the_event_that_was_not_done(tmp_path):
+    with member("a", journal=tmp_path / "a", redeliver=True) as a:
+        tags = [a.broadcast(b"") for _ in range(2)]
+        a.commit()
+        first, again = next(iter(a)), next(iter(a))
+        assert (first.tag, again.tag, again.again) == (tags[0], tags[0], True)
+        a.done(again)
+        assert next(iter(a)).tag == tags[1]
+
+
+def test_what_would_silently_do_nothing_is_refused():
+    with pytest.raises(TypeError, match=r"causalcast\.open"):
+        SyncGroup("a")
+    with member("a") as a:
+        with pytest.raises(TypeError, match="broadcast is a coroutine"):
+            a.call(lambda: a.group.broadcast(b"never sent"))
+        with pytest.raises(TimeoutError, match="a has waited 0 s"):
+            a.receive(timeout=0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
+import inspect
 import os
 import threading
 from collections import deque
@@ -12,13 +13,13 @@ from concurrent.futures import CancelledError, Future
 from typing import TYPE_CHECKING, ParamSpec, Self, TypeVar
 
 from causalcast.model import GroupClosedError
+from causalcast.runtime.group import Group
 from causalcast.runtime.limits import LINGER_S
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
 
     from causalcast.model import Event, Tag
-    from causalcast.runtime.group import Group
     from causalcast.runtime.status import Status
 
 P = ParamSpec("P")
@@ -34,6 +35,8 @@ class SyncGroup:
     """
 
     def __init__(self, group: Group) -> None:
+        if not isinstance(group, Group):
+            raise TypeError(f"SyncGroup takes what causalcast.open(...) returns, not {group!r}")
         self.group = group
         """The member itself. Use it only in callbacks and through `call`."""
         self._thread: threading.Thread | None = None
@@ -75,12 +78,23 @@ class SyncGroup:
         return self
 
     def call(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """Run `function` in the member's thread, between two events, and return its result. It must not block."""
+        """Run `function` in the member's thread, between two events, and return its result. It must not block.
+
+        Raises `TypeError` for a coroutine function, which would never run.
+        """
+
+        def plainly() -> T:
+            result = function(*args, **kwargs)
+            if inspect.iscoroutine(result):
+                result.close()
+                raise TypeError(f"{result.__qualname__} is a coroutine: use a method of SyncGroup, or a plain function")
+            return result
+
         if threading.current_thread() is self._thread:
-            return function(*args, **kwargs)
+            return plainly()
 
         async def called() -> T:
-            return function(*args, **kwargs)
+            return plainly()
 
         return self._wait(called)
 
@@ -106,9 +120,24 @@ class SyncGroup:
             self._wait(take, timeout)
 
     def __iter__(self) -> Iterator[Event]:
+        def rewind() -> None:
+            if self.group._redelivery is not None:
+                self._taken.clear()
+                aiter(self.group)
+
         with contextlib.suppress(GroupClosedError):
+            self.call(rewind)
             while True:
                 yield self.receive()
+
+    def done(self, event: Event) -> None:
+        """With `redeliver`: the effects of all up to `event` are kept. The rest comes again in the next `for`."""
+        with contextlib.suppress(GroupClosedError):
+            self.call(self.group.done, event)
+
+    def commit(self, *, timeout: float | None = None) -> None:
+        """Wait until everything so far is in the journal."""
+        self._wait(self.group.commit, timeout)
 
     def replicated(self, tag: Tag, members: int, *, timeout: float | None = None) -> None:
         """Wait until so many members have the message of `tag`."""
@@ -163,8 +192,15 @@ class SyncGroup:
 
         # The limit is kept on the loop: kept here, it could pass while the work still succeeds there.
         async def limited() -> T:
-            async with asyncio.timeout(timeout):
-                return await work()
+            try:
+                async with asyncio.timeout(timeout):
+                    return await work()
+            except TimeoutError as error:
+                if error.args or timeout is None:
+                    raise
+                status = self.group.status() if self.group._host is not None else None
+                why = status and (status.waiting or (status.obstacle and f"sending waits for {status.obstacle}"))
+                raise TimeoutError(f"{self.group.name} has waited {timeout:g} s{f': {why}' if why else ''}") from None
 
         with self._lock:
             if self._stop.done():
