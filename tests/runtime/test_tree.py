@@ -9,6 +9,7 @@ import pytest
 
 import causalcast
 from causalcast.audit import assert_causal
+from causalcast.runtime import joining, tree_host
 
 
 class Tree(contextlib.AsyncExitStack):
@@ -21,7 +22,8 @@ class Tree(contextlib.AsyncExitStack):
         for name in names:
             above = self.nodes.get(name.rpartition(".")[0])
             settings = {"stack": "locamu", "join": [above.address] if above else [], "trace": self.folder / "trace"}
-            node = causalcast.open(name, listen="127.0.0.1:0", journal=self.folder / name, **settings | options)
+            settings["journal"] = self.folder / name
+            node = causalcast.open(name, listen="127.0.0.1:0", **settings | options)
             self.nodes[name] = await self.enter_async_context(node)
         return [self.nodes[name] for name in names]
 
@@ -90,13 +92,89 @@ def test_a_node_in_the_wrong_place_is_told_what_to_do(play):
         top, leaf = await tree.start("r", "r.a")
         with pytest.raises(causalcast.JoinError, match=r"its parent r\.x"):
             await tree.start("r.x.y")
-        with pytest.raises(causalcast.InvalidNameError, match=r"its parent 'r\.a'"):
-            await tree.start("r.a.y", join=top.address)
+        with pytest.raises(causalcast.JoinError, match=r"its parent 'r\.a'"):
+            await tree.start("r.a.y", join=top.address, journal=None)
+        [corrected] = await tree.start("r.a.y")
+        await corrected.broadcast(b"here")
+        assert await heard(top, 1) == [b"here"]
+        assert corrected.identity == "r.a.y"
         with pytest.raises(causalcast.JoinError, match="f=2"):
             await tree.start("r.b", stack="locamu(f=2)")
         with pytest.raises(causalcast.TopicError, match="outside"):
             await leaf.broadcast(b"", "doors@r.c")
         with pytest.raises(causalcast.UnsupportedByStackError, match="apply"):
             await tree.start("r.d", apply=print)
+
+    play(scene)
+
+
+@pytest.mark.parametrize("end", ["close", "leave"])
+def test_a_leaf_without_its_state_takes_its_old_position_and_keeps_its_new_identity(play, tmp_path, end):
+    async def scene(tree):
+        top, _, leaf = await tree.start("r", "r.a", "r.a.b")
+        await leaf.broadcast(b"first")
+        assert await heard(top, 1) == [b"first"]
+        await getattr(leaf, end)()
+        [leaf] = await tree.start("r.a.b", journal=tmp_path / "new")
+        identity = leaf.identity
+        await until(lambda: list(top.members) == ["r", "r.a", identity])
+        await leaf.close()
+        [leaf, child] = *await tree.start("r.a.b", journal=tmp_path / "new"), *await tree.start("r.a.b.c")
+        assert leaf.identity == identity != "r.a.b"
+        child.subscribe("doors@r.a.b")
+        await leaf.broadcast(b"open", "doors@r.a.b")
+        await leaf.broadcast(b"second")
+        assert await heard(child, 2) == [b"open", b"second"]
+        assert await heard(top, 1) == [b"second"]
+
+    play(scene)
+
+
+def test_a_new_identity_is_recovered_from_a_journal_without_a_snapshot(play, tmp_path, monkeypatch):
+    monkeypatch.setattr(tree_host.TreeHost, "_checkpoint", lambda _: None)
+
+    async def scene(tree):
+        top, leaf = await tree.start("r", "r.a", journal=None)
+        for counter in (1, 2):
+            await leaf.close()
+            [leaf] = await tree.start("r.a")
+            assert (await leaf.broadcast(b"again")).counter == counter
+            assert await heard(top, 1) == [b"again"]
+
+    play(scene)
+    assert_causal(tmp_path / "trace")
+
+
+def test_neither_a_running_leaf_nor_an_inner_node_is_replaced(play, monkeypatch):
+    async def scene(tree):
+        _, inner, _ = await tree.start("r", "r.a", "r.a.b")
+        monkeypatch.setattr(joining, "JOIN_S", 3)
+        with pytest.raises(causalcast.JoinError, match="is running"):
+            await tree.start("r.a.b", journal=None)
+        await inner.close()
+        with pytest.raises(causalcast.JoinError, match="cannot be replaced"):
+            await tree.start("r.a", journal=None)
+
+    play(scene)
+
+
+def test_a_publisher_that_is_cut_off_keeps_a_bounded_amount_and_says_what_it_abandons(play, monkeypatch, caplog):
+    monkeypatch.setattr(tree_host, "OWN_BYTES", 3000)
+
+    async def scene(tree):
+        top, leaf = *await tree.start("r"), *await tree.start("r.a", journal=None)
+        await top.close()
+        for _ in range(3):
+            leaf.send(bytes(1000))
+        with pytest.raises(causalcast.NoRoomError, match="waits for r to take"):
+            leaf.send(b"")
+        [top] = await tree.start("r")
+        await leaf.broadcast(b"room")
+        assert await heard(top, 4) == [*[bytes(1000)] * 3, b"room"]
+        await top.close()
+        await until(lambda: leaf.status().silent)
+        leaf.send(b"unheard")
+        await leaf.close(timeout=0.1)
+        assert "no near node has confirmed" in caplog.text
 
     play(scene)

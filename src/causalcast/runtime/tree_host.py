@@ -7,13 +7,15 @@ import logging
 from typing import TYPE_CHECKING, Final, cast
 
 from causalcast.model import EvictedError, MembershipChanged, Roster
+from causalcast.protocols.tree.locamu import KEPT_BYTES
 from causalcast.protocols.tree.messages import Copy
 from causalcast.protocols.tree.shape import parent
 from causalcast.runtime import inputs
 from causalcast.runtime.address import Address
 from causalcast.runtime.dynamic_mesh import DynamicMesh
-from causalcast.runtime.frames import EARLY, EVICTED, REFUSED, LinkError
+from causalcast.runtime.frames import EARLY, EVICTED, OUTDATED, REFUSED, LinkError
 from causalcast.runtime.host import Host
+from causalcast.runtime.identity import member_name
 from causalcast.runtime.joining import JoinError, join_through
 from causalcast.runtime.journal import JournalError
 from causalcast.runtime.life import Life
@@ -28,15 +30,21 @@ if TYPE_CHECKING:
     from causalcast.protocols import Stack, WireMessage
     from causalcast.protocols.tree.neighbourhood import Neighbourhood
     from causalcast.protocols.tree.process import LoCaMuProcess
+    from causalcast.runtime.connection import Connection
+    from causalcast.runtime.endpoint import LinkState
+    from causalcast.runtime.frames import Hello
     from causalcast.runtime.journal import Journal
     from causalcast.runtime.link import Identity, Link
-    from causalcast.runtime.recovery import HostState, Sent
+    from causalcast.runtime.member_link import MemberLink
+    from causalcast.runtime.recovery import HostState, Past, Sent
     from causalcast.runtime.tls import Tls
     from causalcast.runtime.visits import Visit
 
 TICK_S: Final = 0.25
 UNCONNECTED_S: Final = 1.0
 """A near node without a connection for so long is routed around. A false suspicion costs only a detour."""
+OWN_BYTES: Final = 2 * KEPT_BYTES
+"""A node that keeps so much of its own messages has no room to send. It evicts nobody: it may be the one cut off."""
 
 
 class _ExactReplay(Replay):
@@ -44,6 +52,21 @@ class _ExactReplay(Replay):
 
     def _is_broadcast(self, body: bytes) -> bool:
         return False
+
+
+class _TreeMesh(DynamicMesh):
+    """A mesh that asks its host about joiners: those who call without knowing whom they reach."""
+
+    _dynamic_host: TreeHost
+
+    def introduced(self, connection: Connection[MemberLink], hello: Hello) -> MemberLink:
+        joins = not (hello.addressee or hello.once or self.door) and hello.group == self.me.group
+        # Before the address book has the name, which a refused joiner would otherwise have used up.
+        former = self._dynamic_host.check_joiner(hello) if joins else None
+        link = super().introduced(connection, hello)
+        if former is not None:
+            self._dynamic_host.evict(former)
+        return link
 
 
 class TreeHost(Host):
@@ -75,12 +98,18 @@ class TreeHost(Host):
         self._spoke = False
         self.silent: dict[ProcessId, float] = {}
         """The near nodes that are not heard, and for how many seconds."""
-        self._tree.directory = self._dynamic
+        self._adopt()
+
+    def _adopt(self) -> None:
+        """The process is new, or restored."""
+        self._tree.directory, self._tree.name_of = self._dynamic, member_name
+        self._dissemination = cast("LoCaMuProcess", self._process).dissemination
+        self._take = self._process.take
 
     def _make_mesh(
         self, me: Identity, listen: Address, peers: Mapping[ProcessId, Address], tls: Tls | None
     ) -> DynamicMesh:
-        self._dynamic = DynamicMesh(self, me, listen, tls, self._advertise)
+        self._dynamic = _TreeMesh(self, me, listen, tls, self._advertise)
         return self._dynamic
 
     @property
@@ -95,10 +124,12 @@ class TreeHost(Host):
     async def start(self) -> None:
         """Listen, and join or come back. Raises `OSError`, `JoinError` and `JournalError`."""
         if self._journal is not None and self._tree.view.phase == "gone":
-            raise JournalError(f"{self.name} of {self._journal.path} is out of its tree: take a new name and journal")
+            raise JournalError(f"{self.name} of {self._journal.path} is out of its tree; {self._way_back}")
         joins = not self._life.begun and bool(self._contacts or parent(self.name))
         if joins and not self._contacts:
             raise JoinError(f"{self.name} is no root: give the address of its parent {parent(self.name)} to join")
+        if joins and self.name != member_name(self.name) and not self._life.identity:
+            self.perform(inputs.Assumed(self.name, "", [], {}, applies=False))
         self._dynamic.door = LinkError(f"{self.name} is not in the tree yet", EARLY) if joins else None
         await super().start()
         self._tick()
@@ -109,6 +140,27 @@ class TreeHost(Host):
         await self.until(self._is_in, JOIN_S)
         if not self._is_in():
             raise JoinError(f"{self.name} was not let in within {JOIN_S:g} s: start its parent, and try again")
+
+    def check_joiner(self, hello: Hello) -> ProcessId | None:
+        """The silent leaf whose position the joiner takes, if any. Raises `LinkError` if it cannot join here."""
+        joiner, near = hello.sender, self._tree.view.near
+        name, path = member_name(joiner), self._tree.path_of(joiner)
+        if parent(name) not in {"", member_name(self.name)}:
+            raise LinkError(f"{name!r} joins through its parent {parent(name)!r}, not {self.name!r}", REFUSED)
+        if below := [peer for peer, place in near.items() if place.path.startswith(f"{path}.")]:
+            raise LinkError(
+                f"{name!r} has {below[0]!r} below it and cannot be replaced: start it with its journal, or take a "
+                "new name",
+                REFUSED,
+            )
+        holder = next((peer for peer, place in near.items() if place.path == path), None)
+        if holder == joiner and self._dynamic.book.incarnation(joiner) == hello.incarnation:
+            return None
+        if holder is not None and holder not in self.silent:
+            raise LinkError(f"another {name!r} is running: stop that one, or take a new name", EARLY)
+        if joiner in self._dynamic.gone:
+            raise LinkError(f"the name {joiner!r} was another node's", OUTDATED)
+        return holder
 
     def _is_in(self) -> bool:
         return self._tree.view.phase != "joining"
@@ -125,6 +177,11 @@ class TreeHost(Host):
     def _act(self, entry: inputs.AnyInput) -> None:
         tree = self._tree
         match entry:
+            case inputs.Assumed(identity):
+                self._assume(identity)
+                self._process = self._stack.process(self, self._members)
+                self._process.start()
+                self._adopt()
             case inputs.Founded():
                 self._life.begun = True
             case inputs.Asked(contact):
@@ -148,6 +205,10 @@ class TreeHost(Host):
                 self._dynamic.let_go(peer, code)
             case _:
                 super()._act(entry)
+
+    def _assume(self, identity: ProcessId) -> None:
+        self.name = self._life.identity = identity
+        self._dynamic.assume(identity, "")
 
     def _tick(self) -> None:
         loop, mesh, view = asyncio.get_running_loop(), self._dynamic, self._tree.view
@@ -177,16 +238,27 @@ class TreeHost(Host):
 
     # ------------------------------------------------------------------ the journal
 
+    def recover(self) -> Past | None:
+        past = super().recover()
+        return past if self._life.begun else None
+
+    def _repeat(self, entry: inputs.AnyInput) -> tuple[int, Sent | Event | None] | None:
+        step = super()._repeat(entry)
+        # Attempts to join that were refused have left no trace.
+        return step if self._life.begun else None
+
     def _begin_life(self, number: int) -> None:
         self._dynamic.life = number
 
     def _restore(self, snapshot: bytes) -> int:
         rows = super()._restore(snapshot)
-        self._tree.directory = self._dynamic
+        self._adopt()
         return rows
 
     def _restore_links(self, state: HostState) -> None:
         assert state.moving is not None
+        if state.moving.life.identity:
+            self._assume(state.moving.life.identity)
         self._dynamic.restore(state.moving, state.links, state.frames)
         self._life, self._loose = state.moving.life, state.moving.loose
 
@@ -202,7 +274,25 @@ class TreeHost(Host):
 
     def eviction(self) -> EvictedError:
         why = self.ending or "it was evicted"
-        return EvictedError(f"{self.name!r} is out of the tree {self.group!r}: {why}; join under a new name")
+        return EvictedError(f"{self.name!r} is out of the tree {self.group!r}: {why}; {self._way_back}")
+
+    @property
+    def _way_back(self) -> str:
+        if not self._contacts:
+            return "a root cannot be replaced: start all nodes afresh, or go on without it"
+        step = "start it again" if self._journal is None else "remove its journal and start it again"
+        return f"{step}, under a new name if there are nodes below it"
+
+    @property
+    def has_room(self) -> bool:
+        return not self._full and self._dissemination.log.own_bytes < OWN_BYTES
+
+    @property
+    def obstacle(self) -> str:
+        if self._full:
+            return super().obstacle
+        names = ", ".join(self._dissemination.laggards()) or "the near nodes"
+        return f"{names} to take the {OWN_BYTES:,} bytes that are kept; evict a node that will not come back"
 
     def sent(self, tag: Tag, topic: str, payload: bytes) -> Sent:
         # The message may not have been sent to anybody yet.
@@ -221,10 +311,20 @@ class TreeHost(Host):
 
     async def finish(self) -> None:
         """Leave, unless the journal brings this node back, and wait until the connected nodes have what was sent."""
+        while self.leaves and not self.over and self._is_cut_off():
+            await self.change()
         if self.leaves and self._tree.view.phase == "member":
             self.perform(inputs.Left())
         while self.left and any(link.unacknowledged and link.connected for link in self._links.values()):
             await self.change()
+
+    def _is_cut_off(self) -> bool:
+        """Whether own messages would go with this node: no near node is known to have them, or can be given them."""
+        near = self._tree.view.near
+        return not any(map(self._dynamic.is_connected, near)) and 0 < len(self._dissemination.laggards()) == len(near)
+
+    def unfinished(self, links: Sequence[LinkState]) -> str:
+        return "no near node has confirmed its last messages" if self._is_cut_off() else super().unfinished(links)
 
     async def close(self, timeout: float = LINGER_S) -> None:
         if self._ticking is not None:
@@ -270,6 +370,11 @@ class TreeHost(Host):
 
     def departed(self, link: Link) -> None:
         self.perform(inputs.Departed(link.peer))
+
+    def outdated(self, peer: ProcessId, reason: str) -> None:
+        # A joiner tries again under a new identity.
+        if self._life.begun:
+            super().outdated(peer, reason)
 
     def expelled(self, link: Link) -> None:
         """See `DynamicMeshHost`."""

@@ -62,8 +62,7 @@ class Log(msgspec.Struct, array_like=True):
     end: int = 0
     ages: tuple[int, int] = (0, 0)
     """`end` at the last timer and at the one before."""
-    own: int = 0
-    """The number of own messages in `kept`."""
+    own_bytes: int = 0
     foreign_bytes: int = 0
     timing: bool = False
 
@@ -142,10 +141,17 @@ class LoCaMu(Dissemination):
         self._wake()
 
     def _count(self, copy: Copy, change: int) -> None:
+        size = change * (BYTES_PER_COPY + len(copy.payload))
         if copy.origin == self._port.name:
-            self.log.own += change
+            self.log.own_bytes += size
         else:
-            self.log.foreign_bytes += change * (BYTES_PER_COPY + len(copy.payload))
+            self.log.foreign_bytes += size
+
+    def laggards(self) -> list[ProcessId]:
+        """The near nodes that may lack a kept message of this node. O(rows x near nodes)."""
+        log = self.log
+        latest = [log.kept[positions[-1]] for row, positions in log.positions.items() if row[0] == self._port.name]
+        return [peer for peer in log.links if any(self._lacks(peer, copy) for copy in latest)]
 
     # serving
 

@@ -22,7 +22,7 @@ from causalcast.protocols.tree.messages import Children, Gone, Join, Place, Welc
 from causalcast.protocols.tree.shape import distance, layout, parent
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from causalcast.model import ProcessId, Roster
     from causalcast.protocols.membership.dot_records import Directory
@@ -71,10 +71,12 @@ class Neighbourhood(FixedTree):
     above: LoCaMu
     directory: Directory | None = None
     """Where nodes are reached; a host with sockets sets it."""
+    name_of: Callable[[ProcessId], str] = str
+    """The name behind an identity; a host that lets a name return under a new identity sets it."""
 
     def join(self, contact: ProcessId) -> None:
         """Ask to become a child of `contact`. Raises `InvalidNameError` if this node's name says another parent."""
-        if parent(self.name) not in {"", contact}:
+        if parent(self.name) not in {"", self.name_of(contact)}:
             raise InvalidNameError(f"{self.name!r} joins through its parent {parent(self.name)!r}, not {contact!r}")
         if not self.view.near:
             self.view.phase, self.view.contact = "joining", contact
@@ -185,9 +187,13 @@ class Neighbourhood(FixedTree):
             if 0 < distance(path, near[name].path) <= self.reach
         )
 
+    def path_of(self, child: ProcessId) -> str:
+        """The position that `child` gets if it joins here."""
+        return f"{self.view.path}.{self.name_of(child).rpartition('.')[2]}"
+
     def _admit(self, child: ProcessId) -> None:
         view = self.view
-        path = f"{view.path}.{child.rpartition('.')[2]}"
+        path = self.path_of(child)
         if any(place.path == path for place in view.near.values()):
             return
         self._add(child, Place(path))
