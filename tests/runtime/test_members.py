@@ -233,6 +233,7 @@ def test_a_journal_of_the_former_default_goes_on_with_its_stack(tmp_path: Path) 
     run(main())
 
 
+@pytest.mark.usefixtures("quick")
 def test_a_founder_that_starts_while_another_closes_gets_its_messages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("causalcast.runtime.group.LINGER_S", 20)
 
@@ -240,6 +241,7 @@ def test_a_founder_that_starts_while_another_closes_gets_its_messages(monkeypatc
         settings = await configuration("peers", "ab")
         async with causalcast.open("a", **settings["a"]) as a:
             a.send(b"last words")
+            await until(lambda: "b" in a.status().silent)
             closing = asyncio.create_task(a.close())
             async with causalcast.open("b", **settings["b"]) as b:
                 assert (await anext(b)).message.payload == b"last words"
@@ -282,3 +284,12 @@ def test_a_founder_that_lost_its_disk_while_nobody_answered_is_told_what_it_lost
                 assert (event.dot, event.payload) == (tag.dot, b"under a number that is used")
 
     run(main())
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [{"listen": 7400}, {"peers": ["b"]}, {"join": None}, {"join": [7400]}, {"grace_period": "60"}, {"journal": ""}],
+)
+def test_a_setting_of_the_wrong_kind_is_named(wrong: dict[str, Any]) -> None:
+    with pytest.raises((TypeError, ValueError), match=r" is .*, not "):
+        causalcast.open("a", **{"listen": ":0", **wrong})

@@ -367,9 +367,7 @@ class DynamicHost(Host):
         """Whether a leaver waits for a peer without a connection. One that was there gets the rest from the others."""
         if self._retired or not self._process.unstable or not self.membership.listens_to(link.peer):
             return False
-        return link.peer not in self.presence.silent and not (
-            link.incarnation and any(other.connected for other in self._links.values())
-        )
+        return not (link.incarnation and any(other.connected for other in self._links.values()))
 
     def first_event(self) -> MembershipChanged | None:
         """That this process has joined, taken off the queue: its application knows."""

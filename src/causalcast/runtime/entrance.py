@@ -25,7 +25,6 @@ from causalcast.runtime.joining import JoinError
 from causalcast.runtime.limits import (
     ASK_AGAIN_S,
     ASK_S,
-    COPY_ROUNDS,
     JOIN_S,
     REDIAL_FIRST_S,
     STATE_CHUNK_BYTES,
@@ -177,10 +176,7 @@ class Entrance:
             host.perform(Assumed(identity, answer.group_id, [], answer.gone, host.dynamics.apply is not None))
             if host.dynamics.apply is not None:
                 self._wait_for(f"the state is coming from {answer.identity}")
-                size = await self._fetch(address, Fetch("rows"))
-                for _ in range(COPY_ROUNDS):
-                    if size > STATE_CHUNK_BYTES:
-                        size = await self._fetch(address, Fetch("changes"))
+                await self._copy(address)
             contact = await host.mesh.introduce(address)
             host.perform(Asked(contact, bool(host.dynamics.takes)))
             # Welcomes come by the links, which must be read although nobody takes events yet.
@@ -236,6 +232,20 @@ class Entrance:
             raise self._error(host.violation)
         if host.over:
             raise LinkError(host.joins.refusal or "the group does not let it in: its contact has left or failed")
+
+    async def _copy(self, address: Address) -> None:
+        """Fetch the rows, and then their changes for as long as those become much fewer."""
+        mesh = self._host.mesh
+        # It has promised nothing yet, and heartbeats that wait for a slow disk would end the transfer.
+        barrier, mesh.barrier = mesh.barrier, None
+        try:
+            size = await self._fetch(address, Fetch("rows"))
+            while size > STATE_CHUNK_BYTES:
+                before, size = size, await self._fetch(address, Fetch("changes"))
+                if 2 * size > before:
+                    break
+        finally:
+            mesh.barrier = barrier
 
     async def _fetch(self, address: Address, fetch: Fetch) -> int:
         """Load a part of the state, and bring it to the disk; returns its size in bytes."""

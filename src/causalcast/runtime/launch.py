@@ -142,7 +142,7 @@ class Launch:
                 if attempts == JOIN_ATTEMPTS:
                     raise
                 attempts += 1
-                host.log(logging.INFO, f"tries again: {error}")
+                host.log(logging.WARNING, f"tries again: {error}")
             else:
                 # With `apply` the group's state makes up for all that it has missed; other applications must be told.
                 if not (host.over and self.dynamics.apply is not None):
@@ -212,5 +212,7 @@ class Launch:
 
 
 def _dialable(text: str) -> Address:
+    if not isinstance(text, str):
+        raise TypeError(f'the address of a member is "host:port", not {text!r}')
     address = Address.parse(text)
     return address._replace(host=address.host or "localhost")

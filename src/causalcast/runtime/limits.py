@@ -175,11 +175,8 @@ DRAIN_S: Final = 2.0
 SETTLE_S: Final = 0.03
 """How long broadcasts pause before `give_state` is called."""
 
-COPY_S: Final = 120.0
-"""How long a state is held for a joiner that does not ask for it."""
-
-COPY_ROUNDS: Final = 4
-"""How often a joiner fetches what has changed during its last fetch, while that is much, before it is admitted."""
+COPY_S: Final = 1_800.0
+"""How long a state is held for a joiner that does not ask for more of it: its disk may be slow."""
 
 STATE_CHUNK_BYTES: Final = 256 * 1024
 """Bytes of a state that are sent in one turn of the event loop."""

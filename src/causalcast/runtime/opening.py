@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
+from numbers import Real
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final
 
@@ -12,7 +14,7 @@ from causalcast.runtime.limits import BACKLOG_BYTES, FRAME_LIMIT, GRACE_S
 
 if TYPE_CHECKING:
     import os
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Sequence
 
     from causalcast.model import Event, Message, ProcessId
     from causalcast.protocols import Stack
@@ -90,6 +92,21 @@ def open(  # noqa: PLR0913 - all but the first by name
         JoinError: On entering, if no member lets this one in. Entering also raises `OSError` if the address cannot be
             had, and `TlsError` or `JournalError` if those files cannot be used.
     """
+    for argument, value, kinds, wanted in (
+        ("name", name, str, "text"),
+        ("group", group, str, "text"),
+        ("listen", listen, str, '"host:port"'),
+        ("advertise", advertise, str | None, '"host:port"'),
+        ("peers", peers, Mapping, 'a mapping of names to "host:port"'),
+        ("join", join, Iterable, '"host:port" or a list of such'),
+        ("evict_after", evict_after, Real | None, "a number of seconds or None"),
+        ("grace_period", grace_period, Real | None, "a number of seconds or None"),
+        ("backlog_limit", backlog_limit, Real, "a number of bytes"),
+    ):
+        if not isinstance(value, kinds):
+            raise TypeError(f"{argument} is {wanted}, not {value!r}")
+    if journal == "" and durability != "none":
+        raise ValueError("journal is the path of a file, or None for no journal, not ''")
     contacts = (join,) if isinstance(join, str) else tuple(join)
     dynamics = Dynamics(
         advertise=None if advertise is None else Address.parse(advertise),
