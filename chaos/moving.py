@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast.cli.control import ask_status, ask_to_evict, ask_to_leave
 from causalcast.cli.errors import CommandError
 from causalcast.cli.node import EXIT_EVICTED
+from causalcast.runtime.limits import JOIN_ATTEMPTS
 from chaos.crashes import crash_amid_broadcast
 from chaos.faults import MOVING, open_plan
 from chaos.members import ChaosError, Member, Report, is_idle, lasting_port, suffer, workload
@@ -29,7 +30,8 @@ GOING: Final[tuple[Kind, ...]] = ("leave", "evict", "loss", "absence", "crash")
 FEWEST, MOST = 4, 7
 """With so many members nobody more goes, or comes."""
 POLL_SECONDS: Final = 0.2
-JOIN_SECONDS: Final = 40.0
+JOIN_SECONDS: Final = 40.0 * JOIN_ATTEMPTS
+"""A joiner whose contact is lost begins again."""
 EVICT_SECONDS: Final = 60.0
 CONTACTS: Final = 2
 REST_POLLS: Final = 2
