@@ -293,3 +293,53 @@ def test_a_founder_that_lost_its_disk_while_nobody_answered_is_told_what_it_lost
 def test_a_setting_of_the_wrong_kind_is_named(wrong: dict[str, Any]) -> None:
     with pytest.raises((TypeError, ValueError), match=r" is .*, not "):
         causalcast.open("a", **{"listen": ":0", **wrong})
+
+
+@pytest.mark.usefixtures("quick")
+def test_a_seed_that_left_and_founds_again_is_reported() -> None:
+    async def main() -> None:
+        async with crowd("ab") as members:
+            address = members.apps["a"].group.address
+            await members.leave("a")
+            await members.join("a", listen=address, join=address)
+            await until(lambda: all(app.group.status().conflict for app in members.apps.values()))
+
+    run(main())
+
+
+def test_a_replica_with_a_state_founds_before_one_that_only_sends() -> None:
+    async def main() -> None:
+        settings = await configuration("join", "ab")
+        settings["a"]["send_only"], settings["b"]["apply"] = True, repr
+        async with crowd("") as members:
+            await start(members, settings, "ab")
+            await one_group(members)
+
+    run(main())
+
+
+def test_take_state_is_not_called_where_nobody_gives_one(caplog: pytest.LogCaptureFixture) -> None:
+    async def main() -> None:
+        async with crowd("ab", take_state=pytest.fail) as members:
+            await one_group(members)
+
+    run(main())
+    assert "a has no give_state" in caplog.text
+
+
+def test_a_lone_founder_without_a_journal_waits_for_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("causalcast.runtime.pacing.UNSTABLE_MESSAGES", 3)
+
+    async def main() -> None:
+        settings = await configuration("peers", "ab")
+        async with crowd("") as members:
+            await start(members, settings, "a")
+            a = members.apps["a"].group
+            for _ in range(3):
+                a.send(b"x")
+            assert not a.has_room
+            await start(members, settings, "b")
+            await a.broadcast(b"x")
+            await members.apps["b"].until_delivered(4)
+
+    run(main())

@@ -157,7 +157,13 @@ class Admission:
         if not host.is_member:
             # A founder that is leaving still waits to hand its messages to one that starts late.
             begun = host.life.identity or host.life.begun
-            return Answer(me.name, me.incarnation, "busy" if begun else "seeking", expects=expects)
+            return Answer(
+                me.name,
+                me.incarnation,
+                "busy" if begun else "seeking",
+                send_only=host.dynamics.send_only,
+                expects=expects,
+            )
         present = membership.present()
         holders = [
             each
@@ -185,6 +191,7 @@ class Admission:
             "member",
             group_id=me.roster,
             state=host.dynamics.gives,
+            send_only=host.dynamics.send_only,
             knows=any(_holds(each, name) for each in known),
             expects=expects,
             namesake=min(heard, default=None),

@@ -77,12 +77,13 @@ class Entrance:
                     await self._join(members)
                     break
             elif all(isinstance(each, Answer) and each.stage == "seeking" for each in replies.values()) and listed:
-                first = min((answer.identity, answer.incarnation) for answer in answers.values())
+                # One that only sends would have no state to give to the others.
+                first = min(answers.values(), key=lambda each: (each.send_only, each.identity, each.incarnation))
                 # Twice the same processes: there was a moment at which none of them was a member.
-                if first[1] == host.mesh.me.incarnation and seekers == before:
+                if first.incarnation == host.mesh.me.incarnation and seekers == before:
                     self._found()
                     break
-                self._wait_for(f"no group yet: {first[0]} is to found it")
+                self._wait_for(f"no group yet: {first.identity} is to found it")
                 wait = wait if seekers == before else REDIAL_FIRST_S
             else:
                 self._wait_for_group(replies, patient=listed)
@@ -178,11 +179,11 @@ class Entrance:
                 self._wait_for(f"the state is coming from {answer.identity}")
                 await self._copy(address)
             contact = await host.mesh.introduce(address)
-            host.perform(Asked(contact, bool(host.dynamics.takes)))
+            host.perform(Asked(contact, bool(host.dynamics.takes and answer.state)))
             # Welcomes come by the links, which must be read although nobody takes events yet.
             host.add_waiting(1)
             await self._be_admitted(address)
-            if host.dynamics.takes:
+            if host.life.takes_state:
                 giver = host.joins.contact
                 self._wait_for(f"the state is coming from {giver}")
                 there = address if giver == contact else host.mesh.address_of(giver) or address
@@ -204,6 +205,10 @@ class Entrance:
         answer = max(members.values(), key=lambda answer: answer.state)
         if answer.state:
             raise self._error(f"{answer.identity} hands a state to joiners; open this member with {answer.state}=")
+        full = [each for each, answer in members.items() if not answer.send_only]
+        if full and dynamics.apply is None:
+            self._host.log(logging.WARNING, f"{members[full[0]].identity} has no give_state: take_state is not called")
+            return full[0]
         raise self._error(f"{answer.identity} has no state to give to {dynamics.takes}=; open all members alike")
 
     async def _be_admitted(self, address: Address) -> None:

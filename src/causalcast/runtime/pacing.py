@@ -120,7 +120,10 @@ class Pacing:
         return mesh.is_connected(name) and asyncio.get_running_loop().time() - mesh.heard(name) < within
 
     def _park(self, name: ProcessId) -> None:
-        if self._host.is_member:
+        host, mesh = self._host, self._host.mesh
+        # The only copy would end with this process, so a founder that has yet to start is waited for.
+        alone = host.leaves and not any(map(mesh.is_connected, mesh.links))
+        if host.is_member and not (alone and not mesh.book.incarnation(name)):
             self._parked_at[name] = asyncio.get_running_loop().time()
             self._returned.pop(name, None)
             self._host.park(name)

@@ -29,6 +29,8 @@ class Presence:
         self._host = host
         self._silence: dict[ProcessId, float] = {}
         self._announced: set[ProcessId] = set()
+        self._at_seeds: set[ProcessId] = set()
+        """Members that have answered at an address of the `join` list."""
         self._looked = self._searched = 0.0
         self._ticking: asyncio.TimerHandle | None = None
         self._searches: dict[Address, asyncio.Task[None]] = {}
@@ -73,6 +75,8 @@ class Presence:
         if answer.group_id != host.mesh.me.roster:
             self.met_rival(name)
         elif not answer.excluded:
+            if address in host.seeds:
+                self._at_seeds.add(name)
             host.mesh.found_at(name, answer.incarnation, address)
         elif name not in host.former_members() and not host.membership.evictions.closed_to(name):
             # A founder that nobody vouches for may have numbered messages as an earlier one of its name did.
@@ -101,7 +105,9 @@ class Presence:
             host.perform(Withdrawn(name))
         self._announce(present)
         self._judge(present)
-        if all(map(host.mesh.is_connected, present)):
+        self._at_seeds &= {host.name, *present}
+        # With no member at any seed, whoever starts there founds a second group.
+        if (host.peers or self._at_seeds) and all(map(host.mesh.is_connected, present)):
             self._searched = now
         elif now - self._searched > SEARCH_S:
             self._searched = now

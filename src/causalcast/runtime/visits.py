@@ -56,6 +56,7 @@ class Answer(msgspec.Struct, frozen=True):
     """Busy: it belongs to a group and cannot admit anybody, because it is joining or leaving."""
     group_id: str = ""
     state: StateKind = ""
+    send_only: bool = False
     knows: bool = False
     """Somebody has had the visitor's name."""
     expects: bool = False
