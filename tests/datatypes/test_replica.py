@@ -148,10 +148,10 @@ async def test_bad_calls_have_named_errors() -> None:
 
 @on_a_loop
 async def test_a_write_without_room_is_refused_whole() -> None:
-    async with replica("a") as a, replica("b", a) as b:
+    async with replica("a", backlog_limit=1 << 22) as a, replica("b", a) as b:
 
         def flood() -> None:
-            for _ in range(1000):
+            for _ in range(200):
                 with a.batch():
                     a.counter("n").increment()
                     a["large"] = [a["n"], bytes(1 << 20)]
@@ -167,23 +167,28 @@ async def test_a_write_without_room_is_refused_whole() -> None:
 
 
 @on_a_loop
-async def test_an_evicted_replica_says_so_and_comes_back_with_the_groups_values(tmp_path: Path) -> None:
+async def test_an_evicted_replica_says_so_and_comes_back_with_the_groups_values(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     async with replica("a", history=100) as a:
         async with replica("b", a, journal=tmp_path / "b") as b:
             b.text("t").append("first")
             await b.replicated(2)
             a.group.evict("b")
+            b["lost"] = 1
+            b["lost"] = 2
             with pytest.raises(EvictedError):
                 await anext(b.changes())
             with pytest.raises(EvictedError):
                 b.get("t")
-            assert b.clone() == {"t": "first"}
+            assert b.clone() == {"lost": 2, "t": "first"}
         a["meanwhile"] = 1
         async with replica("b", a, journal=tmp_path / "b") as b:
             b.text("t").append(" second")
             await b.replicated(2)
             assert a.value == b.value == {"meanwhile": 1, "t": "first second"}
             assert a.clone(without=["b"]) == {"meanwhile": 1}
+            assert caplog.text.count("group default may lack its batches") == 1
             await b.leave()
 
 

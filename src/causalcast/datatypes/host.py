@@ -42,6 +42,7 @@ class GroupHost:
         self.ended = False
         self._history = history
         self._observer = observe
+        self._warned_of_loss = False
         self._thread = 0
         self._timer: asyncio.Handle | None = None
         self._watcher: asyncio.Task[None] | None = None
@@ -118,8 +119,10 @@ class GroupHost:
                 self._tidy_later()
         elif self._observer is not None:
             self.loop.call_soon(self._observer, event)  # the first events come before the replica is entered
-        elif type(event) is Lost:
-            _log.warning("%s was evicted before the group had confirmed its batch %s", self.group.name, event.dot)
+        elif type(event) is Lost and not self._warned_of_loss:
+            self._warned_of_loss = True
+            name, group = self.group.name, self.group.status().group
+            _log.warning("%s was evicted, and group %s may lack its batches from %s on", name, group, event.dot)
 
     def _tidy_later(self) -> None:
         if self._timer is None:
