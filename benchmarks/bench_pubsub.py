@@ -1,4 +1,4 @@
-"""What a delivery of publish/subscribe costs in the simulator (document 002, section 5.6.3).
+"""What a delivery of publish/subscribe costs in the simulator (de Araujo 2019, section 5.6.3).
 
 All nodes subscribe to one topic, and each of the publishers publishes one message of 50 bytes within 1,000 units of
 time, over VCube-PS: processing and transmission take 1 unit, propagation 100. Each size runs in a process of its own.

@@ -1,5 +1,5 @@
-"""The two published checkers, ported as they are printed, to be measured against: document 000's algorithm 16 and
-document 004's algorithm 14 (deliveries; its traces here have no stability reports). Neither is used by the audit.
+"""The two published checkers, ported as they are printed, to be measured against: algorithm 16 of Dias 2020 and
+algorithm 14 of Younes 2023 (deliveries; its traces here have no stability reports). Neither is used by the audit.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ Logs: TypeAlias = list[list[Dot]]
 
 
 def algorithm_16(logs: Logs) -> bool:
-    """Document 000, section 4.2: look for each cause before its effect, from the start of every log."""
+    """Dias 2020, section 4.2: look for each cause before its effect, from the start of every log."""
     history: dict[Dot, list[Dot]] = {}
     for process, log in enumerate(logs):
         since: list[Dot] = []
@@ -35,7 +35,7 @@ def algorithm_16(logs: Logs) -> bool:
 
 
 def algorithm_14(logs: Logs) -> bool:
-    """Document 004, section 7.1: version vectors of peers and dots, a stability matrix a peer, branching to senders.
+    """Younes 2023, section 7.1: version vectors of peers and dots, a stability matrix a peer, branching to senders.
 
     The branching, recursive in the document, is a stack of peers here.
     """

@@ -31,7 +31,7 @@ class Plan(msgspec.Struct, frozen=True):
     members: int = 16
     topics: int = 6
     exponent: float = 0.825
-    """Of Zipf's law for the topics, which document 002, section 5.6.5, takes from Twitter."""
+    """Of Zipf's law for the topics, which de Araujo 2019, section 5.6.5, takes from Twitter."""
     subscribers: int = 6
     """Of each topic, at every moment."""
     seconds: float = 15.0

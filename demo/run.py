@@ -33,7 +33,7 @@ OUTPUT: Final = Path("build/demo")
 SUBJECT: Final = "tcb"
 CONTROL: Final = "unordered"
 READER: Final = "joey"
-"""Who only reads in the document's example; another member's view is shown where his made sense."""
+"""Who only reads in the example of Younes 2023; another member's view is shown where his made sense."""
 PIPE_WIDTH: Final = 110
 
 EXIT_AS_EXPECTED: Final = 0

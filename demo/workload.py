@@ -1,4 +1,4 @@
-"""What the five members say, and why: the conversation and the stock trading of document 004 (sections 3.2, 3.4.1).
+"""What the five members say, and why: the conversation and the stock trading of Younes 2023 (sections 3.2, 3.4.1).
 
 Nobody here knows sockets or time. A member is asked to start something (`tick`, `begin_round`) and is given what it
 delivers (`receive`); both return the payloads that it broadcasts in consequence. The parts of all members together

@@ -64,7 +64,7 @@ def test_run_repeat_and_compare(tmp_path: Path) -> None:
     assert not re.search(r'(src|href)="?https?:', page)
     terminal = run("lab", "compare", path, "--results", kept)
     assert terminal.returncode == 0
-    assert "1 met, 1 missed, 1 explained, 0 unanswered" in terminal.stdout
+    assert "1 agree, 1 differ, 1 not comparable, 0 not tried" in terminal.stdout
 
 
 def test_all_reference_values_as_one_object(tmp_path: Path) -> None:
@@ -85,13 +85,13 @@ def test_list_names_every_experiment() -> None:
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (("run", "004"), ("'004'", "004-formulas")),
+        (("run", "004"), ("'004'", "tcb-formulas")),
         (("run", "nowhere.toml"), ("nowhere.toml", "No such file")),
-        (("run", "004-formulas", "--seeds", "many"), ("--seeds", "'many'")),
-        (("run", "004-formulas", "--master", "here"), ("--master", "'here'")),
-        (("run", "004-formulas", "--quick", "--save", "x"), ("--save", "--quick")),
+        (("run", "tcb-formulas", "--seeds", "many"), ("--seeds", "'many'")),
+        (("run", "tcb-formulas", "--master", "here"), ("--master", "'here'")),
+        (("run", "tcb-formulas", "--quick", "--save", "x"), ("--save", "--quick")),
         (("compare",), ("--all",)),
-        (("compare", "004-formulas", "--all"), ("--all",)),
+        (("compare", "tcb-formulas", "--all"), ("--all",)),
         (("compare", "--all", "--results", "/nowhere"), ("/nowhere", "--results")),
     ],
 )
@@ -100,6 +100,6 @@ def test_mistakes_are_one_line(arguments: tuple[str, ...], words: tuple[str, ...
 
 
 def test_a_broken_summary_is_one_line(tmp_path: Path) -> None:
-    (tmp_path / "004-formulas.json").write_text('{"experiment": 5}')
-    done = run("lab", "compare", "004-formulas", "--results", str(tmp_path))
-    assert_one_line(done, 2, "004-formulas.json", "experiment")
+    (tmp_path / "tcb-formulas.json").write_text('{"experiment": 5}')
+    done = run("lab", "compare", "tcb-formulas", "--results", str(tmp_path))
+    assert_one_line(done, 2, "tcb-formulas.json", "experiment")

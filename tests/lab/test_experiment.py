@@ -35,7 +35,7 @@ if TYPE_CHECKING:
         ('metric = "entries", statistic = "max", where = { stack = "tcb" }', 'metric = "words"', "'words' is measured"),
         ('x = "nodes"', 'x = "peers"', "plots[0] (figure 30a): no parameter is called 'peers'"),
         ('statistic = "median"', 'statistic = "medium"', "'medium' is no statistic"),
-        ('explained = "says what the document ran on"', "", "neither checks nor an explanation"),
+        ('explained = "says what the cited work ran on"', "", "neither checks nor an explanation"),
         ('{ stack = "tcb" }', '{ stakc = "tcb" }', "no parameter is called 'stakc'"),
     ],
 )
@@ -87,7 +87,7 @@ def test_a_run_that_cannot_be_is_found_before_any_is_run(tmp_path: Path, old: st
 
 
 def test_an_unknown_name_lists_the_known_ones() -> None:
-    with pytest.raises(UnknownExperimentError, match=r"'004'.*004-formulas"):
+    with pytest.raises(UnknownExperimentError, match=r"'004'.*tcb-formulas"):
         load("004")
     with pytest.raises(ExperimentInvalidError, match=r"nowhere\.toml: No such file"):
         load("nowhere.toml")

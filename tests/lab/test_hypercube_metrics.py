@@ -15,7 +15,7 @@ from causalcast.lab.summary import summarize
 from causalcast.lab.task import measure
 
 
-@pytest.mark.parametrize(("name", "rows"), [("002-examples", 18), ("002-trees", 1)])
+@pytest.mark.parametrize(("name", "rows"), [("vcube-examples", 18), ("vcube-trees", 1)])
 def test_the_examples_of_the_document_hold(name: str, rows: int) -> None:
     experiment = load(name)
     records = [measure(run) for run in runs(experiment, name)]

@@ -1,4 +1,4 @@
-"""Probes of publish/subscribe against trees, queues and waits that can be worked out by hand (document 002, 5.6)."""
+"""Probes of publish/subscribe against trees, queues and waits that can be worked out by hand (de Araujo 2019, 5.6)."""
 
 from __future__ import annotations
 

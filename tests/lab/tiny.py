@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 TINY = """
 title = "Tiny"
-source = "004, section 8.4.2"
+source = "Younes 2023, section 8.4.2"
 shows = "Nothing but that the laboratory works."
 repetitions = 2
 
@@ -52,7 +52,7 @@ checks = [{ metric = "entries", statistic = "max", where = { stack = "tcb" }, fo
 
 [[answers]]
 id = "TCB-46"
-explained = "says what the document ran on"
+explained = "says what the cited work ran on"
 """
 
 

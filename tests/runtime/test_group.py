@@ -59,7 +59,7 @@ def test_a_group_of_one_broadcasts_and_is_stable_at_once() -> None:
     run(main())
 
 
-# ---------------------------------------------------------------- the end-to-end rule, 004 sections 3.6 and 3.7
+# ------------------------------------------------------ the end-to-end rule, Younes 2023, sections 3.6 and 3.7
 
 
 def test_the_reply_to_a_message_is_after_it() -> None:

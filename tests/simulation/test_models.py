@@ -109,7 +109,7 @@ def test_normal_is_truncated_at_zero() -> None:
 
 @pytest.mark.parametrize("shape", [1.0, 2.0, 3.5])
 def test_weibull(shape: float) -> None:
-    """Document 004, section 8.1.2: B (1 + W), mean B (1 + scale Gamma(1 + 1/shape)), at most B (1 + 3 scale)."""
+    """Younes 2023, section 8.1.2: B (1 + W), mean B (1 + scale Gamma(1 + 1/shape)), at most B (1 + 3 scale)."""
     sample = drawn(Weibull(100 * MS, 0.15, shape))
     assert min(sample) >= 100 * MS
     assert max(sample) <= 145 * MS
@@ -127,14 +127,14 @@ def _weibull_excess(shape: float) -> float:
     return sum(math.exp(-((3 + step * (place + 0.5)) ** shape)) * step for place in range(20_000))
 
 
-def test_the_mean_that_document_004_prints() -> None:
+def test_the_mean_that_younes2023_prints() -> None:
     sample = drawn(Weibull(4_413_500_000))
     assert fmean(sample) / 1e9 == pytest.approx(5, abs=0.005)
 
 
 @pytest.mark.parametrize("limit", [1.0, 4.0])
 def test_exponential(limit: float) -> None:
-    """Document 004, section 8.1.1: -ln(U) / lambda, at most `limit` times the mean."""
+    """Younes 2023, section 8.1.1: -ln(U) / lambda, at most `limit` times the mean."""
     sample = drawn(Exponential(10 * MS, limit))
     assert max(sample) == limit * 10 * MS
     assert_mean(sample, 10 * MS * (1 - math.exp(-limit)))

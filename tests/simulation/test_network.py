@@ -77,7 +77,7 @@ def test_links_that_become_slower() -> None:
     assert arrivals(msgspec.structs.replace(network, rise=Rise(MS, 0, 0)), 2)["p1"] == [2 * MS]
 
 
-def test_the_packet_model_of_document_002() -> None:
+def test_the_packet_model_of_araujo2019() -> None:
     """Section 4.5.1: processing 1, a copy per destination in the send queue, transmission 1, propagation 100."""
     network = Network(Constant(100 * MS), processing_ns=MS, transmission_ns=MS)
     assert arrivals(network) == {"p1": [102 * MS], "p2": [103 * MS], "p3": [104 * MS]}
@@ -104,7 +104,7 @@ def test_times_are_multiples_of_the_tick() -> None:
     assert all(time % (3 * MS) == 0 for time in times)
 
 
-def test_a_matrix_from_a_file_as_document_004_has_it(tmp_path: Path) -> None:
+def test_a_matrix_from_a_file_as_younes2023_has_it(tmp_path: Path) -> None:
     file = tmp_path / "matrix.csv"
     file.write_text("0,1000,2000\n3000,0,4000\n\n5000,6000,0\n")
     network = Network(matrix=read_matrix(file))
@@ -172,7 +172,7 @@ def test_networks_that_cannot_be(text: str) -> None:
 
 
 def test_messages_of_types_that_are_not_queued_only_propagate() -> None:
-    """Document 002, section 5.6.1, with acknowledgements left out of the queues."""
+    """De Araujo 2019, section 5.6.1, with acknowledgements left out of the queues."""
     ends = {}
     for unqueued in ((), ("Ack",)):
         network = Network(Constant(100 * MS), processing_ns=MS, transmission_ns=MS, unqueued=unqueued)

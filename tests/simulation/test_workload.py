@@ -74,7 +74,7 @@ def test_another_seed_is_another_workload() -> None:
 
 @pytest.mark.parametrize("first", [1, 3])
 def test_replies_follow_what_they_answer(first: int) -> None:
-    """Document 002, section 5.6.4."""
+    """De Araujo 2019, section 5.6.4."""
     sink = trace(Replies(first, Uniform(0, 99 * MS)), nodes=8)
     said = [row for row in sink.rows if row.event == "broadcast"]
     assert Counter(row.process for row in said) == {f"p{number}": 1 for number in range(8)}
@@ -142,7 +142,7 @@ def test_nobody_sends_before_the_beginning() -> None:
 
 @pytest.mark.parametrize("stack", ["vcube-ps", "srpt-s", "srpt-b"])
 def test_a_stream_comes_from_one_subscriber_after_the_other(stack: str) -> None:
-    """Document 002, section 5.6.6: subscribers from the start come and go, and one of them publishes at a time."""
+    """De Araujo 2019, section 5.6.6: subscribers from the start come and go, and one of them publishes at a time."""
     workload = Stream(40, Constant(50 * MS), subscribers=8, session=Exponential(1_000 * MS))
     sink = Memory()
     done = simulate(stack, nodes=20, seed=1, workload=workload, trace=sink)

@@ -1,4 +1,4 @@
-"""`causalcast lab`: experiments as data, swept on Spark, compared with what the documents report."""
+"""`causalcast lab`: experiments as data, swept on Spark, compared with what the cited works report."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ MOST_SEEDS: Final = 10_000
 MOST_CPU_SECONDS: Final = 10**8
 
 lab = typer.Typer(
-    help="""Experiments as data: run them on Spark, and see their results beside what the documents report.
+    help="""Experiments as data: run them on Spark, and see their results beside what the cited works report.
 
     Start with `causalcast lab list`, then `causalcast lab run NAME --quick`.""",
     no_args_is_help=True,
@@ -62,7 +62,8 @@ def list_(results: Results = None, json: Json = False) -> None:
 
     - `causalcast lab list`
     """
-    from causalcast.lab.experiment import load, names  # noqa: PLC0415 - the other commands do without the laboratory
+    from causalcast.lab.aliases import current_name  # noqa: PLC0415 - the other commands do without the laboratory
+    from causalcast.lab.experiment import load, names  # noqa: PLC0415
     from causalcast.lab.grid import cells  # noqa: PLC0415
 
     found: list[dict[str, Any]] = []
@@ -71,6 +72,7 @@ def list_(results: Results = None, json: Json = False) -> None:
         found.append(
             {
                 "name": name,
+                "current_name": current_name(name),
                 "title": experiment.title,
                 "source": experiment.source,
                 "runs": len(cells(experiment)) * experiment.repetitions,
@@ -82,10 +84,10 @@ def list_(results: Results = None, json: Json = False) -> None:
     if json:
         print(msgspec.json.encode({"experiments": found}).decode())
         return
-    table = Table("name", "title", "source", "runs", "--quick", "answers", "results")
-    for row in found:
-        table.add_row(*(Text("-" if value is None else str(value)) for value in row.values()))
-    stdout_console().print(table)
+    width = max(len(row["current_name"]) for row in found)
+    print(f"{'name':{width}}  runs  results  title")
+    for row in sorted(found, key=lambda row: row["current_name"]):
+        print(f"{row['current_name']:{width}} {row['runs']:5}  {'yes' if row['results'] else 'no':7}  {row['title']}")
 
 
 @lab.command("run")
@@ -114,9 +116,9 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
 
     Examples:
 
-    - `causalcast lab run 004-formulas`
+    - `causalcast lab run tcb-formulas`
 
-    - `causalcast lab run 004-experiment-3 --quick --traces`
+    - `causalcast lab run tcb-constant-rate --quick --traces`
 
     - `causalcast lab run mine.toml --seeds 1-30 --master spark://host:7077 --out /shared/lab`
     """
@@ -215,13 +217,13 @@ def compare(
     out: Annotated[Path | None, typer.Option(metavar="DIR", help="Write compare.html and compare.csv there.")] = None,
     json: Json = False,
 ) -> None:
-    """Reference values of the documents beside ours: expected, measured with its interval, tolerance, verdict.
+    """Reference values of the cited works beside ours: expected, measured with its interval, tolerance, verdict.
 
     Exit status 0, whatever the verdicts; 2 if an experiment or a summary cannot be used.
 
     Examples:
 
-    - `causalcast lab compare 004-experiment-3`
+    - `causalcast lab compare tcb-constant-rate`
 
     - `causalcast lab compare --all --out build/compare`
 
@@ -229,7 +231,7 @@ def compare(
     """
     from causalcast.lab import compare as comparing  # noqa: PLC0415 - see `list_`
     from causalcast.lab import page  # noqa: PLC0415
-    from causalcast.lab.experiment import load, name_of, names  # noqa: PLC0415
+    from causalcast.lab.experiment import current_names, load, name_of, names  # noqa: PLC0415
 
     if bool(experiments) == everything:
         raise CommandError("name experiments (`causalcast lab list`), or give --all, not both", 2)
@@ -237,8 +239,10 @@ def compare(
         raise CommandError(f"there is no folder {results}: give --results DIR, where the summaries are", 2)
     if out is not None:
         require("lab compare --out", "lab", *NEEDED_FOR_PAGES)
-    chosen = {name_of(each): load(each) for each in experiments or names()}
-    summaries = {name_of(each): found for each in experiments or names() if (found := _latest(results, each))}
+    # Programs that read the JSON know experiments by their first names.
+    asked = experiments or (names() if json else current_names())
+    chosen = {name_of(each): load(each) for each in asked}
+    summaries = {name_of(each): found for each in asked if (found := _latest(results, each))}
     comparison = comparing.compare(chosen, summaries, everything=everything)
     if out is not None:
         out.mkdir(parents=True, exist_ok=True)
@@ -267,11 +271,12 @@ def export(
 
     - `causalcast lab export mine.toml --out paper`
 
-    - `causalcast lab export 004-experiment-3 --out build/figures`
+    - `causalcast lab export tcb-constant-rate --out build/figures`
     """
     require("lab export", "lab", "pyarrow", "matplotlib")
     from causalcast.lab import export as exporting  # noqa: PLC0415 - see `list_`
     from causalcast.lab import grid, sweep  # noqa: PLC0415
+    from causalcast.lab.aliases import current_name  # noqa: PLC0415
     from causalcast.lab.experiment import EXPERIMENTS, load, name_of  # noqa: PLC0415
     from causalcast.lab.summary import summarize  # noqa: PLC0415
 
@@ -288,7 +293,7 @@ def export(
     if kept:
         whole = summarize(chosen, kept, found.seeds, name=name, command="", version="", everything=True)
         found = msgspec.structs.replace(found, cells=whole.cells)
-    file = EXPERIMENTS / f"{name}.toml" if name == experiment else Path(experiment)
+    file = EXPERIMENTS / f"{current_name(name)}.toml" if name == experiment else Path(experiment)
     own = {source for task in tasks for source in task.own}
     for written in exporting.export(chosen, file.read_bytes(), found, kept, own, out):
         print(out / written)
@@ -406,7 +411,7 @@ def _show_figures(experiment: Experiment, found: Summary) -> None:
     line(f"By {found.command}; seeds {seeds}; {found.cpu_seconds:,.0f} CPU s; version {found.version}")
 
 
-_STYLES: Final = {"met": "green", "missed": "bold red", "explained": "yellow", "unanswered": "dim"}
+_STYLES: Final = {"agree": "green", "differ": "bold red", "not comparable": "yellow", "not tried": "dim"}
 
 
 def _show_comparison(comparison: Comparison, out: Path | None) -> None:
@@ -417,13 +422,13 @@ def _show_comparison(comparison: Comparison, out: Path | None) -> None:
     for row in comparison.rows:
         table.add_row(
             *map(Text, (row.id, row.where, row.expected, number(row.measured), span(row.interval), row.tolerance)),
-            Text(row.verdict, style=_STYLES[row.verdict]),
+            Text(row.outcome, style=_STYLES[row.outcome]),
         )
     console.print(table)
     line = functools.partial(console.print, markup=False, highlight=False, soft_wrap=True)
     for row in comparison.rows:
         if row.verdict in {"missed", "explained"}:
-            line(f"{row.id} {row.verdict}: {row.reason}")
-    line(", ".join(f"{number} {verdict}" for verdict, number in comparison.summary.items()))
+            line(f"{row.id} ({row.outcome}): {row.reason}")
+    line(", ".join(f"{number} {outcome}" for outcome, number in comparison.outcomes.items()))
     if out is not None:
         line(f"Page: {out / 'compare.html'}, table: {out / 'compare.csv'}")

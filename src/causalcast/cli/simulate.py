@@ -105,7 +105,7 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
 
     Runs to quiescence, to `--until`, or until applications have seen nothing for ten virtual minutes of messages.
 
-    A TIME is drawn anew each time, in milliseconds: `constant:10`, `uniform:5:15`, `normal:100:25`,
+    A TIME is drawn anew each time, in milliseconds: `constant:10`, `uniform:5:15`, `normal:MEAN:DEVIATION`,
     `weibull:BASELINE`, `exponential:MEAN` (a Poisson process). The page "Simulation" shows the files.
 
     Examples:

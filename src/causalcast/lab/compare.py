@@ -2,7 +2,7 @@
 
 - `met`: all checks of the answer hold.
 - `missed`: one does not. Nothing is tuned to fit: the row says by how much.
-- `explained`: one does not, or none can be made, and the answer says why: the document contradicts itself, or leaves
+- `explained`: one does not, or none can be made, and the answer says why: the cited work contradicts itself, or leaves
   out what decides it.
 - `unanswered`: no experiment answers the row, or its results are not there.
 """
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 Verdict: TypeAlias = Literal["met", "missed", "explained", "unanswered"]
 VERDICTS: Final[tuple[Verdict, ...]] = ("met", "missed", "explained", "unanswered")
+OUTCOMES: Final = ("agree", "differ", "not comparable", "not tried")
 NO_ANSWER: Final = "no experiment answers it"
 
 
@@ -62,12 +63,26 @@ class Row(msgspec.Struct, frozen=True):
     checks: tuple[Checked, ...] = ()
     repetitions: int = 0
 
+    @property
+    def outcome(self) -> str:
+        """The verdict for people, one of `OUTCOMES`: a difference that has an explanation is still a difference."""
+        if self.verdict == "met":
+            return "agree"
+        if self.verdict == "unanswered":
+            return "not tried"
+        return "differ" if self.checks else "not comparable"
+
 
 class Comparison(msgspec.Struct, frozen=True):
     """All rows, and how many there are of each verdict."""
 
     rows: tuple[Row, ...]
     summary: dict[str, int]
+
+    @property
+    def outcomes(self) -> dict[str, int]:
+        """The number of rows with each outcome."""
+        return {outcome: sum(row.outcome == outcome for row in self.rows) for outcome in OUTCOMES}
 
 
 def compare(experiments: Mapping[str, Experiment], summaries: Mapping[str, Summary], *, everything: bool) -> Comparison:

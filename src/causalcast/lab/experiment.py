@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 import msgspec
 
+from causalcast.lab.aliases import current_name, first_name
 from causalcast.lab.errors import ExperimentInvalidError, UnknownExperimentError
 from causalcast.lab.histogram import InvalidStatisticError, check_statistic
 from causalcast.lab.references import Reference, references
@@ -72,7 +73,7 @@ class Answer(_Part, frozen=True):
     id: str
     checks: tuple[Check, ...] = ()
     explained: str = ""
-    """Why ours may differ: the document contradicts itself, or leaves out what decides it."""
+    """Why ours may differ: the cited work contradicts itself, or leaves out what decides it."""
     source: str = ""
     """Where a reference value of one's own comes from. Its checks then say what is expected."""
 
@@ -89,7 +90,7 @@ class Answer(_Part, frozen=True):
 
 
 class Plot(_Part, frozen=True):
-    """A figure of the document, drawn from our results."""
+    """A figure of the cited work, drawn from our results."""
 
     figure: str
     title: str
@@ -127,7 +128,7 @@ class Experiment(_Part, frozen=True, dict=True):
 
     title: str
     source: str
-    """Document, section, figures."""
+    """Work, section, figures."""
     shows: str
     probes: dict[str, dict[str, Any]] = {}
     """Name in `metrics.PROBES` to its options."""
@@ -178,7 +179,12 @@ EXPERIMENTS: Final = files("causalcast.lab").joinpath("experiments")
 
 
 def names() -> tuple[str, ...]:
-    """The experiments that come with causalcast."""
+    """The bundled experiments, each under the name that it was first released with."""
+    return tuple(sorted(map(first_name, current_names())))
+
+
+def current_names() -> tuple[str, ...]:
+    """The bundled experiments as `causalcast lab list` shows them."""
     return tuple(
         sorted(file.name.removesuffix(".toml") for file in EXPERIMENTS.iterdir() if file.name.endswith(".toml"))
     )
@@ -200,9 +206,9 @@ def load(name_or_path: str) -> Experiment:
         except OSError as error:
             raise ExperimentInvalidError(name_or_path, error.strerror or str(error)) from None
         return parse(content, name_or_path)
-    if name_or_path not in names():
-        raise UnknownExperimentError(name_or_path, names())
-    file = f"{name_or_path}.toml"
+    if current_name(name_or_path) not in current_names():
+        raise UnknownExperimentError(name_or_path, current_names())
+    file = f"{current_name(name_or_path)}.toml"
     return parse(EXPERIMENTS.joinpath(file).read_bytes(), file)
 
 

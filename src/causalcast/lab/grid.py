@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 
 from causalcast.lab import code, lint
+from causalcast.lab.aliases import current_name
 from causalcast.lab.errors import ExperimentInvalidError
-from causalcast.lab.experiment import names as published
-from causalcast.lab.experiment import rooted
+from causalcast.lab.experiment import current_names, rooted
 from causalcast.lab.metrics import MetricOptionsError, arguments, probe, probe_class
 from causalcast.lab.observe import prepare
 from causalcast.lab.spec import RunSpec
@@ -86,7 +86,8 @@ def runs(experiment: Experiment, file: str, *, quick: bool = False, seeds: Seque
     """All tasks of a sweep. Raises `ExperimentInvalidError`, naming `file`, if one of them cannot be run."""
     made = code.library_digest(code.SIMULATING + code.MEASURING * bool(experiment.calculate))
     # Published experiments have the probes they need, and more would disturb the times that `cpu` takes.
-    standard = () if file in published() or "cpu" in experiment.probes or not experiment.run else STANDARD_PROBES
+    bundled = current_name(file) in current_names()
+    standard = () if bundled or "cpu" in experiment.probes or not experiment.run else STANDARD_PROBES
     tasks = []
     for cell in cells(experiment, quick=quick):
         spec, probes = _resolve(experiment, cell, file)

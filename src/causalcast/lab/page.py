@@ -7,7 +7,7 @@ import io
 from importlib.resources import files
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast.lab.compare import VERDICTS
+from causalcast.lab.works import WORKS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -85,7 +85,7 @@ def to_html(comparison: Comparison, experiments: Mapping[str, Experiment], summa
         sections.append(_Section(name, experiment, summary, rows, drawn))
     rest = tuple(row for row in comparison.rows if row.experiment is None)
     if rest:
-        sections.append(_Section("Unanswered", None, None, rest, ()))
+        sections.append(_Section("Not tried", None, None, rest, ()))
     environment = Environment(
         loader=PackageLoader("causalcast.lab"),
         autoescape=True,
@@ -96,5 +96,5 @@ def to_html(comparison: Comparison, experiments: Mapping[str, Experiment], summa
     environment.filters |= {"number": number, "span": span, "expectation": expectation}
     style = files("causalcast.lab").joinpath("templates/compare.css").read_text(encoding="utf-8")
     return environment.get_template("compare.html").render(
-        comparison=comparison, sections=sections, verdicts=VERDICTS, style=style
+        comparison=comparison, sections=sections, works={work.number: work.cited_as for work in WORKS}, style=style
     )

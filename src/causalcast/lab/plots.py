@@ -1,4 +1,4 @@
-"""The figures of the documents, drawn from our results, with what the document shows beside them."""
+"""The figures of the cited works, drawn from our results, with what the cited work shows beside them."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class Picture(NamedTuple):
     text: str
     """What the image shows, for whoever does not see it."""
     marked: bool
-    """Whether it shows what the document says."""
+    """Whether it shows what the cited work says."""
 
 
 def pictures(experiment: Experiment, summary: Summary) -> list[Picture]:
@@ -98,7 +98,7 @@ def _series(plot: Plot, cells: Sequence[Cell]) -> list[str]:
 
 
 def marks_of(plot: Plot, experiment: Experiment) -> Iterator[tuple[float, float, str]]:
-    """What the document shows: what answers expect of a point that lies in the plot."""
+    """What the cited work shows: what answers expect of a point that lies in the plot."""
     for answer in experiment.answers:
         for check in answer.checks:
             x = check.where.get(plot.x)
@@ -197,5 +197,5 @@ def _picture(plot: Plot, lines: dict[str, list[Point]], marks: list[tuple[float,
         f"{label or 'measured'}: " + ", ".join(f"{point.x} → {point.y:.3g}" for point in line)
         for label, line in lines.items()
     ]
-    shown += [f"document, {label}: {x:g} → {y:.3g}" for x, y, label in marks]
+    shown += [f"published, {label}: {x:g} → {y:.3g}" for x, y, label in marks]
     return Picture(plot.figure, plot.title, uri, "; ".join(shown), bool(marks))

@@ -1,6 +1,6 @@
-"""The reference values: what the five documents report, one row for each, with where it stands.
+"""The reference values: what the five cited works report, one row for each, with where it stands.
 
-The file is kept as it was gathered, with its source columns. Code and experiments know its rows by `id` only.
+Code and experiments know the rows by `id` only.
 """
 
 from __future__ import annotations
@@ -10,13 +10,15 @@ import functools
 from importlib.resources import files
 from typing import NamedTuple
 
+from causalcast.lab.works import WORKS
+
 
 class Reference(NamedTuple):
-    """One value, ordering or statement of a document."""
+    """One value, ordering or statement of a cited work."""
 
     id: str
     document: str
-    """000 to 004."""
+    """The `number` of its work; empty for a value of the user's own."""
     where: str
     """Section, table or figure."""
     system: str
@@ -32,10 +34,11 @@ def references() -> dict[str, Reference]:
     """All rows by `id`, in the order of the file."""
     text = files("causalcast.lab").joinpath("data/reference_values.csv").read_text(encoding="utf-8")
     rows = csv.DictReader(text.splitlines())
+    numbers = {work.key: work.number for work in WORKS}
     return {
         row["id"]: Reference(
             row["id"],
-            row["seed_file"].partition("_")[0],
+            numbers[row["work"]],
             row["where"],
             row["system"],
             row["parameters"],

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import msgspec
 
+from causalcast.lab.aliases import current_name, first_name
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import Experiment, Scalar
 from causalcast.lab.histogram import Histogram
@@ -161,8 +162,16 @@ def write(summary: Summary, folder: Path) -> Path:
 
 
 def read(folder: Path, name: str) -> Summary | None:
-    """The summary of an experiment, if there is one. Raises `ResultsUnusableError`."""
-    path = file_of(folder, name)
+    """The summary of an experiment under either of its names, if there is one. Raises `ResultsUnusableError`."""
+    if (found := _read(file_of(folder, name))) is not None:
+        return found
+    for alias in {current_name(name), first_name(name)} - {name}:
+        if (found := _read(file_of(folder, alias))) is not None:
+            return msgspec.structs.replace(found, experiment=name)
+    return None
+
+
+def _read(path: Path) -> Summary | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=Summary)
     except FileNotFoundError:

@@ -127,7 +127,7 @@ class Suspicion(_Fault, frozen=True, tag="suspicion"):
 class Churn(_Fault, frozen=True, tag="churn"):
     """Sessions of a Poisson process at constant size: for each member that goes, another joins at once.
 
-    `departure` is how they go: by `leave` or by `crash`. (Document 002, section 5.6.6, has this of subscriptions.)
+    `departure` is how they go: by `leave` or by `crash`. (De Araujo 2019, section 5.6.6, has this of subscriptions.)
     """
 
     mean_session_ns: int

@@ -75,7 +75,7 @@ class Uniform(Model, frozen=True, tag="uniform"):
 
 
 class Normal(Model, frozen=True, tag="normal"):
-    """Normally distributed, and 0 where that would be negative (document 002, section 4.5.1: mean 100, deviation 25).
+    """Normally distributed, and 0 where that would be negative (de Araujo 2019, section 4.5.1: mean 100, deviation 25).
 
     Kinderman and Monahan's ratio of uniforms, as `random.normalvariate` has it.
     """
@@ -102,7 +102,7 @@ class Normal(Model, frozen=True, tag="normal"):
 
 
 class Weibull(Model, frozen=True, tag="weibull"):
-    """B (1 + W(scale, shape)), at most B (1 + 3 scale), with B the baseline (document 004, section 8.1.2)."""
+    """B (1 + W(scale, shape)), at most B (1 + 3 scale), with B the baseline (Younes 2023, section 8.1.2)."""
 
     baseline_ns: int
     scale: float = 0.15
@@ -122,9 +122,9 @@ class Weibull(Model, frozen=True, tag="weibull"):
 
 
 class Exponential(Model, frozen=True, tag="exponential"):
-    """Times between the events of a Poisson process, at most `limit` times the mean (document 004, section 8.1.1).
+    """Times between the events of a Poisson process, at most `limit` times the mean (Younes 2023, section 8.1.1).
 
-    As in the document, `mean_ns` is the mean before that truncation: with a limit of 4, 1.8 % above the one after it.
+    As in the thesis, `mean_ns` is the mean before that truncation: with a limit of 4, 1.8 % above the one after it.
     """
 
     mean_ns: int

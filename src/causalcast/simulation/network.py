@@ -8,8 +8,8 @@ A copy for each destination passes through
 3. *propagation*: a draw of its link's model, the first that is given of `links`, `matrix`, `regions`, `sites` and
    `delay`, and what `rise` and `conditions` add at that time.
 
-1 and 2 with a processing and transmission of one unit of time are the packet model of document 002, section 4.5.1;
-2 with a bandwidth is that of document 003, section V-A. By default neither takes time.
+1 and 2 with a processing and transmission of one unit of time are the packet model of de Araujo 2019, section 4.5.1;
+2 with a bandwidth is that of Santos 2019, section V-A. By default neither takes time.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Link(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Matrix(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A baseline for each link, its sender's row and receiver's column in roster order (document 004, section 8.1.2).
+    """A baseline for each link, its sender's row and receiver's column in roster order (Younes 2023, section 8.1.2).
 
     With a `scale` above 0 a delay is `Weibull(baseline, scale, shape)`, otherwise the baseline itself.
     """
@@ -60,7 +60,7 @@ class Matrix(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Sites(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Processes are at `count` sites, dealt out in roster order (000, section 4.2.2: 5,000 at each of 2)."""
+    """Processes are at `count` sites, dealt out in roster order (Dias 2020, section 4.2.2: 5,000 at each of 2)."""
 
     count: int
     across: Delay
@@ -125,7 +125,7 @@ class Condition(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Rise(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Propagation becomes longer: in even steps from nothing at `at_ns` to `by_ns` more after `for_ns`, and stays so.
 
-    Document 001, section 4, lets it grow to 5 s while an overlay is there.
+    Nédelec 2018, section 4, lets it grow to 5 s while an overlay is there.
     """
 
     by_ns: int
@@ -255,7 +255,7 @@ class Network(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def read_matrix(path: str | os.PathLike[str]) -> Matrix:
-    """A matrix from a file as document 004 has it: N rows of N whole microseconds, separated by commas."""
+    """A matrix from a file as Younes 2023 has it: N rows of N whole microseconds, separated by commas."""
     rows = []
     try:
         lines = Path(path).read_text().splitlines()

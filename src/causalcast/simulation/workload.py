@@ -25,7 +25,7 @@ class _Workload(msgspec.Struct, frozen=True, tag_field="workload", forbid_unknow
 class Broadcasts(_Workload, frozen=True, tag="broadcasts"):
     """Each sender broadcasts `messages` payloads of `payload_bytes`, one after each draw of `interval`.
 
-    A `Constant` interval sends at a fixed rate, an `Exponential` one as document 004 has it (section 8.1.1).
+    A `Constant` interval sends at a fixed rate, an `Exponential` one as Younes 2023 has it (section 8.1.1).
     """
 
     messages: int
@@ -52,7 +52,7 @@ class Broadcasts(_Workload, frozen=True, tag="broadcasts"):
 
 
 class Replies(_Workload, frozen=True, tag="replies"):
-    """Everyone broadcasts once, in answer to what it saw (document 002, section 5.6.4).
+    """Everyone broadcasts once, in answer to what it saw (de Araujo 2019, section 5.6.4).
 
     `first` processes, chosen by the seed, broadcast at the beginning; every other process does after it has taken the
     message of each of them and a draw of `wait`.
@@ -77,7 +77,7 @@ class Publications(_Workload, frozen=True, tag="publications"):
     """Each process subscribes to some of `topics`, and publishes to topics drawn with Zipf's weights.
 
     The topic of rank k, called `t0`, `t1`, ... in order of rank, has the weight (k + 1) ** -exponent: 0 makes all
-    equally likely, 0.825 is what document 002, section 5.6.5, takes from Twitter. `subscribers` processes, chosen by
+    equally likely, 0.825 is what de Araujo 2019, section 5.6.5, takes from Twitter. `subscribers` processes, chosen by
     the seed, subscribe to each topic at the start; `None`: everyone. With `session` they come and go at constant
     number: when a draw of it is over the subscriber unsubscribes, and another process subscribes in its place (section
     5.6.6). Publishers need not be subscribers; `subscribers_only` has them publish only to topics whose subscription
@@ -118,7 +118,7 @@ class Stream(_Workload, frozen=True, tag="stream"):
     """One topic, one publication after each draw of `interval`, each by one of those who subscribe then.
 
     `subscribers` processes, chosen by the seed among all but the first `spared`, subscribe from the start, and
-    everybody knows; `None`: all of these. The publisher is drawn anew each time (document 002, sections 5.6.2, 5.6.6
+    everybody knows; `None`: all of these. The publisher is drawn anew each time (de Araujo 2019, sections 5.6.2, 5.6.6
     and 5.6.7). With `session` subscribers come and go at constant number until the last publication, as in
     `Publications`; who is drawn and whose subscription is not complete by then publishes nothing.
     """

@@ -1,6 +1,6 @@
-"""What needs no run: properties of models and of protocols that a document states as formulas.
+"""What needs no run: properties of models and of protocols that a cited work states as formulas.
 
-Each is a function of parameters of the experiment. Where there is code of ours for what the document says, the
+Each is a function of parameters of the experiment. Where there is code of ours for what the cited work says, the
 function asks that code, not the formula.
 """
 
@@ -34,34 +34,34 @@ class _Always:
 
 
 def weibull_mean(scale: float, shape: float) -> float:
-    """The mean of the Weibull part of a latency: scale x gamma(1 + 1/shape) (document 004, section 8.1.2)."""
+    """The mean of the Weibull part of a latency: scale x gamma(1 + 1/shape) (Younes 2023, section 8.1.2)."""
     return scale * math.gamma(1 + 1 / shape)
 
 
 def weibull_mean_factor(scale: float, shape: float) -> float:
-    """The mean latency over its baseline (document 004, section 8.1.2)."""
+    """The mean latency over its baseline (Younes 2023, section 8.1.2)."""
     return 1 + weibull_mean(scale, shape)
 
 
 def weibull_baseline(scale: float, shape: float, mean_latency: float) -> float:
-    """The baseline that gives a mean latency, in the unit of that (document 004, section 8.1.2)."""
+    """The baseline that gives a mean latency, in the unit of that (Younes 2023, section 8.1.2)."""
     return mean_latency / weibull_mean_factor(scale, shape)
 
 
 def latency_truncation(scale: float, shape: float) -> float:
-    """The longest latency that our model draws, over its baseline (document 004, section 8.1.2)."""
+    """The longest latency that our model draws, over its baseline (Younes 2023, section 8.1.2)."""
     longest = Weibull(_BASELINE_NS, scale, shape).draw(_Always(math.nextafter(1.0, 0.0)))  # type: ignore[arg-type]
     return longest / _BASELINE_NS
 
 
 def interval_truncation(limit: float) -> float:
-    """The longest send interval that our model draws, over its mean (document 004, section 8.1.1)."""
+    """The longest send interval that our model draws, over its mean (Younes 2023, section 8.1.1)."""
     longest = Exponential(_BASELINE_NS, limit).draw(_Always(math.nextafter(1.0, 0.0)))  # type: ignore[arg-type]
     return longest / _BASELINE_NS
 
 
 def dependency_dots(stack: str) -> str:
-    """What C:2 of figure 19 carries of its past {A1, B1, A2, C1} (document 004, section 4.4.1)."""
+    """What C:2 of figure 19 carries of its past {A1, B1, A2, C1} (Younes 2023, section 4.4.1)."""
     world = World(stack_of(stack), ["A", "B", "C", "D"])
     world.broadcast("A")
     world.broadcast("B")
@@ -75,7 +75,7 @@ def dependency_dots(stack: str) -> str:
 
 
 def dag_words(stack: str) -> float:
-    """Words of a graph in which C:1 has A:1 and B:1 before it, and nothing is stable (document 004, 8.3.1.1)."""
+    """Words of a graph in which C:1 has A:1 and B:1 before it, and nothing is stable (Younes 2023, 8.3.1.1)."""
     world = World(stack_of(stack), ["A", "B", "C", "D"])
     for sender in ("A", "B"):
         world.broadcast(sender)
@@ -100,7 +100,7 @@ def stable_vector_words(vectors: str) -> float:
 
 
 def group_rate(nodes: int, interval_ms: float) -> float:
-    """Messages a second that the whole group sends (document 004, section 8.4.3)."""
+    """Messages a second that the whole group sends (Younes 2023, section 8.4.3)."""
     return 1000 * nodes / interval_ms
 
 

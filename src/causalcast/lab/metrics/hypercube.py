@@ -1,4 +1,4 @@
-"""What document 002 states of the virtual hypercube without running anything: clusters, trees, rounds, examples.
+"""What de Araujo 2019 states of the virtual hypercube without running anything: clusters, trees, rounds, examples.
 
 Each is a function of parameters of the experiment, and asks the code of the protocols. Members are named by their
 numbers, sets of them in words: `0 2 3`.
@@ -37,7 +37,7 @@ def _present(nodes: int, failed: str) -> int:
 
 
 def cluster_members(nodes: int, s: int) -> str:
-    """The ordered members of cluster `s` of each member (document 002, figure 2.6)."""
+    """The ordered members of cluster `s` of each member (de Araujo 2019, figure 2.6)."""
     rows = []
     for member in range(nodes):
         present, row = everyone(nodes), []
@@ -49,12 +49,12 @@ def cluster_members(nodes: int, s: int) -> str:
 
 
 def clusters_of_zero(nodes: int) -> str:
-    """The cluster of member 0 that holds 1, 2, ... (document 002, section 2.4.1)."""
+    """The cluster of member 0 that holds 1, 2, ... (de Araujo 2019, section 2.4.1)."""
     return " ".join(str(cluster(0, other)) for other in range(1, nodes))
 
 
 def first_children(nodes: int, failed: str) -> str:
-    """FIRSTCHILD(0,1), (1,2), (1,3), (7,2) and (4,1), a dash for none (document 002, section 2.4.1)."""
+    """FIRSTCHILD(0,1), (1,2), (1,3), (7,2) and (4,1), a dash for none (de Araujo 2019, section 2.4.1)."""
     present = _present(nodes, failed)
     found = (first_child(i, s, present) for i, s in ((0, 1), (1, 2), (1, 3), (7, 2), (4, 1)))
     return " ".join("-" if child is None else str(child) for child in found)
@@ -67,7 +67,7 @@ def _children(member: int, root: int, d: int, present: int) -> list[int]:
 
 
 def tree(nodes: int, failed: str, root: int) -> str:
-    """Who sends to whom in the tree of `root`, for all who have not failed (document 002, figure 2.8)."""
+    """Who sends to whom in the tree of `root`, for all who have not failed (de Araujo 2019, figure 2.8)."""
     present, d = _present(nodes, failed), dimension(nodes)
     members = [member for member in range(nodes) if present >> member & 1]
     return _shown((member, _children(member, root, d, present)) for member in members)
@@ -78,7 +78,7 @@ def _shown(rows: Iterable[tuple[int, Sequence[int]]]) -> str:
 
 
 def tree_height(nodes: int) -> float:
-    """The hops from the root of a fault-free tree to its farthest member (document 002, section 2.4.1)."""
+    """The hops from the root of a fault-free tree to its farthest member (de Araujo 2019, section 2.4.1)."""
     return float(max(_depths(nodes).values()))
 
 
@@ -89,13 +89,13 @@ def mean_depth(nodes: int) -> float:
 
 
 def most_children(nodes: int) -> float:
-    """The most children that a member has in a fault-free tree (document 002, section 2.4.1)."""
+    """The most children that a member has in a fault-free tree (de Araujo 2019, section 2.4.1)."""
     present, d = everyone(nodes), dimension(nodes)
     return float(max(len(_children(member, 0, d, present)) for member in range(nodes)))
 
 
 def tree_levels(nodes: int) -> float:
-    """log2 of the number of members: what section 2.4.1 of document 002 says of height and children."""
+    """log2 of the number of members: what section 2.4.1 of de Araujo 2019 says of height and children."""
     return float(dimension(nodes))
 
 
@@ -111,13 +111,13 @@ def _depths(nodes: int) -> dict[int, int]:
 
 
 def detection_rounds_mean(nodes: int) -> float:
-    """Rounds until a survivor suspects a member that crashed, on average (document 002, section 2.4)."""
+    """Rounds until a survivor suspects a member that crashed, on average (de Araujo 2019, section 2.4)."""
     found = [number for victim in _victims(nodes) for number in _rounds(nodes, victim)]
     return sum(found) / len(found)
 
 
 def detection_rounds_most(nodes: int) -> float:
-    """Rounds until all survivors suspect a member that crashed, the worst of all seen (document 002, section 2.4)."""
+    """Rounds until all survivors suspect a member that crashed, the worst of all seen (de Araujo 2019, section 2.4)."""
     return float(max(max(_rounds(nodes, victim)) for victim in _victims(nodes)))
 
 
@@ -153,7 +153,7 @@ def _rounds(nodes: int, victim: int) -> list[int]:
 
 
 def smallest_packet_of_two() -> float:
-    """The bytes of a packet of two messages, one of which names the other (document 002, section 4.5.3)."""
+    """The bytes of a packet of two messages, one of which names the other (de Araujo 2019, section 4.5.3)."""
     cause, effect = CausalMessage("p0", 1, (), bytes(50)), CausalMessage("p1", 1, (0, 1), bytes(50))
     return float(HEADER_BYTES + message_bytes(cause) + message_bytes(effect))
 
@@ -163,11 +163,11 @@ _RECEIVED: Final[dict[str, tuple[tuple[int, int, int, tuple[int, ...]], ...]]] =
     "4.4.3, second": ((0, 0, 1, (2, 1)), (0, 0, 2, ()), (6, 2, 1, ())),
     "figure 4.2": ((0, 0, 1, (1, 1, 2, 1)), (6, 2, 1, ()), (5, 1, 1, (2, 1))),
 }
-"""By example of document 002: what node 4 of 8 receives, as sender, source, counter, and what the message names."""
+"""By example of de Araujo 2019: what node 4 of 8 receives, as sender, source, counter, and what the message names."""
 
 
 def node_4(example: str) -> str:
-    """What node 4 sends upon each reception, as `receiver: messages` (document 002, section 4.4.3 and figure 4.2)."""
+    """What node 4 sends upon each reception, as `receiver: messages` (de Araujo 2019, section 4.4.3 and figure 4.2)."""
     world = World(stack("causal-aggregation"), _NAMES)
     answers = []
     for sender, source, counter, past in _RECEIVED[example]:
@@ -194,7 +194,7 @@ def _subscribed(name: str, members: int, subscribers: str, topic: str) -> World:
 
 
 def publication_tree(subscribers: str, publisher: int) -> str:
-    """Who of 8 members sends a publication to whom, those who send (document 002, figure 5.4)."""
+    """Who of 8 members sends a publication to whom, those who send (de Araujo 2019, figure 5.4)."""
     world = _subscribed("vcube-ps", 8, subscribers, "t")
     world.broadcast(f"p{publisher}", b"", "t")
     found: dict[int, list[int]] = {}
@@ -207,7 +207,7 @@ def publication_tree(subscribers: str, publisher: int) -> str:
 
 
 def relays(topic_stack: str) -> str:
-    """Who of 8 members only passes on what 0 publishes to 0, 1, 3, 5 and 6 (document 002, figure 5.2)."""
+    """Who of 8 members only passes on what 0 publishes to 0, 1, 3, 5 and 6 (de Araujo 2019, figure 5.2)."""
     topic = next(name for name in map(str, range(100)) if root_of(name, 8) == 0)
     world = _subscribed(topic_stack, 8, "0 1 3 5 6", topic)
     world.broadcast("p0", b"", topic)
@@ -222,7 +222,7 @@ def relays(topic_stack: str) -> str:
 
 
 def causal_barriers() -> str:
-    """The barriers of p1's publications of figure 5.3, and what the late subscriber p3 delivers (document 002)."""
+    """The barriers of p1's publications of figure 5.3, and what the late subscriber p3 delivers (de Araujo 2019)."""
     world = _subscribed("vcube-ps", 4, "0 1 2", "t")
     world.broadcast("p0", b"", "t")
     world.do(Receive("p0", "p1"))
@@ -254,7 +254,7 @@ def _dots(dots: Iterable[tuple[str, int]], *, in_order: bool = True) -> str:
 
 
 def acknowledged(subscribers: str) -> str:
-    """Which subscribers each child of node 0 acknowledges when it subscribes (document 002, figure 5.5)."""
+    """Which subscribers each child of node 0 acknowledges when it subscribes (de Araujo 2019, figure 5.5)."""
     world = _subscribed("vcube-ps", 8, subscribers, "t")
     world.do(Subscribe("p0", "t"))
     found: dict[int, list[int]] = {}

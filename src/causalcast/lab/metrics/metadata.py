@@ -1,4 +1,4 @@
-"""What a message carries and a process keeps for the sake of causality (document 004, sections 8.3.1 and 8.4)."""
+"""What a message carries and a process keeps for the sake of causality (Younes 2023, sections 8.3.1 and 8.4)."""
 
 from __future__ import annotations
 

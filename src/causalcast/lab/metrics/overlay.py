@@ -1,4 +1,4 @@
-"""What overlays are measured by: copies of a message, and links and paths (documents 000 and 001)."""
+"""What overlays are measured by: copies of a message, and links and paths (Dias 2020 and Nédelec 2018)."""
 
 from __future__ import annotations
 
@@ -26,11 +26,14 @@ if TYPE_CHECKING:
     from causalcast.simulation import Simulator
 
 SOURCES: Final = 20
-"""From so many processes paths are measured (001, section 4: "a random set")."""
+"""From so many processes paths are measured (Nédelec 2018, section 4: "a random set")."""
 
 
 def relative_redundancy(copies: int, receivers: int) -> float:
-    """RMR: m / (n - 1) - 1 for m copies sent of a message that n processes have, its origin among them (000, 4.1.1)."""
+    """RMR: m / (n - 1) - 1 for m copies sent of a message that n processes have, its origin among them.
+
+    Source: Dias 2020, 4.1.1.
+    """
     return copies / (receivers - 1) - 1
 
 
@@ -197,7 +200,7 @@ class Tables(Probe):
 
 
 class Pings(Probe):
-    """How long new links wait for the pong that makes them safe (001, section 4)."""
+    """How long new links wait for the pong that makes them safe (Nédelec 2018, section 4)."""
 
     metrics: ClassVar = (
         Metric("ping_ns", "ns", "from a ping to its pong, which ends the buffering", distribution=True),
@@ -253,7 +256,9 @@ class Comings(Probe):
 
 
 class Openings(Probe):
-    """What it takes to make new links safe, summed over all processes (001, algorithm 3: retries and failures).
+    """What it takes to make new links safe, summed over all processes.
+
+    Source: Nédelec 2018, algorithm 3: retries and failures.
 
     An attempt goes over a way of safe links, or asks the other side what it has. `most_buffered` is looked at whenever
     a message is sent. `from_ms`: what was before is left out.

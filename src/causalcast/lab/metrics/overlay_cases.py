@@ -1,4 +1,4 @@
-"""The figures and examples of documents 000 and 001, replayed step by step on links that are drawn, as calculations.
+"""The figures and examples of Dias 2020 and Nédelec 2018, replayed step by step as calculations.
 
 Each asks our protocols. Where a figure shows what goes wrong without a mechanism, the protocol is the printed one, or
 ours without it.
@@ -69,7 +69,10 @@ class _Drawn(Overlay):
 
 
 class _Naive(Dissemination):
-    """000, algorithm 1: causal broadcast for static overlays. A message that no link is expected to bring is new."""
+    """Causal broadcast for static overlays. A message that no link is expected to bring is new.
+
+    Source: Dias 2020, algorithm 1.
+    """
 
     def __init__(self, port: Port, _: Overlay) -> None:
         self._port = port
@@ -101,7 +104,7 @@ class _Naive(Dissemination):
 
 
 class _NothingWaits(CPTCast):
-    """000, figure 3.4: what follows an announcement does not wait for it."""
+    """Dias 2020, figure 3.4: what follows an announcement does not wait for it."""
 
     def _hold(self, peer: ProcessId, queue: deque[WireMessage]) -> None:
         head = queue[0]
@@ -122,26 +125,26 @@ def _drawn(name: str, edges: tuple[tuple[str, str], ...], *, lazy: bool = False,
     )
 
 
-# ---------------------------------------------------------------------- document 000
+# ---------------------------------------------------------------------- Dias 2020
 
 
 def active_view(nodes: int) -> float:
-    """How many neighbours HyParView keeps (000, section 4.2.1)."""
+    """How many neighbours HyParView keeps (Dias 2020, section 4.2.1)."""
     return HyParViewParameters.of(nodes).active
 
 
 def passive_view(nodes: int) -> float:
-    """How many names HyParView keeps to replace neighbours from (000, section 4.2.1)."""
+    """How many names HyParView keeps to replace neighbours from (Dias 2020, section 4.2.1)."""
     return HyParViewParameters.of(nodes).passive
 
 
 def redundancy(copies: int, receivers: int) -> float:
-    """The relative message redundancy that so many copies make (000, section 4.1.1)."""
+    """The relative message redundancy that so many copies make (Dias 2020, section 4.1.1)."""
     return relative_redundancy(copies, receivers)
 
 
 def naive_deliveries() -> float:
-    """How often N2 of figure 3.2 delivers m1 by algorithm 1, when its link to N3 is new (000, section 3.4)."""
+    """How often N2 of figure 3.2 delivers m1 by algorithm 1, when its link to N3 is new (Dias 2020, section 3.4)."""
     world = World(_drawn("flood", (("N1", "N2"), ("N1", "N3")), dissemination=_Naive), ("N1", "N2", "N3"))
     world.broadcast("N1")
     _bring(world, "N1", "N2")
@@ -153,12 +156,12 @@ def naive_deliveries() -> float:
 
 
 def order_with_waiting() -> str:
-    """In which order N2 of figure 3.4 delivers (000, section 3.4.2)."""
+    """In which order N2 of figure 3.4 delivers (Dias 2020, section 3.4.2)."""
     return _figure_3_4(CPTCast)
 
 
 def order_without_waiting() -> str:
-    """The same, if what follows an announcement does not wait for it (000, section 3.4.2)."""
+    """The same, if what follows an announcement does not wait for it (Dias 2020, section 3.4.2)."""
     return _figure_3_4(_NothingWaits)
 
 
@@ -178,11 +181,14 @@ def _figure_3_4(dissemination: type[CPTCast]) -> str:
     return ",".join(f"m{entry.message.counter}" for entry in world.logs["N2"] if entry.kind == "deliver")
 
 
-# ---------------------------------------------------------------------- document 001
+# ---------------------------------------------------------------------- Nédelec 2018
 
 
 def order_over_new_link(stack: str) -> str:
-    """In which order D of figures 3 and 4 delivers, when A uses its new link to D (001, sections 2 and 3.2)."""
+    """In which order D of figures 3 and 4 delivers, when A uses its new link to D.
+
+    Source: Nédelec 2018, sections 2 and 3.2.
+    """
     world = _figure_3(stack)
     _bring(world, "A", "D")
     for _ in range(2):
@@ -192,7 +198,7 @@ def order_over_new_link(stack: str) -> str:
 
 
 def buffered_for_new_link() -> str:
-    """What A of figure 4 keeps for D until the pong, and what it sends then (001, section 3.2)."""
+    """What A of figure 4 keeps for D until the pong, and what it sends then (Nédelec 2018, section 3.2)."""
     world = _figure_3("pc")
     links: Any = world.processes["A"].dissemination  # type: ignore[attr-defined]
     kept = [] if links.is_safe("D") else [_NAMES["A:2"]] * links.tables()["buffered"]
@@ -212,20 +218,23 @@ def _figure_3(name: str) -> World:
 
 
 def overflow() -> float:
-    """How many messages beyond its bound begin a new attempt, while D of figure 6 is silent (001, section 3.3)."""
+    """How many messages beyond its bound begin a new attempt, while D of figure 6 is silent.
+
+    Source: Nédelec 2018, section 3.3.
+    """
     world, links = _overflowing()
     return world.logs["A"][-1].message.counter - BUFFER if not links.tables()["buffered"] else 0
 
 
 def stale_pong_opens() -> float:
-    """Whether the pong of the abandoned ping makes the link safe: 1 if so (001, figure 6)."""
+    """Whether the pong of the abandoned ping makes the link safe: 1 if so (Nédelec 2018, figure 6)."""
     _, links = _overflowing()
     links.receive("D", Pong(1))
     return float(links.is_safe("D"))
 
 
 def next_attempt_opens() -> float:
-    """Whether the attempt that follows does, which asks D what it has: 1 if so (001, figure 6)."""
+    """Whether the attempt that follows does, which asks D what it has: 1 if so (Nédelec 2018, figure 6)."""
     world, links = _overflowing()
     world.do(Suspect("D", "A"))
     for sender, receiver in (("A", "D"), ("D", "A")):
@@ -244,12 +253,15 @@ def _overflowing() -> tuple[World, Any]:
 
 
 def attempts_before_closing() -> float:
-    """After how many attempts without an answer a link is closed (001, algorithm 3)."""
+    """After how many attempts without an answer a link is closed (Nédelec 2018, algorithm 3)."""
     return _never_answered()[0]
 
 
 def left_after_closing() -> float:
-    """How many links that are not safe, and messages for them, its opener still has then (001, algorithm 3)."""
+    """How many links that are not safe, and messages for them, its opener still has then.
+
+    Source: Nédelec 2018, algorithm 3.
+    """
     return _never_answered()[1]
 
 
@@ -267,7 +279,9 @@ def _never_answered() -> tuple[int, int]:
 
 
 def pings_of_first_link() -> float:
-    """How many pings a joiner's first link and the one back need before they are safe (001, algorithm 2, line 7).
+    """How many pings a joiner's first link and the one back need before they are safe.
+
+    Source: Nédelec 2018, algorithm 2, line 7.
 
     -1 if they are not safe without.
     """
@@ -284,14 +298,14 @@ def pings_of_first_link() -> float:
 
 
 def pings_of_further_link() -> float:
-    """How many pings are on their way once a process with a link has opened another (001, figure 4)."""
+    """How many pings are on their way once a process with a link has opened another (Nédelec 2018, figure 4)."""
     world = World(_drawn("pc", _LINE), ("A", "B", "D"))
     world.do(Suspect("A", "D"))
     return sum(isinstance(item, Along) for items in world.in_flight.values() for item in items)
 
 
 def forwards(view: int) -> float:
-    """How many copies of a message a process passes on that has so many safe links (001, section 3.4)."""
+    """How many copies of a message a process passes on that has so many safe links (Nédelec 2018, section 3.4)."""
     names = tuple(f"p{number}" for number in range(view + 1))
     edges = tuple((one, other) for place, one in enumerate(names) for other in names[place + 1 :])
     world = World(_drawn("pc", edges), names)
@@ -301,7 +315,7 @@ def forwards(view: int) -> float:
 
 
 def vector_entries(members: int) -> float:
-    """Entries that a message of `cbcast` carries (001, table 1: O(N))."""
+    """Entries that a message of `cbcast` carries (Nédelec 2018, table 1: O(N))."""
     sent: list[Any] = []
     port = WorldPort("p0", 0, lambda _, __, message: sent.append(message))
     process: Any = STACKS["cbcast"].process(port, Roster(f"p{number}" for number in range(members)))
@@ -310,12 +324,12 @@ def vector_entries(members: int) -> float:
 
 
 def vector_words(members: int, waiting: int) -> float:
-    """Words at a process of `cbcast` at which so many messages wait (001, table 1: O(N + W N))."""
+    """Words at a process of `cbcast` at which so many messages wait (Nédelec 2018, table 1: O(N + W N))."""
     return _waiting(members, waiting)[0]
 
 
 def vector_operations(members: int, waiting: int) -> float:
-    """Words that `cbcast` looks at to deliver these, once what they wait for has come (001, table 1: O(W N))."""
+    """Words that `cbcast` looks at to deliver these, once their causes have come (Nédelec 2018, table 1: O(W N))."""
     return _waiting(members, waiting)[1]
 
 

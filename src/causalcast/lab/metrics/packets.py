@@ -1,4 +1,4 @@
-"""What trees that carry vectors or barriers send, how long it takes, and what waits (document 002, section 4.5.1).
+"""What trees that carry vectors or barriers send, how long it takes, and what waits (de Araujo 2019, section 4.5.1).
 
 A *packet* is what one process sends to another: several messages where they are aggregated, else one. Its bytes are
 those that section 4.5.3 counts, not those of our frames. A message is *received* when its packet arrives, and

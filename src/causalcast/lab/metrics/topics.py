@@ -1,4 +1,4 @@
-"""What publications to topics cost, and how long they take (document 002, section 5.6.1).
+"""What publications to topics cost, and how long they take (de Araujo 2019, section 5.6.1).
 
 A *PUB* is a message between processes that carries a publication; in SRPT the one from the publisher to the root is the
 *hand-over*, and no part of the tree.

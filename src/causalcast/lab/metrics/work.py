@@ -1,4 +1,4 @@
-"""What an algorithm itself takes to deliver, and to find stable, once it could: the non-causal latency of document 004.
+"""What an algorithm itself takes to deliver, and to find stable, once it could: the non-causal latency of Younes 2023.
 
 Section 8.3: the time between the receive of the last causal predecessor and the delivery of what waited for it, and
 between the receive that made it possible and the news that a message is stable. In virtual time both are 0, since a
