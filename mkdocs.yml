@@ -21,40 +21,55 @@ theme:
 
 nav:
   - Overview: index.md
-  - Use:
+  - Start:
       - Quickstart: quickstart.md
-      - The command: cli.md
+      - Concepts: concepts.md
+      - Choosing: choosing.md
+  - Build a service:
       - The library: library.md
-      - Members of a group: members.md
-      - Operations: operations.md
+      - Members: members.md
       - The journal: journal.md
-      - Python interface: api.md
+      - Operations: operations.md
+      - Overlays: overlays.md
+      - Multicast over a tree: locamu.md
+  - Replicate data:
       - Replicated data types: datatypes.md
-      - "Data types: reference": datatypes-api.md
       - A Redis at several sites: store.md
       - Running the store: store-operation.md
-      - Your own protocol: tutorial.md
-      - Layers of your own: layers.md
-      - From a protocol to a figure: paper.md
-  - Understand:
-      - Which stack to take: choosing.md
-      - Protocols and stacks: protocols.md
-      - Multicast over a tree: locamu.md
-      - Members that come and go: membership.md
-      - Runtime: runtime.md
-      - Simulation: simulation.md
-      - The explorer: explorer.md
-      - The trace: trace.md
+  - Check logs:
       - The audit: audit.md
-      - Watching: watch.md
+      - Audit rules: audit-rules.md
+      - The trace: trace.md
       - Files and storage: inputs.md
+      - Watching: watch.md
       - Traces of other systems: importers.md
       - Client histories: histories.md
+  - Study protocols:
+      - Your own protocol: tutorial.md
+      - Layers of your own protocol: layers.md
+      - Simulation: simulation.md
+      - The explorer: explorer.md
       - The laboratory: lab.md
-  - Behind it:
-      - Situations survived: scenarios.md
+      - From a protocol to a paper's figure: paper.md
+  - Look up:
+      - Commands: cli.md
+      - Options: options.md
+      - Python interface: api.md
+      - "Data types: reference": datatypes-api.md
+      - "Protocols and simulation: reference": simulation-api.md
+      - Stacks: protocols.md
+      - Limits: limits.md
+      - Probes: probes.md
+  - Results:
+      - Performance: performance.md
+      - Reproduction: reproduction.md
+      - Failure tests: scenarios.md
+  - Internals:
       - Design: design.md
-      - Errata of the documents: errata.md
+      - Links and backpressure: runtime.md
+      - Members that come and go: membership.md
+      - Errata: errata.md
+      - References: references.md
 
 markdown_extensions:
   - admonition
@@ -63,9 +78,6 @@ markdown_extensions:
       permalink: true
   - pymdownx.highlight
   - pymdownx.superfences
-  - pymdownx.snippets:
-      base_path: .
-      check_paths: true
 
 plugins:
   - search

@@ -22,10 +22,15 @@ def keep_current(name: str, source: str, script: str, text: str) -> int:
     _, last, after = rest.partition(end)
     if not (first and last):
         raise SystemExit(f"{path}: the marks around what scripts/{script} writes are missing")
-    current = f"{before}{begin}\n{text}\n{end}{after}"
+    return store(path, f"{before}{begin}\n{text}\n{end}{after}", script)
+
+
+def store(path: Path, text: str, script: str) -> int:
+    """Make `text` the content of a page; with `--check` only say whether it is. Returns the exit status."""
+    if path.read_text(encoding="utf-8") == text:
+        return 0
     if "--check" in sys.argv[1:]:
-        if page != current:
-            print(f"{path} is not current: run python scripts/{script}", file=sys.stderr)
-        return int(page != current)
-    path.write_text(current, encoding="utf-8")
+        print(f"{path} is not current: run python scripts/{script}", file=sys.stderr)
+        return 1
+    path.write_text(text, encoding="utf-8")
     return 0

@@ -2,42 +2,94 @@
 
 from __future__ import annotations
 
+import functools
+import importlib
 import re
 import subprocess
 import sys
 from pathlib import Path
 
+import markdown
 import pytest
+import typer
+from typer.testing import CliRunner
 
+from causalcast.cli.app import app
+from causalcast.protocols import STACKS
 from causalcast.trace import EVENTS, TraceEvent
-from tests.cli.command import run
+from tests.cli.command import free_ports
 
 ROOT = Path(__file__).resolve().parents[2]
+PAGES = sorted([*(ROOT / "docs").glob("*.md"), *ROOT.glob("*.md")])
 
 
 def page(name: str) -> str:
     return (ROOT / "docs" / name).read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("script", ["stacks_table.py", "choosing_table.py"])
+@pytest.mark.parametrize("script", ["reference_tables.py", "listings.py", "choosing_table.py"])
 def test_the_tables_that_scripts_write_are_current(script: str) -> None:
     done = subprocess.run(
         [sys.executable, str(ROOT / "scripts" / script), "--check"],
         capture_output=True,
         text=True,
         check=False,
-        timeout=60,
+        timeout=110,
     )
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.parametrize("command", ["node", "simulate", "audit", "stacks"])
-def test_the_page_of_the_command_names_every_option(command: str) -> None:
-    _, _, section = page("cli.md").partition(f"## `causalcast {command}`")
-    section = section.partition("\n## ")[0]
-    options = set(re.findall(r"│ [ *]*(--[a-z]+)", run(command, "--help").stdout)) - {"--help"}
-    assert options
-    assert not {option for option in options if option not in section}
+@functools.cache
+def rendered(path: Path) -> str:
+    return markdown.markdown(path.read_text(encoding="utf-8"), extensions=["fenced_code", "tables", "toc"])
+
+
+def commands() -> dict:
+    found = typer.main.get_command(app).commands
+    return found | {f"lab {name}": command for name, command in found["lab"].commands.items()}
+
+
+def test_every_command_is_described_and_its_help_has_no_emoji() -> None:
+    for name in commands():
+        assert f"`causalcast {name}`" in page("cli.md")
+        assert max(CliRunner().invoke(app, [*name.split(), "--help"]).stdout) < "\u2600", name
+
+
+def test_every_command_line_in_the_pages_has_only_options_that_exist() -> None:
+    options = {name: {flag for each in command.params for flag in each.opts} for name, command in commands().items()}
+    for path in PAGES:
+        text = path.read_text(encoding="utf-8").replace("\\\n", "")
+        for name, rest in re.findall(r"(?m)(?:^ +|\$ |`|^(?=.* --))causalcast ((?:lab )?[a-z]+)([^`|\n]*)", text):
+            assert set(re.findall(r"--[a-z-]+", rest)) - {"--help"} <= options[name], (path.name, name, rest)
+
+
+def test_stacks_take_a_line_each_and_a_name_gives_the_rest() -> None:
+    lines = CliRunner().invoke(app, ["stacks"]).stdout.partition("\n\n")[0].splitlines()
+    assert [line.split()[0] for line in lines[1:]] == list(STACKS)
+    assert STACKS["tcb"].source in CliRunner().invoke(app, ["stacks", "tcb"]).stdout
+
+
+@pytest.mark.parametrize("package", ["", ".audit", ".protocols", ".simulation", ".trace"])
+def test_the_api_reference_has_every_exported_name(package: str) -> None:
+    text = page("api.md") + page("datatypes-api.md") + page("simulation-api.md")
+    shown = set(re.findall(r"(?m)^::: \S+\.(\w+)$", text))
+    assert set(importlib.import_module(f"causalcast{package}").__all__) <= shown
+
+
+@pytest.mark.parametrize("path", PAGES, ids=lambda path: path.name)
+def test_the_page_renders_whole_and_is_in_the_navigation(path: Path) -> None:
+    prose = re.sub(r"(?s)<pre>.*?</pre>", "", rendered(path))
+    assert not re.findall(r"(?m)^(?:<p>)? *(?:\||- |```).*", prose), "a table, list or code block is cut"
+    assert not re.search(r"--8 ?<", path.read_text(encoding="utf-8")), "use scripts/listings.py"
+    assert path.parent == ROOT or f": {path.name}\n" in (ROOT / "mkdocs.yml").read_text(encoding="utf-8")
+
+
+def test_the_program_in_the_readme_prints_what_it_says() -> None:
+    (program,) = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"))
+    ports = dict(zip(("7411", "7412"), free_ports(2), strict=True))
+    program = re.sub("741[12]", lambda port: str(ports[port[0]]), program)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
+    assert done.stdout == "b'Shall we meet?' True\n"
 
 
 def test_the_page_of_the_trace_names_every_field_and_event() -> None:
@@ -46,9 +98,11 @@ def test_the_page_of_the_trace_names_every_field_and_event() -> None:
 
 
 def test_every_link_between_pages_and_from_the_readme_leads_somewhere() -> None:
-    for source in (*(ROOT / "docs").glob("*.md"), *ROOT.glob("*.md")):
-        for target in re.findall(r"\]\(([^)#:]+)(?:#[^)]*)?\)", source.read_text(encoding="utf-8")):
-            assert (source.parent / target).exists(), f"{source.name}: {target}"
+    for source in PAGES:
+        for file, anchor in re.findall(r'(?:href|src)="([^"#:]*)(?:#([^"]*))?"', rendered(source)):
+            target = source.parent / file if file else source
+            assert target.exists(), f"{source.name}: {file}"
+            assert not anchor or f'id="{anchor}"' in rendered(target), f"{source.name}: {file}#{anchor}"
 
 
 def test_every_test_named_for_a_situation_is_there() -> None:

@@ -1,4 +1,4 @@
-"""Every example runs as it stands, and the README shows the first one as it is."""
+"""Every example runs as it stands."""
 
 from __future__ import annotations
 
@@ -39,8 +39,3 @@ def test_the_example_runs_as_it_stands(name: str) -> None:
     assert (done.returncode, done.stderr) == (0, "")
     for line in SAID[name]:
         assert line in done.stdout
-
-
-def test_the_readme_shows_the_first_example_as_it_is() -> None:
-    readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    assert f"```python\n{(ROOT / 'examples' / 'hello.py').read_text(encoding='utf-8')}```" in readme

@@ -21,7 +21,7 @@ ROOT = Path(__file__).resolve().parents[2]
 def test_from_an_empty_folder_to_a_figure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     text = "".join((ROOT / "docs" / page).read_text(encoding="utf-8") for page in ("paper.md", "layers.md"))
-    for file in re.findall(r'--8<-- "([^":]+)"', text):
+    for file in re.findall(r"<!-- file: ([^ :]+) -->", text):
         shutil.copy(ROOT / file, tmp_path)
     for command, printed in re.findall(r"^\$ causalcast (.*)\n((?:[^$`].*\n)*)", text, re.MULTILINE):
         done = run(*shlex.split(command, comments=True), timeout=250)

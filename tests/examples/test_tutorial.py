@@ -53,9 +53,8 @@ def run(folder: Path, command: str) -> tuple[int, str]:
 
 
 def test_the_page_includes_all_of_the_code_and_nothing_else() -> None:
-    included = re.findall(r'```python\n--8<-- "(.*)"\n```', PAGE)
+    included = re.findall(r"<!-- file: (.*) -->", PAGE)
     assert sorted(included) == sorted(str(path.relative_to(ROOT)) for path in CODE.glob("*.py"))
-    assert PAGE.count("--8<--") == len(included)
 
 
 def test_the_page_shows_every_step() -> None:

@@ -6,17 +6,16 @@ from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 import typer
-from rich.table import Table
 
-from causalcast.cli.console import stdout_console
 from causalcast.protocols import PROPERTIES, STACKS
+from causalcast.protocols import stack as stack_named
 
 if TYPE_CHECKING:
     from causalcast.protocols import Stack
 
 
 class StackRow(msgspec.Struct, frozen=True):
-    """What the registry says of one stack, as plain values in the order of the table's columns."""
+    """What the registry says of one stack, as plain values."""
 
     name: str
     summary: str
@@ -37,6 +36,11 @@ class StackRow(msgspec.Struct, frozen=True):
     def promised(self) -> str:
         """The promises as the tables show them."""
         return " ".join(self.promises) + ("" if self.survives_crashes else " (P2 only without crashes)")
+
+    @property
+    def features(self) -> str:
+        """Which of journal and topics it has."""
+        return ", ".join(name for name, has in (("journal", self.recovers), ("topics", self.topics)) if has)
 
 
 def stack_rows() -> list[StackRow]:
@@ -63,31 +67,45 @@ def _row(stack: Stack) -> StackRow:
 
 def stacks(
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
+    name: Annotated[str | None, typer.Argument(metavar="[NAME]", help="One stack, with its costs and source.")] = None,
 ) -> None:
-    """List the protocol stacks: what each promises and costs.
+    """List the protocol stacks, or show what one promises and costs.
 
     A stack is named with `--stack` in the other commands. The properties P1 to P8 are explained below the table.
     """
-    rows = stack_rows()
+    rows = stack_rows() if name is None else [_row(stack_named(name))]
     if json:
         print(msgspec.json.encode({"stacks": rows, "properties": PROPERTIES}).decode())
-        return
-    table = Table(show_lines=True)
-    table.add_column("stack", no_wrap=True)
-    for heading in ("what it is", "promises", "members", "links", "topics", "per message", "per process"):
-        table.add_column(heading)
+    elif name is None:
+        _show_all(rows)
+    else:
+        _show_one(rows[0])
+
+
+def _show_all(rows: list[StackRow]) -> None:
+    lines = [("stack", "promises", "members", "has")]
     for row in rows:
-        table.add_row(
-            row.name,
-            row.summary,
-            row.promised,
-            row.members,
-            row.links,
-            "yes" if row.topics else "no",
-            row.message_cost,
-            row.process_cost,
-        )
-    console = stdout_console()
-    console.print(table)
+        promises = " ".join(each + "*" * (each == "P2" and not row.survives_crashes) for each in row.promises)
+        lines.append((row.name, promises, row.members, row.features))
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    for line in lines:
+        print("  ".join(map(str.ljust, line, widths)).rstrip())
+    print()
     for name, meaning in PROPERTIES.items():
-        console.print(f"{name}  {meaning}", highlight=False)
+        print(f"{name}  {meaning}")
+    print("*   only without crashes\n\nStart with tcb-dynamic. `causalcast stacks NAME` describes one stack.")
+
+
+def _show_one(row: StackRow) -> None:
+    print(f"{row.name}: {row.summary}\n")
+    facts = {
+        "promises": row.promised,
+        "members": row.members,
+        "links": row.links,
+        "has": row.features or "neither journal nor topics",
+        "per message": row.message_cost,
+        "per process": row.process_cost,
+        "source": row.source,
+    }
+    for heading, fact in facts.items():
+        print(f"{heading:13}{fact}")

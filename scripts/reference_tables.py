@@ -1,0 +1,147 @@
+"""Write the manual's tables that follow from code and kept results; `--check` only says whether they are current."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import json
+import sys
+from collections import Counter
+from itertools import pairwise
+from typing import TYPE_CHECKING, Any
+
+import typer
+
+from causalcast.cli.app import app
+from causalcast.cli.lab import RESULTS
+from causalcast.cli.stacks import stack_rows
+from causalcast.lab import summary
+from causalcast.lab.compare import OUTCOMES, compare
+from causalcast.lab.experiment import current_names, load
+from causalcast.lab.metrics import PROBES
+from causalcast.lab.works import WORKS
+from causalcast.protocols import PROPERTIES
+from causalcast.runtime import limits
+from marked import DOCS, keep_current
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+    from pathlib import Path
+
+BENCH_FILES = DOCS.parent / "benchmarks" / "results"
+DEPLOYABLE = (
+    "tcb-dynamic", "tcb", "cbcast", "vcube-tree-tcb", "tcb-plumtree", "vcube-tree", "causal-aggregation", "vcube-ps",
+    "pc", "prc", "cptcast", "locamu",
+)  # fmt: skip
+
+
+def table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
+    """A Markdown table."""
+    lines = (headings, ["---"] * len(headings), *rows)
+    cells = ((" ".join(str(cell).split()).replace("|", "\\|") for cell in line) for line in lines)
+    return "".join(f"| {' | '.join(line)} |\n" for line in cells)
+
+
+def stacks(*, deployable: bool) -> str:
+    """The stacks for services, or all others."""
+    rows = {row.name: row for row in stack_rows()}
+    names = DEPLOYABLE if deployable else [name for name in rows if name not in DEPLOYABLE]
+    return table(
+        ("Stack", "What it is", "Promises", "Members", "Has"),
+        (
+            (f"`{row.name}`", row.summary, row.promised, row.members, row.features)
+            for row in (rows[name] for name in names)
+        ),
+    )
+
+
+def works() -> str:
+    """The bibliography."""
+    rows = []
+    for work in WORKS:
+        parts = (*work.authors, f"*{work.title}*", work.venue, str(work.year), work.identifier)
+        rows.append((work.cited_as, work.systems, ", ".join(filter(None, parts)), f"`{work.key}`, `{work.number}`"))
+    return table(("Cited as", "Systems", "Work", "Key, number"), rows)
+
+
+def options(group: Any, prefix: str) -> Iterator[str]:
+    """A section for each command of a group."""
+    for name, command in group.commands.items():
+        if hasattr(command, "commands"):
+            yield from options(command, f"{prefix} {name}")
+            continue
+        rows = []
+        for each in command.params:
+            usage = (
+                f"{each.opts[0]} {each.metavar or ''}" if each.opts[0][0] == "-" else each.metavar or each.name.upper()
+            )
+            choices = ", ".join(f"`{choice}`" for choice in each.type_descriptor.choices or ())
+            meaning = f"{each.help or ''} One of {choices}." if choices else each.help or ""
+            unset = each.default is False or each.default in (None, "")
+            default = "required" if each.required else "" if unset else f"`{each.default}`"
+            rows.append((f"`{usage.strip()}`".replace("|", "` or `"), default, meaning))
+        yield f"## `{prefix} {name}`\n\n" + table(("Argument", "Default", "Meaning"), rows)
+
+
+def bounds() -> str:
+    """Each constant of the runtime's limits with its docstring."""
+    rows = []
+    for pair in pairwise(ast.parse(inspect.getsource(limits)).body):
+        match pair:
+            case ast.AnnAssign(target=ast.Name(name)), ast.Expr(ast.Constant(meaning)):
+                value = getattr(limits, name)
+                rows.append((f"`{name}`", f"{value:,}" if value % 2**20 else f"{value // 2**20:,} MiB", meaning))
+    return table(("Name", "Value", "Meaning"), rows)
+
+
+def probes() -> str:
+    """Each probe with its options and metrics."""
+    rows = []
+    for name, probe in PROBES.items():
+        taken = ", ".join(inspect.signature(probe).parameters)
+        for place, metric in enumerate(probe.metrics):
+            rows.append(("" if place else f"`{name}({taken})`", f"`{metric.name}`", metric.what))
+    return table(("Probe and options", "Metric", "Meaning"), rows)
+
+
+def comparison() -> str:
+    """The outcomes of the bundled results, by work."""
+    experiments = {name: load(name) for name in current_names()}
+    summaries = {name: found for name in experiments if (found := summary.read(RESULTS[-1], name))}
+    compared = compare(experiments, summaries, everything=True)
+    counts = Counter((row.document, row.outcome) for row in compared.rows)
+    rows = [(work.systems, *(counts[work.number, outcome] for outcome in OUTCOMES)) for work in WORKS]
+    return table(("Systems", *map(str.capitalize, OUTCOMES)), [*rows, ("All", *compared.outcomes.values())])
+
+
+def benchmark(file: Path) -> str:
+    """A file that a benchmark wrote, as a table with its machine."""
+    kept = json.loads(file.read_text(encoding="utf-8"))
+    columns = list(dict.fromkeys(column for case in kept["cases"] for column in case))
+    rows = ([_figure(case.get(column, "")) for column in columns] for case in kept["cases"])
+    machine = "{cpus} cores, {processor}, Python {python}.".format(**kept["machine"])
+    return f"{table([column.replace('_', ' ') for column in columns], rows)}\n{machine}\n"
+
+
+def _figure(value: float | str) -> str:
+    if isinstance(value, str):
+        return value
+    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
+
+
+def sections() -> Iterator[tuple[str, str, str]]:
+    """The page, the source named in the mark, and the text of each generated part."""
+    yield "concepts.md", "the properties", table(("Property", "Meaning"), PROPERTIES.items())
+    yield "protocols.md", "the stacks to deploy", stacks(deployable=True)
+    yield "protocols.md", "the other stacks", stacks(deployable=False)
+    yield "references.md", "the works", works()
+    yield "options.md", "the commands", "\n".join(options(typer.main.get_command(app), "causalcast"))
+    yield "limits.md", "the limits", bounds()
+    yield "probes.md", "the probes", probes()
+    yield "reproduction.md", "the comparison", comparison()
+    for file in sorted(BENCH_FILES.glob("*.json")):
+        yield "performance.md", file.name, benchmark(file)
+
+
+if __name__ == "__main__":
+    sys.exit(max(keep_current(page, source, "reference_tables.py", text) for page, source, text in sections()))
