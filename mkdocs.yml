@@ -67,7 +67,7 @@ nav:
   - Internals:
       - Design: design.md
       - Links and backpressure: runtime.md
-      - Members that come and go: membership.md
+      - Members that come and go: tcb-dynamic.md
       - Errata: errata.md
       - References: references.md
 

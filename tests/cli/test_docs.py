@@ -69,7 +69,7 @@ def test_stacks_take_a_line_each_and_a_name_gives_the_rest() -> None:
     assert STACKS["tcb"].source in CliRunner().invoke(app, ["stacks", "tcb"]).stdout
 
 
-@pytest.mark.parametrize("package", ["", ".audit", ".protocols", ".simulation", ".trace"])
+@pytest.mark.parametrize("package", ["", ".audit", ".datatypes", ".protocols", ".simulation", ".trace"])
 def test_the_api_reference_has_every_exported_name(package: str) -> None:
     text = page("api.md") + page("datatypes-api.md") + page("simulation-api.md")
     shown = set(re.findall(r"(?m)^::: \S+\.(\w+)$", text))

@@ -1,4 +1,4 @@
-"""What an ordering says of its cost, against small cases counted by hand (004, sections 8.3.1 and 8.4)."""
+"""What an ordering says of its cost, against small cases counted by hand (Younes 2023, sections 8.3.1 and 8.4)."""
 
 from __future__ import annotations
 

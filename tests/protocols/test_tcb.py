@@ -127,7 +127,10 @@ def test_the_same_payload_twice_is_two_messages() -> None:
 
 
 def test_a_message_behind_in_the_queue_is_not_in_the_tag() -> None:
-    """004 section 3.6, independent processes: what waits in the delivery queue is concurrent with a broadcast."""
+    """What waits in the delivery queue is concurrent with a broadcast.
+
+    Source: Younes 2023, section 3.6, independent processes.
+    """
     w = world()
     ann = w.broadcast("ann")
     w.do(Receive("ann", "bob"))
@@ -139,7 +142,7 @@ def test_a_message_behind_in_the_queue_is_not_in_the_tag() -> None:
 
 
 def test_a_broadcast_while_more_is_ready_follows_only_what_was_taken() -> None:
-    """004 section 3.6, callbacks: several messages are ready at once, the application answers the first."""
+    """Younes 2023, section 3.6, callbacks: several messages are ready at once, the application answers the first."""
     w = world()
     first = w.broadcast("ann")
     w.broadcast("cat")
@@ -154,7 +157,10 @@ def test_a_broadcast_while_more_is_ready_follows_only_what_was_taken() -> None:
 
 
 def test_concurrent_messages_are_not_held_back_for_each_other() -> None:
-    """004 section 3.6 and 3.7.1, over-ordering: where two broadcasts cross, neither waits for the other elsewhere."""
+    """Where two broadcasts cross, neither waits for the other elsewhere.
+
+    Source: Younes 2023, section 3.6 and 3.7.1, over-ordering.
+    """
     w = world()
     w.broadcast("ann")
     w.do(Receive("ann", "bob"))

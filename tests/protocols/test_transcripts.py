@@ -1,4 +1,4 @@
-"""Replays the transcripts beside this file: each shows one figure or example of the documents, step by step.
+"""Replays the transcripts beside this file: each shows one figure or example of the cited works, step by step.
 
 A transcript holds commands behind `> ` and, below each, what it prints. `REWRITE_TRANSCRIPTS=1 pytest ...` writes
 what is printed now; read the difference before you keep it.

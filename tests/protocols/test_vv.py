@@ -45,7 +45,7 @@ def test_twins_do_the_same_under_the_same_schedule(twin: str) -> None:
 
 @pytest.mark.parametrize(("name", "held"), [("vv", False), ("vv-classical", True)])
 def test_only_the_middlewares_vectors_hold_back_what_is_concurrent(name: str, held: bool) -> None:
-    """004 section 3.5.1: what lay untaken at bob is waited for at cat, though the tags say concurrent."""
+    """Younes 2023, section 3.5.1: what lay untaken at bob is waited for at cat, though the tags say concurrent."""
     w = World(stack(name), NAMES)
     ann = w.broadcast("ann")
     w.do(Receive("ann", "bob"))
@@ -58,7 +58,7 @@ def test_only_the_middlewares_vectors_hold_back_what_is_concurrent(name: str, he
 
 
 def test_a_message_that_overtakes_another_is_not_taken_for_it() -> None:
-    """004 algorithm 7, line 24: receptions are counted there, and ann:1 would be dropped."""
+    """Younes 2023, algorithm 7, line 24: receptions are counted there, and ann:1 would be dropped."""
     w = World(stack("vv"), NAMES)
     w.broadcast("ann")
     w.broadcast("ann")
@@ -69,7 +69,7 @@ def test_a_message_that_overtakes_another_is_not_taken_for_it() -> None:
 
 @pytest.mark.parametrize("name", STABLE)
 def test_members_that_only_read_keep_nothing_from_becoming_stable(name: str) -> None:
-    """P6: ann alone broadcasts; at cat, the smallest count is often its own row (004 algorithm 7, line 38)."""
+    """P6: ann alone broadcasts; at cat, the smallest count is often its own row (Younes 2023, algorithm 7, line 38)."""
     w = World(stack(name), NAMES)
     for _ in range(5):
         w.broadcast("ann")
@@ -81,7 +81,10 @@ def test_members_that_only_read_keep_nothing_from_becoming_stable(name: str) -> 
 
 
 def test_a_message_that_waits_untaken_is_not_stable_for_what_its_reader_has_delivered() -> None:
-    """004 section 8.4.1 with stability: bob's middleware has ann:1, its application does not, and may yet broadcast."""
+    """Bob's middleware has ann:1, its application does not, and may yet broadcast.
+
+    Source: Younes 2023, section 8.4.1 with stability.
+    """
     w = World(stack("vv-classical-stable"), ("ann", "bob"))
     w.broadcast("ann")
     w.do(Receive("ann", "bob"))

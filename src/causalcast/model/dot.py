@@ -1,4 +1,4 @@
-"""Dots: the identity of a message, its broadcaster and its number there (document 004, section 4.4.3)."""
+"""Dots: the identity of a message, its broadcaster and its number there (Younes 2023, section 4.4.3)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tags: what happened before a message, comparable in constant time (Younes 2023 (004), sections 3.3 and 3.7).
+"""Tags: what happened before a message, comparable in constant time (Younes 2023, sections 3.3 and 3.7).
 
 A message travels with its dot and its *context*, the dots of its immediate predecessors. The whole past follows
 from them, and the receiver, which has delivered that past, writes it down once as a version vector. Comparing

@@ -1,4 +1,4 @@
-"""Version vectors over a roster (document 004, section 2.4.1.6)."""
+"""Version vectors over a roster (Younes 2023, section 2.4.1.6)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The stack of document 004, chapter 6: `tcb` whose members come and go."""
+"""The stack of Younes 2023, chapter 6: `tcb` whose members come and go."""
 
 from __future__ import annotations
 
@@ -25,6 +25,6 @@ DYNAMIC_STACKS: Final = (
         recovers=True,
         topics=True,
         one_order=True,
-        source="004, algorithms 12 and 13; evictions are ours",
+        source="Younes 2023, algorithms 12 and 13; evictions are ours",
     ),
 )

@@ -1,4 +1,4 @@
-"""The stacks of document 002, for the registry."""
+"""The stacks of de Araujo 2019, for the registry."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ _causal = partial(
     fifo_links=False,
     message_cost="2 numbers per entry changed; at most n-1 packets",
     process_cost="O(n) counts, the messages that wait or are held",
-    source="002, algorithm 2",
+    source="de Araujo 2019, algorithm 2",
     survives_crashes=False,
 )
 
@@ -86,7 +86,7 @@ _aggregating = partial(
     wire_types=(CausalMessage, *RepairedAggregatingTree.wire_types),
     suspects=True,
     process_cost="O(n) counts, the messages that wait or are held, the last 1,024 of each member",
-    source="002, algorithm 2 and section 6.2.2.1",
+    source="de Araujo 2019, algorithm 2 and section 6.2.2.1",
     survives_crashes=True,
 )
 
@@ -105,7 +105,7 @@ _single_rooted = partial(
     wire_types=SRPT.wire_types,
     message_cost="1 number; 1 copy per subscriber and relay, log2(n) of them by the root",
     process_cost="the subscribers as a set, 2 counts per link used",
-    source="002, sections 5.3 and 5.6.7",
+    source="de Araujo 2019, sections 5.3 and 5.6.7",
     survives_crashes=False,
     suspects=True,
 )
@@ -118,7 +118,7 @@ _repaired = partial(
     fifo_links=False,
     message_cost="the ordering's; n-1 copies, n-1 acks; log2(n) tests a round while any are on their way",
     process_cost="the ordering's; O(n) counts, the messages not known to be everywhere",
-    source="002, section 6.2.2.1",
+    source="de Araujo 2019, section 6.2.2.1",
 )
 
 HYPERCUBE_STACKS: Final = (
@@ -163,7 +163,7 @@ HYPERCUBE_STACKS: Final = (
         message_cost="2 numbers per direct dependency; 1 copy and 1 ack per subscriber",
         process_cost="O(n) words per topic, the publications that wait, the last 1,024",
         suspects=True,
-        source="002, algorithms 3 and 4",
+        source="de Araujo 2019, algorithms 3 and 4",
     ),
     _single_rooted(
         name="srpt-s",

@@ -1,7 +1,7 @@
 """The layers of a stack, and what passes between them: `application | ordering | dissemination | membership`.
 
 Downwards an ordering broadcasts through its dissemination, which sends to the neighbours its membership names. Upwards
-a membership says which neighbours came and went, a dissemination which messages arrived (document 000, figure 2.3).
+a membership says which neighbours came and went, a dissemination which messages arrived (Dias 2020, figure 2.3).
 The bases here are layers that want nothing; a protocol overrides what concerns it.
 """
 
@@ -92,10 +92,10 @@ class Dissemination(Layer):
         """Bring `message` to every other member."""
 
     def neighbour_up(self, peer: ProcessId) -> None:
-        """The membership has a new neighbour (000, NEIGHBOUR_UP)."""
+        """The membership has a new neighbour (Dias 2020, NEIGHBOUR_UP)."""
 
     def neighbour_down(self, peer: ProcessId) -> None:
-        """A neighbour is gone (000, NEIGHBOUR_DOWN)."""
+        """A neighbour is gone (Dias 2020, NEIGHBOUR_DOWN)."""
 
 
 class BaseProcess:

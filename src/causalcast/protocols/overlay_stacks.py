@@ -33,7 +33,7 @@ OVERLAY_STACKS: Final = (
         session_links=True,
         message_cost="1 dot; on every link",
         process_cost="2 views, a window of numbers per origin heard of lately",
-        source="001, algorithm 1; 000, section 4.2.1",
+        source="Nédelec 2018, algorithm 1; Dias 2020, section 4.2.1",
     ),
     Stack(
         name="plumtree",
@@ -48,7 +48,7 @@ OVERLAY_STACKS: Final = (
         session_links=True,
         message_cost="1 dot; payload once a process, 1 dot on every other link",
         process_cost="2 views, a window of numbers per origin heard of lately, messages of the last minutes",
-        source="000, sections 2.3 and 3.4.2",
+        source="Dias 2020, sections 2.3 and 3.4.2",
     ),
     Stack(
         name="tcb-plumtree",
@@ -62,7 +62,7 @@ OVERLAY_STACKS: Final = (
         fifo_links=False,
         message_cost="1 dot + 1 per immediate predecessor; n-1 sends in all, 1 dot on every other link",
         process_cost="1 node per unstable message, O(n) vector, the latest 4,096 messages",
-        source="004, algorithms 8 to 11; 000, section 3.4.2",
+        source="Younes 2023, algorithms 8 to 11; Dias 2020, section 3.4.2",
     ),
     Stack(
         name="pc",
@@ -77,7 +77,7 @@ OVERLAY_STACKS: Final = (
         session_links=True,
         message_cost="1 dot; on every safe link",
         process_cost="about ln(n) arcs, a count per origin heard of lately, messages of the last minutes, buffers",
-        source="001, algorithms 2 and 3, section 4",
+        source="Nédelec 2018, algorithms 2 and 3, section 4",
     ),
     Stack(
         name="prc",
@@ -92,7 +92,7 @@ OVERLAY_STACKS: Final = (
         session_links=True,
         message_cost="1 dot; on every safe link, both ways",
         process_cost="2 views, messages still expected (none at rest), messages of the last minutes",
-        source="000, algorithms 1 to 10",
+        source="Dias 2020, algorithms 1 to 10",
     ),
     Stack(
         name="cptcast",
@@ -107,7 +107,7 @@ OVERLAY_STACKS: Final = (
         session_links=True,
         message_cost="1 dot; payload once a process, 1 dot on every other safe link",
         process_cost="2 views, messages still expected or held up (none at rest), messages of the last minutes",
-        source="000, algorithms 2 to 15",
+        source="Dias 2020, algorithms 2 to 15",
     ),
     Stack(
         name="cptcast-cyclon",
@@ -122,6 +122,6 @@ OVERLAY_STACKS: Final = (
         session_links=True,
         message_cost="1 dot; payload once a process, 1 dot on every other safe link",
         process_cost="a view, messages still expected or held up (none at rest), messages of the last minutes",
-        source="000, algorithms 2 to 15, section 5.2",
+        source="Dias 2020, algorithms 2 to 15, section 5.2",
     ),
 )

@@ -10,7 +10,7 @@ Three rules make that work:
 * The host calls a process from one place at a time, never from inside one of the port's methods.
 * `deliver` and `stable` put an event in the application's queue. When the application *receives* an event the host
   calls `take` first, and only then hands the event over: the tag of the next broadcast reflects what the
-  application has taken, not what lies in its queue (document 004, section 3.7.1).
+  application has taken, not what lies in its queue (Younes 2023, section 3.7.1).
 * Timers are data: a value set again replaces its earlier setting, and comes back through `timer` when it is due. A
   timer is a string, or a tuple that begins with one; that string says to which layer it belongs.
 

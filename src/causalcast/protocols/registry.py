@@ -41,7 +41,7 @@ _STACKS: Final = (
         fifo_links=False,
         message_cost="1 dot + 1 per immediate predecessor; n-1 sends",
         process_cost="1 node per unstable message, O(n) vector",
-        source="004, algorithms 8 to 11",
+        source="Younes 2023, algorithms 8 to 11",
     ),
     Stack(
         name="cbcast",
@@ -58,7 +58,7 @@ _STACKS: Final = (
         fifo_links=False,
         message_cost="n counts; n-1 sends",
         process_cost="O(n) vector, the messages that wait",
-        source="004, algorithm 1",
+        source="Younes 2023, algorithm 1",
     ),
     Stack(
         name="unordered",

@@ -1,4 +1,4 @@
-"""The stacks that document 004 measures `tcb` against, and `tcb` without stability (chapter 8)."""
+"""The stacks that Younes 2023 measures `tcb` against, and `tcb` without stability (chapter 8)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ TWIN_STACKS: Final = (
         promises=_DELIVERY,
         message_cost="1 dot + 1 per immediate predecessor; n-1 sends",
         process_cost="1 node per message that waits, 1 vector per message that not all were heard to have",
-        source="004, algorithms 4 and 5",
+        source="Younes 2023, algorithms 4 and 5",
     ),
     _static(
         name="vv",
@@ -34,7 +34,7 @@ TWIN_STACKS: Final = (
         promises=_DELIVERY,
         message_cost="n counts; n-1 sends",
         process_cost="O(n) vectors, the messages that wait",
-        source="004, algorithms 2 and 3",
+        source="Younes 2023, algorithms 2 and 3",
     ),
     _static(
         name="vv-stable",
@@ -44,7 +44,7 @@ TWIN_STACKS: Final = (
         promises=_STABILITY,
         message_cost="n counts; n-1 sends",
         process_cost="O(n^2) matrix, 1 vector per unstable message",
-        source="004, algorithms 6 and 7",
+        source="Younes 2023, algorithms 6 and 7",
     ),
     _static(
         name="vv-classical",
@@ -54,7 +54,7 @@ TWIN_STACKS: Final = (
         promises=_DELIVERY,
         message_cost="2n counts; n-1 sends",
         process_cost="O(n) vectors, the messages that wait",
-        source="004, sections 3.5.1 and 8.4.1",
+        source="Younes 2023, sections 3.5.1 and 8.4.1",
     ),
     _static(
         name="vv-classical-stable",
@@ -64,6 +64,6 @@ TWIN_STACKS: Final = (
         promises=_STABILITY,
         message_cost="2n counts; n-1 sends",
         process_cost="O(n^2) matrix, 1 vector per unstable message",
-        source="004, sections 3.5.1 and 8.4.1, algorithm 7",
+        source="Younes 2023, sections 3.5.1 and 8.4.1, algorithm 7",
     ),
 )

@@ -1,4 +1,4 @@
-"""Mistakes of the listings for vectors (004, algorithms 3 and 7), and some that could be made, in the twins of tcb."""
+"""Mistakes of the listings for vectors (Younes 2023, algorithms 3 and 7), and likely ones, in the twins of tcb."""
 
 from __future__ import annotations
 

@@ -130,7 +130,7 @@ def test_a_pong_of_an_abandoned_ping_opens_nothing() -> None:
 
 
 def test_naive_flooding_on_a_growing_overlay_breaks_causal_order() -> None:
-    """001, figure 3."""
+    """Nédelec 2018, figure 3."""
     found = explore(case("flood", LINE, (2, 0, 0), ADD, properties=frozenset({"P3"}), sizes=None)).found
     assert found is not None
     assert (found.violation.property, str(found.violation.message), str(found.violation.cause)) == ("P3", "a:2", "a:1")

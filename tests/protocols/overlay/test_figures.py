@@ -1,4 +1,4 @@
-"""The figures of documents 000 and 001 as runs whose steps the test decides, with the violations they show."""
+"""The figures of Dias 2020 and Nédelec 2018 as runs whose steps the test decides, with the violations they show."""
 
 from __future__ import annotations
 
@@ -48,14 +48,14 @@ def kinds(world: World, sender: str, receiver: str) -> list[str]:
 
 
 @pytest.mark.parametrize("name", ["flood", "pc", "prc", "cptcast"])
-def test_001_figures_1_and_2_forwarding_over_fifo_links_is_causal_while_no_link_is_added(name: str) -> None:
+def test_nedelec2018pc_figures_1_and_2_forwarding_over_fifo_links_is_causal_while_no_link_is_added(name: str) -> None:
     case = Case(
         drawn(name, TRIANGLE), ("A", "B", "C"), (1, 1, 0), prompt=Promptness.ALL, properties=frozenset({"P1", "P3"})
     )
     assert explore(case).exhausted
 
 
-def test_001_figure_3_a_shortcut_brings_the_effect_before_its_cause() -> None:
+def test_nedelec2018pc_figure_3_a_shortcut_brings_the_effect_before_its_cause() -> None:
     world = World(drawn("flood", LINE), ("A", "B", "D"))
     world.broadcast("A")
     world.do(Suspect("A", "D"))
@@ -67,7 +67,7 @@ def test_001_figure_3_a_shortcut_brings_the_effect_before_its_cause() -> None:
     assert delivered(world, "D") == ["A:2", "A:1"]
 
 
-def test_001_figure_4_the_new_link_waits_for_the_ping_behind_what_is_under_way() -> None:
+def test_nedelec2018pc_figure_4_the_new_link_waits_for_the_ping_behind_what_is_under_way() -> None:
     world = World(drawn("pc", LINE, OVER_B), ("A", "B", "D"))
     world.broadcast("A")
     world.do(Suspect("A", "D"))
@@ -86,7 +86,7 @@ def test_001_figure_4_the_new_link_waits_for_the_ping_behind_what_is_under_way()
     assert delivered(world, "D") == ["A:1", "A:2", "A:3"]
 
 
-def test_001_figures_5_and_6_a_full_buffer_begins_anew_and_the_late_pong_opens_nothing(
+def test_nedelec2018pc_figures_5_and_6_a_full_buffer_begins_anew_and_the_late_pong_opens_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(safelinks, "BUFFER", 2)
@@ -104,7 +104,7 @@ def test_001_figures_5_and_6_a_full_buffer_begins_anew_and_the_late_pong_opens_n
     assert links.dissemination.tables()["opening"] == 0
 
 
-def test_000_figure_3_2_a_new_link_whose_receiver_expects_nothing_brings_a_message_twice() -> None:
+def test_dias2020_figure_3_2_a_new_link_whose_receiver_expects_nothing_brings_a_message_twice() -> None:
     case = Case(
         drawn("prc", LINE, OVER_B, dissemination=variants.ANewLinkExpectsNothing),
         ("A", "B", "D"),
@@ -117,7 +117,7 @@ def test_000_figure_3_2_a_new_link_whose_receiver_expects_nothing_brings_a_messa
     assert found.violation.property == "P1"
 
 
-def test_000_figure_3_3_alpha_beta_pi_rho_and_the_buffer() -> None:
+def test_dias2020_figure_3_3_alpha_beta_pi_rho_and_the_buffer() -> None:
     world = World(drawn("prc", LINE, {("A", "D"): ("A", "B", "D")}), ("A", "B", "D"))
     world.broadcast("A")
     world.do(Suspect("A", "D"))
@@ -144,7 +144,7 @@ def test_000_figure_3_3_alpha_beta_pi_rho_and_the_buffer() -> None:
         assert process.dissemination.tables()["expected"] == 0  # type: ignore[attr-defined]
 
 
-def test_000_figure_3_4_what_follows_an_announcement_waits_for_it() -> None:
+def test_dias2020_figure_3_4_what_follows_an_announcement_waits_for_it() -> None:
     world = World(drawn("cptcast", (("N1", "N2"),), lazy=(("N1", "N2"),)), ("N1", "N2"))
     for _ in range(2):
         world.broadcast("N1")
@@ -158,7 +158,7 @@ def test_000_figure_3_4_what_follows_an_announcement_waits_for_it() -> None:
     assert delivered(world, "N2") == ["N1:1", "N1:2", "N1:3"]
 
 
-def test_000_figure_3_4_without_waiting_a_message_overtakes_the_one_before() -> None:
+def test_dias2020_figure_3_4_without_waiting_a_message_overtakes_the_one_before() -> None:
     case = Case(
         drawn("cptcast", (("N1", "N2"),), lazy=(("N1", "N2"),), dissemination=variants.NothingWaits),
         ("N1", "N2"),

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class NothingIsMarked(PRC):
-    """000, algorithms 11 and 14: a first reception does not make the message expected from the other links."""
+    """Dias 2020, algorithms 11 and 14: a first reception does not make the message expected from the other links."""
 
     def _expect(self, name: MessageId, sender: ProcessId | None) -> None:
         for incoming in self._incoming.values():
@@ -28,7 +28,10 @@ class NothingIsMarked(PRC):
 
 
 class ANewLinkExpectsNothing(PRC):
-    """000, algorithm 1 on a dynamic overlay (figure 3.2): what came while the link was made is not expected from it."""
+    """What came while the link was made is not expected from it.
+
+    Source: Dias 2020, algorithm 1 on a dynamic overlay (figure 3.2).
+    """
 
     def _begins(self, sender: ProcessId, number: int, burst: int) -> None:
         incoming = self._incoming.get(sender)
@@ -38,7 +41,7 @@ class ANewLinkExpectsNothing(PRC):
 
 
 class BufferBetaIsForgotten(PRC):
-    """000, algorithm 14 line 3: the loop over the keys of sBuffers puts the message into none of them."""
+    """Dias 2020, algorithm 14 line 3: the loop over the keys of sBuffers puts the message into none of them."""
 
     def _remember(self, message: PathMessage) -> None:
         for opening in self._opening.values():
@@ -50,7 +53,7 @@ class BufferBetaIsForgotten(PRC):
 
 
 class BufferAlphaIsIgnored(PRC):
-    """000, algorithm 10: what came between ALPHA and PI counts as new when B_beta brings it."""
+    """Dias 2020, algorithm 10: what came between ALPHA and PI counts as new when B_beta brings it."""
 
     def _begins(self, sender: ProcessId, number: int, burst: int) -> None:
         incoming = self._incoming.get(sender)
@@ -60,7 +63,7 @@ class BufferAlphaIsIgnored(PRC):
 
 
 class ABrokenWayIsNotMended(PRC):
-    """000, algorithm 5: without REDISCOVERY, a way that breaks leaves its link unsafe for ever."""
+    """Dias 2020, algorithm 5: without REDISCOVERY, a way that breaks leaves its link unsafe for ever."""
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         if not isinstance(message, Broken):
@@ -68,7 +71,10 @@ class ABrokenWayIsNotMended(PRC):
 
 
 class AllButTheAnnouncersAreTold(CPTCast):
-    """000, algorithm 12: a second announcer of a missing message is not queued; the branch for known messages runs."""
+    """A second announcer of a missing message is not queued; the branch for known messages runs.
+
+    Source: Dias 2020, algorithm 12.
+    """
 
     def _announced(self, sender: ProcessId, name: MessageId) -> None:
         if name not in self._expected and name in self._missing:
@@ -79,7 +85,7 @@ class AllButTheAnnouncersAreTold(CPTCast):
 
 
 class TheTimerFindsTheQueueEmpty(CPTCast):
-    """000, algorithm 12: poll() of an empty queue."""
+    """Dias 2020, algorithm 12: poll() of an empty queue."""
 
     def _ask_for(self, name: MessageId) -> None:
         if name in self._missing and not self._missing[name]:
@@ -88,7 +94,7 @@ class TheTimerFindsTheQueueEmpty(CPTCast):
 
 
 class TheHeadIsRemoved(CPTCast):
-    """000, algorithm 13 lines 23 to 25: the head of `waiting` goes, not the entry with that identifier."""
+    """Dias 2020, algorithm 13 lines 23 to 25: the head of `waiting` goes, not the entry with that identifier."""
 
     def _has(self, sender: ProcessId, name: MessageId) -> None:
         queue = self._waiting.get(sender)
@@ -105,7 +111,7 @@ class TheHeadIsRemoved(CPTCast):
 
 
 class NothingWaits(CPTCast):
-    """000, figure 3.4: without `waiting`, messages overtake one that was only announced."""
+    """Dias 2020, figure 3.4: without `waiting`, messages overtake one that was only announced."""
 
     def _hold(self, peer: ProcessId, queue: deque[WireMessage]) -> None:
         announced: dict[MessageId, PathMessage] = self.__dict__.setdefault("announced", {})
@@ -120,7 +126,7 @@ class NothingWaits(CPTCast):
 
 
 class AGraftIsAnsweredTwice(CPTCast):
-    """000, algorithm 13: a GRAFT sends all that waits, whatever it asks for, and what it asks for again."""
+    """Dias 2020, algorithm 13: a GRAFT sends all that waits, whatever it asks for, and what it asks for again."""
 
     def _wanted(self, sender: ProcessId, name: MessageId) -> None:
         queue = self._waiting.get(sender)
@@ -131,7 +137,7 @@ class AGraftIsAnsweredTwice(CPTCast):
 
 
 class AnyPongOpens(PC):
-    """001, algorithm 2: a pong of an abandoned ping opens the link (figure 6 says it must not)."""
+    """Nédelec 2018, algorithm 2: a pong of an abandoned ping opens the link (figure 6 says it must not)."""
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         opening = self._opening.get(sender)
@@ -142,7 +148,7 @@ class AnyPongOpens(PC):
 
 
 class NothingIsBuffered(PC):
-    """001, algorithm 2 without line 25: what was delivered during the ping never comes."""
+    """Nédelec 2018, algorithm 2 without line 25: what was delivered during the ping never comes."""
 
     def _remember(self, message: PathMessage) -> None:
         super()._remember(message)
@@ -152,21 +158,21 @@ class NothingIsBuffered(PC):
 
 
 class NoPing(PC):
-    """001, figure 3: a new link is used at once."""
+    """Nédelec 2018, figure 3: a new link is used at once."""
 
     def _attempt(self, peer: ProcessId) -> None:
         self._opened(peer)
 
 
 class AJoinerKnowsNothing(PC):
-    """001, algorithm 1: `received` is empty at first, and an old message is new to who has just joined."""
+    """Nédelec 2018, algorithm 1: `received` is empty at first, and an old message is new to who has just joined."""
 
     def _enter(self, sender: ProcessId, counts: tuple[tuple[str, int], ...]) -> None:
         super()._enter(sender, ())
 
 
 class AClosedLinkLeavesItsBuffer(PC):
-    """001, algorithm 3: close() forgets the retries, not the buffer."""
+    """Nédelec 2018, algorithm 3: close() forgets the retries, not the buffer."""
 
     def neighbour_down(self, peer: ProcessId) -> None:
         self._safe.pop(peer, None)

@@ -1,4 +1,4 @@
-"""Causal aggregation: the examples of document 002, sections 4.3 and 4.4.3, packets, variants, and random schedules."""
+"""Causal aggregation: the examples of de Araujo 2019, sections 4.3 and 4.4.3, packets, variants, random schedules."""
 
 from __future__ import annotations
 

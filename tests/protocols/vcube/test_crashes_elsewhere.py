@@ -1,4 +1,4 @@
-"""What a crash costs on the stacks of document 002 with a single root: P2, and never P1 or P3."""
+"""What a crash costs on the stacks of de Araujo 2019 with a single root: P2, and never P1 or P3."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Golden values of document 002, section 2.4, and the arithmetic against the definitions for any number of members."""
+"""Golden values of de Araujo 2019, section 2.4, and the arithmetic against the definitions for any size."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mistakes of the listings of document 002, put back: the explorer, random schedules or the count of copies finds each.
+"""Printed mistakes of de Araujo 2019, put back: the explorer, random schedules or the count of copies finds each.
 
 Others are beside what they break: `test_vcube_ps` has CHECKCB (algorithm 4, lines 95 to 98), SENDACKS, lines 22 to 25
 and forwarders without a view.

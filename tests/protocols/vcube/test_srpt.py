@@ -1,4 +1,4 @@
-"""SRPT-S and SRPT-B: the figure of document 002, section 5.3, brokers, and random schedules."""
+"""SRPT-S and SRPT-B: the figure of de Araujo 2019, section 5.3, brokers, and random schedules."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""VCube-PS: the figures of document 002, sections 5.3 to 5.5, and random schedules of SUB, UNS, PUB, crashes."""
+"""VCube-PS: the figures of de Araujo 2019, sections 5.3 to 5.5, and random schedules of SUB, UNS, PUB, crashes."""
 
 from __future__ import annotations
 

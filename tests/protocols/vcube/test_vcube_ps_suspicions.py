@@ -1,4 +1,4 @@
-"""VCube-PS while members are suspected and subscriptions change (document 002, section 6.2.2.1)."""
+"""VCube-PS while members are suspected and subscriptions change (de Araujo 2019, section 6.2.2.1)."""
 
 from __future__ import annotations
 

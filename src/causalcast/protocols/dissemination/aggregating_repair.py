@@ -1,6 +1,6 @@
 """Causal aggregation that goes on when members crash.
 
-Source: document 002, section 6.2.2.1, leaves it open; this is ours. Algorithm 2 has no acknowledgements, and nothing
+Source: de Araujo 2019, section 6.2.2.1, leaves it open; this is ours. Algorithm 2 has no acknowledgements, and nothing
 here adds any: while nobody is suspected not a byte more is sent. Who is suspected is skipped where trees are built: the
 next of its cluster serves all of it, and where nobody of a cluster is trusted its members are sent everything
 themselves. What was lost with one that crashed is found by comparison. Whoever is told of a suspicion tells all others

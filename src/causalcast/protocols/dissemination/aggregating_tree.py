@@ -1,6 +1,6 @@
 """Causal aggregation: trees that hold back what a child cannot deliver yet, and send it with what it waits for.
 
-Source: document 002, algorithm 2 (sections 4.3 and 4.4). A process holds back a message for one child while it is
+Source: de Araujo 2019, algorithm 2 (sections 4.3 and 4.4). A process holds back a message for one child while it is
 itself still to receive, and to send to that child, a message that the held one names. When that comes, all that it
 frees goes to the child in one packet, of at most 1,500 bytes with a header of 20. No timers: the child could not have
 delivered what was held. Keeps P1 and P2 while nobody crashes; `aggregating_repair` is for those who do. Per broadcast
@@ -11,7 +11,7 @@ at most n-1 packets. Per process: a count per member, and the messages held.
 Departures from the print. `vector_max` is advanced as far as it goes before anything is aggregated, once per child for
 all that became ready: as printed the same packet is sent once per advance (lines 17 to 22). A message is compared with
 what it names, not with full vectors, which a compressed vector stands for: it is also held while one that it names is
-held for the same child. With barriers that makes up for indirect dependencies, which the document gives as the reason
+held for the same child. With barriers that makes up for indirect dependencies, which the thesis gives as the reason
 against them (section 4.4). A packet's messages each go to their own children, so the packet's sender decides nothing.
 """
 

@@ -1,7 +1,7 @@
 """Causal aggregation that lets what could go at once wait for what is held for the same child.
 
-Source: document 002, section 6.2.2.2. It needs a timer against the letter of that: two processes may keep back for each
-other's sake what the other waits for.
+Source: de Araujo 2019, section 6.2.2.2. It needs a timer against the letter of that: two processes may keep back for
+each other's sake what the other waits for.
 """
 
 from __future__ import annotations

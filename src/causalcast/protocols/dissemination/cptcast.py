@@ -1,6 +1,6 @@
 """CPTCast, causal Plumtree: payloads along a tree, announcements on the other links, in causal order on each.
 
-Source: document 000, algorithms 2 to 15. Keeps P1, P2 and P3. Per message on the wire: its payload once a process, its
+Source: Dias 2020, algorithms 2 to 15. Keeps P1, P2 and P3. Per message on the wire: its payload once a process, its
 dot on every other safe link. Per link that is added: as PRC (see `prc`, whose link memory this builds on). Per process:
 as PRC, and for each link the messages that wait behind one that was announced.
 

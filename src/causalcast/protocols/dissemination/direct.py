@@ -1,4 +1,4 @@
-"""Direct dissemination: the broadcaster sends to every member itself (document 004, section 4.2.1).
+"""Direct dissemination: the broadcaster sends to every member itself (Younes 2023, section 4.2.1).
 
 Keeps P1 and P2 among processes that do not crash, over links that lose nothing. One message per member and
 broadcast, one hop.

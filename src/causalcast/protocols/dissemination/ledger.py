@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 class Ledger:
     """Deliveries of one process, of each origin in order of number.
 
-    A count is enough where messages of an origin come in order (001 section 3.4). Origins silent for long are
+    A count is enough where messages of an origin come in order (Nédelec 2018, section 3.4). Origins silent for long are
     forgotten, later than the messages that are kept: what may be sent again is always known to whoever has had it.
     """
 

@@ -1,6 +1,6 @@
 """Plumtree: payloads along a tree embedded in the overlay, announcements on its other links.
 
-Source: document 000, sections 2.3 and 3.4.2, after Leitao, Pereira and Rodrigues, "Epidemic broadcast trees" (SRDS
+Source: Dias 2020, sections 2.3 and 3.4.2, after Leitao, Pereira and Rodrigues, "Epidemic broadcast trees" (SRDS
 2007). Keeps P1 and P2; orders nothing. Per message on the wire: its payload once a process and its identity on every
 other link. Per process: a window of numbers per origin heard of lately (`seen`), the messages of the last minutes to
 answer a GRAFT with, and who announced what is missing.

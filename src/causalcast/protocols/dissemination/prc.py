@@ -1,6 +1,6 @@
 """PRC-broadcast: each link carries each message once, so a process may forget a message that came over every link.
 
-Source: document 000, sections 3.4 and 3.4.1: algorithms 1 to 10, the exchange of alpha, beta, pi and rho, after
+Source: Dias 2020, sections 3.4 and 3.4.1: algorithms 1 to 10, the exchange of alpha, beta, pi and rho, after
 Nedelec, Molli and Mostefaoui, "Causal broadcast: how to forget?" (OPODIS 2018), with pure eager flooding. Keeps P1, P2
 and P3. Per message on the wire: its dot, on every safe link, once each way; where it would go back to whom it came from
 an acknowledgement goes. Per link that is added: a search, four control messages over a safe way. Per process: the

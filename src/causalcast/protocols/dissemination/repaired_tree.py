@@ -1,6 +1,6 @@
 """Dissemination over VCube trees that are repaired when members crash, or are taken for crashed.
 
-Source: document 002, section 6.2.2.1, leaves it open; the acknowledged waves are those of its section 5.5.3 (see
+Source: de Araujo 2019, section 6.2.2.1, leaves it open; the acknowledged waves are those of its section 5.5.3 (see
 `waves`). The source numbers its messages, and knows one to be everywhere when its wave is acknowledged. It tells all
 members up to which number that is so, with its next message or when the next round of the diagnosis begins. Until then
 each keeps the message.

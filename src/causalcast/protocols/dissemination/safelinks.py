@@ -1,4 +1,4 @@
-"""Safe links: what protocols share that deliver in the order in which messages arrive (001 section 3.2).
+"""Safe links: what protocols share that deliver in the order in which messages arrive (Nédelec 2018, section 3.2).
 
 A link from A to B is *safe* if B has received, or will receive before anything else that A sends on it, all that A has
 delivered. Every process forwards each message once on all of its safe links and on no other. Then first arrivals are in
@@ -15,7 +15,8 @@ makes it safe in one of three ways:
   that the contact keeps, or nobody could catch up from a group of newcomers.
 * Where no safe way is found, the other side says what it has, a count per origin heard of lately, and is sent what it
   lacks (anti-entropy). This is what finds again what a crashed process took with it, and joins halves that were apart.
-  It costs bytes in proportion to the origins heard of lately, once a link; 001 section 3.2 rejects it as the rule.
+  It costs bytes in proportion to the origins heard of lately, once a link; section 3.2 of Nédelec 2018 rejects it as
+  the rule.
 
 What is missing and nobody keeps any more (apart for longer than messages are kept) is skipped openly: the process tells
 its application that it has left the group and is back, so nothing before that is owed to it.

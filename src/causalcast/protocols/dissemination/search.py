@@ -1,6 +1,6 @@
-"""The search for a way of safe links between two processes that have just become neighbours (000, DISCOVERY).
+"""The search for a way of safe links between two processes that have just become neighbours (Dias 2020, DISCOVERY).
 
-Document 000 floods the whole overlay from one end, and back from the other. Here both ends flood at once, and only so
+Dias 2020 floods the whole overlay from one end, and back from the other. Here both ends flood at once, and only so
 far that each reaches about `REACH` processes; who hears of both knows a way. Two random sets of that many out of 10,000
 have about six in common, and about a thousand messages are sent instead of twice the links of the overlay.
 

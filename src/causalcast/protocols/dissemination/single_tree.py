@@ -1,6 +1,6 @@
 """Dissemination over one tree for all sources: the baseline.
 
-Source: document 002, sections 2.4.1 and 4.5.6. A source hands its message to the root, the first member, which sends
+Source: de Araujo 2019, sections 2.4.1 and 4.5.6. A source hands its message to the root, the first member, which sends
 it down its VCube tree, to the source too, since that has children there. Keeps P1 and P2 while nobody crashes. Per
 broadcast n messages (n-1 of the root's own); the root sends log2(n) of each, whoever the source is.
 """

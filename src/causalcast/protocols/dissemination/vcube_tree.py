@@ -1,6 +1,6 @@
 """Dissemination over VCube's trees, one per source.
 
-Source: document 002, section 2.4.1. The source sends to the first member of each of its clusters; who receives from a
+Source: de Araujo 2019, section 2.4.1. The source sends to the first member of each of its clusters; who receives from a
 parent sends on to the first members of those of its clusters that lie within the parent's cluster it is in. Keeps P1
 and P2 while nobody crashes; `repaired_tree` is for those who do. Per broadcast n-1 messages, at most log2(n) by one
 process, over at most log2(n) hops. Keeps nothing.

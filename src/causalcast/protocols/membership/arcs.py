@@ -1,10 +1,10 @@
 """Memberships whose view is a set of *arcs* that are exchanged all the time: what Spray and Cyclon have in common.
 
 An arc belongs to the process that it leaves from; the link under it carries messages both ways ("links are FIFO,
-bidirectional", 001 section 4). So two processes are neighbours while either has an arc to the other: each tells the
-other when its first arc there comes and its last one goes. A link whose last arc went stays for `linger_ns`, for the
-control messages of new links go over it: whoever gave an arc away is the way to its end (001: the ping goes over the
-introducer).
+bidirectional", Nédelec 2018, section 4). So two processes are neighbours while either has an arc to the other: each
+tells the other when its first arc there comes and its last one goes. A link whose last arc went stays for `linger_ns`,
+for the control messages of new links go over it: whoever gave an arc away is the way to its end (Nédelec 2018: the ping
+goes over the introducer).
 
 A peer whose link failed is remembered, as many as `LOST`, and one is asked now and then whether it is there again. So
 are the latest names that were heard of: a process that has no neighbour left asks them all, and every `mix_every`-th

@@ -1,9 +1,9 @@
 """Cyclon: views of fixed size whose oldest arc is exchanged with its end in each round.
 
-Source: document 000, section 2.2.1, after Voulgaris, Gavidia and van Steen, "Cyclon: inexpensive membership management
-for unstructured P2P overlays" (2005); the other membership that 000 section 5.2 asks for. A round gives the oldest arc
-and a few more to the end of that arc, which takes one to here instead, and gets a few back. What comes back fills the
-room that there is, then the places of what went. Per process: the arcs of its view, and whose arcs lead here.
+Source: Dias 2020, section 2.2.1, after Voulgaris, Gavidia and van Steen, "Cyclon: inexpensive membership management
+for unstructured P2P overlays" (2005); the other membership that section 5.2 of Dias 2020 asks for. A round gives the
+oldest arc and a few more to the end of that arc, which takes one to here instead, and gets a few back. What comes back
+fills the room that there is, then the places of what went. Per process: the arcs of its view, and whose arcs lead here.
 
 A joiner is introduced as in Spray, by the ends of its contact's arcs, each of which puts out its oldest arc for it if
 its view is full (the paper walks at random instead). Its own view, like one that lost arcs, is filled by exchanges, or

@@ -1,6 +1,6 @@
 """VCube's own diagnosis: rounds of tests along the hypercube, the failure detector of its trees.
 
-Source: document 002, section 2.4 (after Duarte et al. 2014). In a round a process tests the first member it trusts of
+Source: de Araujo 2019, section 2.4 (after Duarte et al. 2014). In a round a process tests the first member it trusts of
 each of its clusters, log2(n) tests; who answers says what it knows of all others. Who has not answered a round later
 is suspected, and the next of its cluster is tested at once. News about a member are numbered, odd for suspected and
 even for trusted, and the higher number counts: a suspicion travels to all in log2(n) rounds on average. Whoever hears

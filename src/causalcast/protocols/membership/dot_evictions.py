@@ -1,4 +1,4 @@
-"""Evictions: the members agree on what a crashed one has sent, then go on without it (see `docs/membership.md`).
+"""Evictions: the members agree on what a crashed one has sent, then go on without it (see `docs/tcb-dynamic.md`).
 
 Each member says once, by an `EvictDot`, that it accepts nothing more from the evicted one, and what it has of it. What
 is carried counts as received when the dot arrives, the dot itself when it is delivered: then all that its sender knew,
@@ -7,7 +7,7 @@ joins included, is known here. Why all decide the same: whatever any member deli
 evicted itself is asked too, unless it is decided at the same time: then what it had said, as far as anybody got it, is
 carried as its own messages are.
 
-Source: ours; document 004 has no evictions, and stops being stable when a member crashes.
+Source: ours; Younes 2023 has no evictions, and stops being stable when a member crashes.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """HyParView: a small active view of mutual neighbours, and a larger passive view to replace them from.
 
-Source: document 000, sections 2.2.1 and 4.2.1, after Leitao, Pereira and Rodrigues, "HyParView: a membership protocol
+Source: Dias 2020, sections 2.2.1 and 4.2.1, after Leitao, Pereira and Rodrigues, "HyParView: a membership protocol
 for reliable gossip-based broadcast" (DSN 2007). Active view log10(n) + 1, passive view 6 times that; JOIN walks at
 random for 6 steps and leaves its name in a passive view after 3; NEIGHBOR with high priority from who has no neighbour
 left; SHUFFLE of 3 active and 4 passive names. Per process: both views, and as many lost peers as passive ones.
@@ -72,7 +72,7 @@ class HyParViewParameters:
 
     @classmethod
     def of(cls, size: int) -> HyParViewParameters:
-        """For a group of about `size` members: 5 and 30 for 10,000 (000 section 4.2.1); never below 3."""
+        """For a group of about `size` members: 5 and 30 for 10,000 (Dias 2020, section 4.2.1); never below 3."""
         active = max(3, round(math.log10(max(size, 1))) + 1)
         return cls(active, 6 * active)
 

@@ -1,4 +1,4 @@
-"""The arithmetic of the virtual hypercube: clusters, first members, trees (document 002, section 2.4).
+"""The arithmetic of the virtual hypercube: clusters, first members, trees (de Araujo 2019, section 2.4).
 
 Members are numbers from 0, those of a set the bits of an integer. The members of cluster `s` of `i` are, in order,
 `i ^ (2 ** (s - 1) + t)` for t = 0, 1, ..., which is what the recursive definition of section 2.4 unrolls to. Numbers

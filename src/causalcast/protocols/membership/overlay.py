@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.port import Port
 
 DEFAULT_SIZE = 10_000
-"""How many members to expect where nothing is said: the size that documents 000 and 001 are made for."""
+"""How many members to expect where nothing is said: the size that Dias 2020 and Nédelec 2018 are made for."""
 
 
 class Overlay(Membership):
@@ -70,7 +70,7 @@ class Overlay(Membership):
         self.member = True
 
     def switch_neighbour(self, peer: ProcessId) -> None:
-        """Part with `peer` and take another in its place (000, SWITCH_NEIGHBOUR); where there is no other, keep it."""
+        """Replace `peer` by another neighbour (Dias 2020, SWITCH_NEIGHBOUR); where there is no other, keep it."""
 
     standing: ClassVar[frozenset[str]] = frozenset({"neighbours", "lost"})
 

@@ -1,6 +1,6 @@
 """Spray: partial views that grow and shrink with the logarithm of the group, without anybody knowing its size.
 
-Source: document 001, section 4, after Nedelec, Tanke, Frey, Molli and Mostefaoui, "An adaptive peer-sampling protocol
+Source: Nédelec 2018, section 4, after Nedelec, Tanke, Frey, Molli and Mostefaoui, "An adaptive peer-sampling protocol
 for building networks of browsers" (World Wide Web, 2017). A joiner's contact has each of its arcs' ends take an arc to
 the joiner, so a view of about ln(n) arcs grows with n. In each round a process and the end of its oldest arc exchange
 half of their views; a name may come twice, and stays: the number of arcs is what adapts. Half of the views' arcs change

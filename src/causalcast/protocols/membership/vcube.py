@@ -1,6 +1,6 @@
 """VCube: a static membership organised as a virtual hypercube, of any number of members.
 
-Source: document 002, section 2.4. A member's place is its slot in the roster; see `hypercube` for the arithmetic. The
+Source: de Araujo 2019, section 2.4. A member's place is its slot in the roster; see `hypercube` for the arithmetic. The
 neighbours of a process are the first correct member of each of its clusters, log2(N) of them.
 
 Who is suspected is skipped where a tree is built. Suspicions come from outside (`suspect`), or from the processes' own

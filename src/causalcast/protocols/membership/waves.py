@@ -1,7 +1,7 @@
 """Waves: a message down a VCube tree, acknowledgements up again, and repair where a process on the way is suspected.
 
-Source: document 002, section 5.5.3 (acks, algorithm 4); the repair, which section 6.2.2.1 leaves open, is ours. Who has
-sent a message to the first member of a cluster waits for its acknowledgement, which says that everybody in that
+Source: de Araujo 2019, section 5.5.3 (acks, algorithm 4); the repair, which section 6.2.2.1 leaves open, is ours. Who
+has sent a message to the first member of a cluster waits for its acknowledgement, which says that everybody in that
 cluster has it. If that member is suspected first, the message goes to the next one of the cluster, who then serves all
 of it. Where nobody of a cluster is trusted, its members are sent the message and not waited for: a suspicion that was
 wrong costs copies and never a message. A process that gets a message again, for more clusters than before, serves

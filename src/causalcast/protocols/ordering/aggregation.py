@@ -1,6 +1,6 @@
 """Causal delivery by what changed: the ordering under causal aggregation.
 
-Source: document 002, algorithm 2 (CO_BROADCAST, CHECKDELIVERY) with Birman's compression (section 3.3.3), and causal
+Source: de Araujo 2019, algorithm 2 (CO_BROADCAST, CHECKDELIVERY) with Birman's compression (section 3.3.3), and causal
 barriers in place of vectors (sections 2.2.3 and 6.2.1). A message names some of the messages before it: with
 `ChangedVector` the last of each member whose entry changed since its source's last broadcast, with `DirectBarrier`
 those that no other one of them follows. In both, the source's own previous message goes without saying: its counter
@@ -10,7 +10,7 @@ Keeps P1, P2 and P3. Tags hold what the message names and no vector, so P4 is no
 its counter and 2 numbers per message named. Per process: a count per member, the entries changed since its last
 broadcast (at most one per member), and the messages that wait.
 
-Departures from the print: what counts as before a message is what its application had taken (document 004, section
+Departures from the print: what counts as before a message is what its application had taken (Younes 2023, section
 3.7.1); line 31 means k != m'.s; a waiting message is filed under one that it misses, instead of scanning all that wait
 at every delivery.
 """
@@ -67,7 +67,7 @@ class WaitTally:
 
     def __init__(self) -> None:
         self.held_up = 0
-        """Messages that had to wait at all (document 002, figure 4.9)."""
+        """Messages that had to wait at all (de Araujo 2019, figure 4.9)."""
         self.most_waiting = 0
         """The most that ever waited at once (figure 4.6)."""
         self.operations = 0

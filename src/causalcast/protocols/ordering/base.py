@@ -35,11 +35,11 @@ class Ordering(Protocol):
     def unstable(self) -> int: ...
 
     def words(self) -> int:
-        """Words of metadata in memory now, counted as document 004 does (section 8.3.1): payloads are left out."""
+        """Words of metadata in memory now, counted as Younes 2023 does (section 8.3.1): payloads are left out."""
         raise UnsupportedByStackError(f"{type(self).__name__} does not count its words")
 
     def entries(self, message: BroadcastMessage) -> int:
-        """Entries of metadata in one of its wire messages, as document 004 plots them (section 8.4).
+        """Entries of metadata in one of its wire messages, as Younes 2023 plots them (section 8.4).
 
         Causal predecessors where dots travel, counts where vectors do; 0 for a message of another layer.
         """

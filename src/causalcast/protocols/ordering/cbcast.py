@@ -1,6 +1,6 @@
 """CBCAST, causal delivery by version vectors.
 
-Source: document 004, algorithm 1 (section 2.4.2.2), with the end-to-end rule of section 3.7.1: the vector of a
+Source: Younes 2023, algorithm 1 (section 2.4.2.2), with the end-to-end rule of section 3.7.1: the vector of a
 message counts what the application has taken. Keeps P1, P2, P3 and P4. Per message on the wire: one count per
 member. Per process: a vector, and the messages that wait.
 
@@ -161,7 +161,10 @@ class CBCAST:
         return 0
 
     def words(self) -> int:
-        """004 section 8.3.1.2: the received and the delivered vector, and vector and origin of each that waits."""
+        """The received and the delivered vector, and vector and origin of each that waits.
+
+        Source: Younes 2023, section 8.3.1.2.
+        """
         size = len(self._roster)
         return 2 * size + (size + 1) * sum(map(len, self._here))
 

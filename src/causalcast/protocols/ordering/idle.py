@@ -1,4 +1,4 @@
-"""When an idle member speaks of what it has taken, so that others can tell what is stable (document 004, 5.4)."""
+"""When an idle member speaks of what it has taken, so that others can tell what is stable (Younes 2023, 5.4)."""
 
 from __future__ import annotations
 

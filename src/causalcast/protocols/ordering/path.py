@@ -1,12 +1,12 @@
 """Order by path: a message is delivered the moment its dissemination hands it over, which does so in causal order.
 
-Source: document 001, section 3.2 (Definition 6 and Lemma 4): where every message takes only safe links, the order of
+Source: Nédelec 2018, section 3.2 (Definition 6 and Lemma 4): where every message takes only safe links, the order of
 first arrival is causal. The ordering then is nobody's work: it numbers messages and passes them on. Keeps what the
 dissemination keeps. Per message on the wire: one dot. Per process: one counter.
 
 A tag says who and which number; it cannot be compared, for nothing travels that would tell before from concurrent
-(001 section 5). A broadcast follows everything that this process has handed to its application's queue, taken or not:
-more than the application has seen may count as its cause, which no receiver can tell from the right order.
+(Nédelec 2018, section 5). A broadcast follows everything that this process has handed to its application's queue, taken
+or not: more than the application has seen may count as its cause, which no receiver can tell from the right order.
 """
 
 from __future__ import annotations

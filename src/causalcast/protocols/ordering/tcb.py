@@ -1,6 +1,6 @@
 """TCB, tagged causal broadcast over the graph of dots, with causal stability.
 
-Source: document 004, algorithms 8 (client) and 9 (middleware), with the phantoms of 10 and 11; sections 4.4, 4.5,
+Source: Younes 2023, algorithms 8 (client) and 9 (middleware), with the phantoms of 10 and 11; sections 4.4, 4.5,
 5.3, 5.4. Keeps P1 to P6, and P7 in its own terms: the graph holds what is not stable yet. Per message on the wire:
 one dot and the dots of its immediate predecessors (at most one per member). Per process: a node per unstable
 message, a vector.
@@ -28,7 +28,7 @@ Departures from the print:
   origin was heard to have; it never travels. It makes comparison one look-up, and lets a tag outlive its node. With
   it a delivered node needs no edges: only dots that are awaited know who waits.
 * The bits of delivered dots are not kept: the bit of a member in a dot is whether its latest vector here has the dot.
-  What all have is the smallest count of each column, kept up in a tournament; the document clears bits by walking
+  What all have is the smallest count of each column, kept up in a tournament; the thesis clears bits by walking
   back along the edges, once per member. Vectors are packed (see `lanes`), so both cost few operations.
 """
 

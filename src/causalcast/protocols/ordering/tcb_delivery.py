@@ -1,6 +1,6 @@
 """TCB without stability: tagged causal delivery over the graph of dots, for comparison.
 
-Source: document 004, algorithms 4 (client) and 5 (middleware). Keeps P1 to P4. Per message on the wire: one dot and the
+Source: Younes 2023, algorithms 4 (client) and 5 (middleware). Keeps P1 to P4. Per message on the wire: one dot and the
 dots of its immediate predecessors. Per process: a node per message that waits or is awaited.
 
 Departures from the print: those of `tcb`; and tags compare exactly, for which the print has no means once a dot has
@@ -49,7 +49,7 @@ class TCBDelivery(TCB):
     def words(self) -> int:
         """The graph of algorithm 5, which a dot leaves when it is delivered: 4 per node and 4 per edge between nodes.
 
-        The vectors kept for tags are not in the document and are not counted.
+        The vectors kept for tags are not in the thesis and are not counted.
         """
         here = {dot: node for dot, node in self._graph.items() if node.stage < DELIVERED}
         contexts = [node.message.context for node in here.values() if node.message is not None]

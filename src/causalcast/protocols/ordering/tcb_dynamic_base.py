@@ -1,6 +1,6 @@
 """What a process of `tcb-dynamic` knows, and what membership, joiners, journal and laboratory ask of it.
 
-Source: document 004, algorithms 12 and 13, chapter 6. What it does with messages is in `tcb_dynamic`.
+Source: Younes 2023, algorithms 12 and 13, chapter 6. What it does with messages is in `tcb_dynamic`.
 """
 
 from __future__ import annotations
@@ -476,7 +476,7 @@ class DottedOrdering(Ordering):
         """How many members, this one included, are known to have taken `dot`, a message (k-stability).
 
         A joiner counts once it has said anything: before, it may not have got the state that its join promises. Of a
-        member that is forgotten all have taken all. Source: document 004, future work, "K-stability".
+        member that is forgotten all have taken all. Source: Younes 2023, future work, "K-stability".
         """
         column, counter = dot
         heard = {name: past for name, past in self._vectors.heard.items() if self._has_spoken(name)}

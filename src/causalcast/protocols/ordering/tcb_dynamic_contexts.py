@@ -1,6 +1,6 @@
 """The contexts of a process of `tcb-dynamic`: what its application has taken, as its next dot says it.
 
-Source: document 004, algorithm 12. Dots of two kinds are in the graph, messages and what members do. A dot names its
+Source: Younes 2023, algorithm 12. Dots of two kinds are in the graph, messages and what members do. A dot names its
 immediate predecessors of both, a tag those among messages. The two differ only where a dot that is no message lies
 between; while they do not, one is kept.
 """

@@ -59,11 +59,11 @@ class Node(msgspec.Struct, eq=False, gc=False):
 
 
 def words_of(graph: Mapping[RawDot, Node]) -> int:
-    """Words of a graph, counted as in 004 section 8.3.1.1: 4 per node (dot 2, stage 1, bits 1) and 4 per edge.
+    """Words of a graph, counted as in Younes 2023, section 8.3.1.1: 4 per node (dot 2, stage 1, bits 1) and 4 per edge.
 
-    An edge of the document is 2 words where its later dot names its predecessor and 2 where its earlier one names
+    An edge of the thesis is 2 words where its later dot names its predecessor and 2 where its earlier one names
     its successor, until the earlier one is deleted. Edges are not kept here once their later dot is delivered: they
-    are counted from the contexts of the nodes, for each dot of a context that is a node itself. The document has no
+    are counted from the contexts of the nodes, for each dot of a context that is a node itself. The thesis has no
     vectors; those of the nodes here are not counted.
     """
     carriers = [node.tag or node.message for node in graph.values()]

@@ -1,6 +1,6 @@
 """VV, the version-vector twin of TCB: tagged causal delivery with a delivery queue.
 
-Source: document 004, algorithms 2 (client) and 3 (middleware), sections 4.3 and 8.3.1.2. Keeps P1 to P4. Per message on
+Source: Younes 2023, algorithms 2 (client) and 3 (middleware), sections 4.3 and 8.3.1.2. Keeps P1 to P4. Per message on
 the wire: one count per member. Per process: vectors, and the messages that wait. It is `cbcast` with the queue of the
 print, which is looked through from the start after every delivery: the baseline of chapter 8.
 
@@ -88,7 +88,7 @@ class VV(CBCAST):
         """A message of the member of `slot` was just delivered; nothing becomes stable here."""
 
     def words(self) -> int:
-        """004 section 8.3.1.2: the received and the delivered vector, and vector and origin of each that waits.
+        """Younes 2023, section 8.3.1.2: the received and delivered vectors, and vector and origin of each that waits.
 
         With two vectors a message, the application's vector is counted too. (The client's of algorithm 2 is not.)
         """

@@ -1,6 +1,6 @@
 """VV with causal stability: a matrix of what each member was heard to have.
 
-Source: document 004, algorithms 6 (client) and 7 (middleware), sections 5.1.1 and 5.2. Keeps P1 to P6. Per message on
+Source: Younes 2023, algorithms 6 (client) and 7 (middleware), sections 5.1.1 and 5.2. Keeps P1 to P6. Per message on
 the wire: one count per member, or two. Per process: a matrix, and the messages that wait or are not stable.
 
 Theory of operation. Row k of the matrix is the vector of the latest message delivered of member k, the own row what is
@@ -60,7 +60,7 @@ class StableVV(VV):
         """For each column, a row of its smallest count."""
         self._stable = [0] * size
         self._unstable: dict[tuple[int, int], tuple[int, Tag]] = {}
-        """The stable map of the document: slot and counter of what is delivered and not stable, its number, its tag."""
+        """The stable map of the thesis: slot and counter of what is delivered and not stable, its number, its tag."""
         self._deliveries = 0
         self._phantoms: dict[int, tuple[int, ...]] = {}
 

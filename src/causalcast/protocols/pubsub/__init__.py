@@ -1,1 +1,1 @@
-"""Topic-based publish/subscribe (document 002, chapter 5)."""
+"""Topic-based publish/subscribe (de Araujo 2019, chapter 5)."""

@@ -1,4 +1,4 @@
-"""What publish/subscribe processes say to each other (document 002, section 5.5.1), and what of it cannot be."""
+"""What publish/subscribe processes say to each other (de Araujo 2019, section 5.5.1), and what of it cannot be."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """What becomes of publications and subscriptions while members are suspected, rightly or wrongly.
 
-Document 002, section 6.2.2.1, leaves it open; this is ours. Two things can go wrong, and each has its remedy.
+De Araujo 2019, section 6.2.2.1, leaves it open; this is ours. Two things can go wrong, and each has its remedy.
 
 **A publisher stops in the middle.** Its publication is brought to everyone by its heir, the first trusted subscriber in
 the order of its clusters, to whom all who have it hand it: the latest one when the publisher is suspected, and each one

@@ -1,10 +1,10 @@
 """SRPT: topic-based publish/subscribe over a single tree per topic, the baseline of VCube-PS.
 
-Source: document 002, sections 5.3 and 5.6.7. Each topic has a root, drawn from its name. PUB, SUB and UNS are handed to
-the root, which numbers them and sends them down its VCube tree: SUB and UNS to all nodes of the tree, PUB where there
-are subscribers, over relays that do not subscribe. In SRPT-S every process is a node of the tree. In SRPT-B only the
-brokers are, the first ones of the roster; the others are spread over them evenly, and a broker hands publications to
-those of its own that subscribe.
+Source: de Araujo 2019, sections 5.3 and 5.6.7. Each topic has a root, drawn from its name. PUB, SUB and UNS are handed
+to the root, which numbers them and sends them down its VCube tree: SUB and UNS to all nodes of the tree, PUB where
+there are subscribers, over relays that do not subscribe. In SRPT-S every process is a node of the tree. In SRPT-B only
+the brokers are, the first ones of the roster; the others are spread over them evenly, and a broker hands publications
+to those of its own that subscribe.
 
 Causal order needs no barrier: all publications of a topic take the same way, a publication is handed to the root after
 what its publisher has taken came from there, and links are numbered per topic, so that each is a queue. Keeps P1, P2

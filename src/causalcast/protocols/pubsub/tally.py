@@ -1,4 +1,4 @@
-"""What a publish/subscribe process counts for the experiments of document 002, chapter 5."""
+"""What a publish/subscribe process counts for the experiments of de Araujo 2019, chapter 5."""
 
 from __future__ import annotations
 

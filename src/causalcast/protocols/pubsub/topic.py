@@ -1,6 +1,6 @@
 """What one process keeps of one topic: who subscribes, what is delivered, what waits.
 
-Source: document 002, section 5.5.1 and algorithm 4 (UPDATE, CHECKDELIVERY, CHECKCB), corrected.
+Source: de Araujo 2019, section 5.5.1 and algorithm 4 (UPDATE, CHECKDELIVERY, CHECKCB), corrected.
 
 * A change of a subscription has a number; of two about one process the later counts, whatever arrives first. As
   printed UPDATE forgets the numbers of those who left, and an old SUB record brings them back.

@@ -1,6 +1,6 @@
 """VCube-PS: topic-based publish/subscribe in causal order, over one tree of subscribers per publisher.
 
-Source: document 002, chapter 5, algorithms 3 and 4, corrected. SUB goes to all processes, whose acknowledgements say
+Source: de Araujo 2019, chapter 5, algorithms 3 and 4, corrected. SUB goes to all processes, whose acknowledgements say
 who subscribes; UNS and PUB go to subscribers. A process starts its next PUB, SUB or UNS on a topic when the last one
 is acknowledged by all. Keeps, per topic, P1, P2 and P3. Per publication one copy and one acknowledgement per
 subscriber, at most log2(n) by one process, and a causal barrier; per subscription four messages per process. Per
@@ -15,9 +15,9 @@ or below is from before the subscription, and is dropped; what is above surely c
 publisher loses causal order or waits for ever, see above. A process that counts as a subscriber before its own view is
 complete holds what it is to send on until it is. Who has left and forgotten its view declines what is sent to it, and
 the sender takes the next of the cluster. Acknowledgements of a SUB carry what each process says of itself, not views
-of others. The barrier is made when the application publishes, from what it has taken (document 004, section 3.7.1).
+of others. The barrier is made when the application publishes, from what it has taken (Younes 2023, section 3.7.1).
 
-**Crashes** are not in the document. `suspect` says who is taken for crashed, and `trust` that it was a mistake; nothing
+**Crashes** are not in the thesis. `suspect` says who is taken for crashed, and `trust` that it was a mistake; nothing
 here finds that out, and until it is said what is sent to a crashed member is waited for. Waves take the next of a
 cluster (see `waves`); what becomes of publications and subscriptions says `repair`. A suspicion that is wrong costs
 copies, and no message unless more than `RETAINED` are published past a new subscriber before those who do not know of
