@@ -8,7 +8,7 @@ FRAME_LIMIT: Final = 16 * 2**20
 """Default for the largest body of a frame, in bytes; the same at every member of a group."""
 
 HELLO_LIMIT: Final = 4096
-"""Largest body of a first frame: a stranger can make us hold no more than this."""
+"""Largest body of a first frame: the most that an unidentified connection can hold."""
 
 REASON_LIMIT: Final = 1024
 """Bytes of the reason that a close frame carries; longer ones are cut."""
@@ -41,17 +41,16 @@ WRITE_CHUNK: Final = 128 * 1024
 """Bytes handed to a transport at once; also its high-water mark. Whatever is beyond stays in the link's own buffer."""
 
 READ_CHUNK: Final = 64 * 1024
-"""Bytes taken from a connection at once. With many more the application comes to events that no cache holds any more.
-"""
+"""Bytes taken from a connection at once. Larger reads push events out of the CPU cache."""
 
 EVENTS_AT_ONCE: Final = 64
-"""Events the application takes, or messages it broadcasts, before it is asked how long that took."""
+"""Events the application takes, or messages it broadcasts, between two looks at the clock."""
 
 TURN_S: Final = 0.001
-"""If they took so long, with all before them, the event loop gets a turn."""
+"""How long taking and broadcasting go on before the event loop gets a turn."""
 
 HEARTBEAT_S: Final = 2.0
-"""How often a link that has nothing to say says that it is there."""
+"""Interval of heartbeats on an idle link."""
 
 SILENCE_S: Final = 10.0
 """A peer not heard of for so long is taken for dead: the connection is closed and dialled again."""
