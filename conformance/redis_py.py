@@ -40,7 +40,7 @@ def fetch() -> Path:
 def passed(source: Path, title: str, port: int, protocol: str) -> set[str]:
     """The tests that a server passes."""
     url, report = f"redis://127.0.0.1:{port}/0", FOLDER / f"redis-py-{title}-{protocol}.xml"
-    line = [sys.executable, "-m", "pytest", *FILES, "-q", "--tb=line", "--timeout=60", f"--junitxml={report}"]
+    line = [sys.executable, "-m", "pytest", *FILES, "-vv", "--tb=line", "--timeout=60", f"--junitxml={report}"]
     line += ["-m", "not onlycluster and not redismod and not ssl", "-k", f"not ({' or '.join(DIALLING_ELSEWHERE)})"]
     line += ["--redis-url", url, "--redis-mod-url", url, "--protocol", protocol]
     report.unlink(missing_ok=True)

@@ -63,6 +63,7 @@ def test_a_script_has_no_way_out(node, name):
         ("{struct.unpack('>hBc0s', struct.pack('>hBc0s', -2, 2, 'ab', 'c'))}", [-2, b"ab", b"c", 8]),
         ("{bit.tohex(bit.ror(1, 1)), bit.arshift(-8, 1)}", [b"80000000", -4]),
         ("type(select(2, pcall(cjson.decode, '{')))", b"string"),
+        ("redis.call('rpush', 'k', unpack(cjson.decode('[' .. string.rep('1,', 7998) .. '1]')))", 7999),
         ("(pcall(rawset, redis, 'call', 1))", None),
         ("(loadstring(string.dump(function() end))) == nil", 1),
     ],

@@ -131,6 +131,7 @@ class Scripts:
         }
         host = {
             b"must_abort": self._must_abort,
+            b"spread": lambda call, values: call(*values.values()),
             b"version": REDIS_VERSION.encode(),
             b"version_number": int.from_bytes(map(int, REDIS_VERSION.split("."))),
             b"collect_above_kb": MAX_MEMORY_BYTES // 4096,

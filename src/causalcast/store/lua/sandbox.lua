@@ -46,7 +46,11 @@ end
 local function wrapped(functions)
   local library = {}
   for name, call in pairs(functions) do
-    library[name] = function(...) return checked(call(...)) end
+    library[name] = function(...)
+      -- A C function has 8000 slots for its arguments and its own work.
+      if select("#", ...) > 4000 then return checked(host.spread(call, {...})) end
+      return checked(call(...))
+    end
   end
   return library
 end
