@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from causalcast.protocols import Stack, WireMessage
     from causalcast.protocols.membership.dots import DotMembership
     from causalcast.runtime.dynamics import Dynamics
+    from causalcast.runtime.founders import Founders
     from causalcast.runtime.journal import Journal
     from causalcast.runtime.link import Identity, Link
     from causalcast.runtime.member_link import MemberLink
@@ -73,6 +74,8 @@ class DynamicHost(Host):
         """`contacts` and `peers` are where the group is looked for, see `entrance`."""
         self.dynamics = dynamics
         self.peers = peers or {}
+        self.founders: Founders | None = None
+        """Set if the application expects a fixed roster."""
         self.life = Life()
         self.table = Table()
         """The application's state, with `apply`."""
@@ -157,6 +160,8 @@ class DynamicHost(Host):
 
     def begin(self) -> None:
         super().begin()
+        if self.founders:
+            self.founders.hidden = sum(map(self.founders.hides, self.queue))
         self.presence.start()
 
     def tick(self) -> None:
@@ -221,6 +226,8 @@ class DynamicHost(Host):
                 self.membership.put_out()
             case inputs.Noticed(event, lost):
                 self.queue.extend(lost if event is None else (event,))
+                if self.founders and event:
+                    self.founders.queued(event)
             case inputs.Left(absent):
                 self.membership.leave(absent)
             case inputs.LetGo(peer, code):
@@ -429,6 +436,8 @@ class DynamicHost(Host):
         super().announce(event)
         if not isinstance(event, MembershipChanged):
             return
+        if self.founders:
+            self.founders.queued(event)
         if self.name in event.evicted:
             self.over, self.life.over = True, WAS_EVICTED
         if self.name in event.left:

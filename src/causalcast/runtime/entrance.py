@@ -27,6 +27,7 @@ from causalcast.runtime.limits import (
     ASK_S,
     JOIN_S,
     REDIAL_FIRST_S,
+    RESTART_S,
     STATE_CHUNK_BYTES,
     STATE_SAVE_BYTES,
     SUSPECT_S,
@@ -73,7 +74,10 @@ class Entrance:
                 self._found()
                 break
             if members:
-                if self._is_name_free(members):
+                if host.founders and host.leaves and time.monotonic() - self._began < RESTART_S:
+                    # In a group that is about to end it would miss the first messages of the next run.
+                    self._wait_for("the other founders may be restarting too")
+                elif self._is_name_free(members):
                     await self._join(members)
                     break
             elif all(isinstance(each, Answer) and each.stage == "seeking" for each in replies.values()) and listed:

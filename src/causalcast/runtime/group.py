@@ -91,6 +91,7 @@ class Group(Receiver):
         self.payload_limit = self._launch.payload_limit
         """The largest payload in bytes that `broadcast` takes."""
         self._stack = self._launch.stack
+        self._founders = self._launch.founders
         self._apply = dynamics.apply
         self._entering: asyncio.Timeout | None = None
         self._state: State | None = None
@@ -131,11 +132,10 @@ class Group(Receiver):
     def members(self) -> Roster:
         """The identities of all members, this one among them until it has left; over session links, only its own."""
         host = self._host
-        return (
-            Roster(host.members or (host.name,), group=host.group)
-            if isinstance(host, DynamicHost | TreeHost)
-            else self._launch.roster
-        )
+        if not isinstance(host, DynamicHost | TreeHost):
+            return self._launch.roster
+        members = host.members or (host.name,)
+        return Roster(self._founders.complete(members) if self._founders else members, group=host.group)
 
     @property
     def evicted(self) -> bool:
@@ -206,7 +206,7 @@ class Group(Receiver):
     @property
     def untaken(self) -> int:
         """How many events wait here for the application to take them."""
-        return len(self._running.queue)
+        return len(self._running.queue) - (self._founders.hidden if self._founders and self._entered else 0)
 
     def links(self) -> tuple[LinkState, ...]:
         """The state of the link to every other member, in order of name."""
@@ -231,7 +231,7 @@ class Group(Receiver):
             group=host.group,
             stack=self._stack.name,
             address=self.address,
-            members=tuple(sorted(members)),
+            members=tuple(sorted(members)) or (host.name,),
             broadcasts=self._counts[Tag],
             deliveries=self._counts[Delivered],
             stable=self._counts[Stable],
@@ -457,7 +457,10 @@ class Group(Receiver):
             self._applier = Applier(host, dynamics, self._take_one)
             self._applier.start(first)
             return
-        self._first = first
+        if self._founders and self._founders.hides(first):
+            host.log(logging.WARNING, "has joined its running group anew, and gets no earlier messages")
+        else:
+            self._first = first
         if dynamics.redeliver and isinstance(host, Host):
             self._redelivery = Redelivery(host, first)
             self._take, self._first = self._redelivery.take, None

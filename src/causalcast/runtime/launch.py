@@ -14,7 +14,9 @@ from causalcast.protocols.topics import MAX_TOPIC_BYTES
 from causalcast.protocols.tree.process import TreeStack
 from causalcast.runtime.address import Address
 from causalcast.runtime.dynamic_host import DynamicHost
+from causalcast.runtime.dynamics import NO_DYNAMICS
 from causalcast.runtime.entrance import ContactLostError
+from causalcast.runtime.founders import Founders
 from causalcast.runtime.host import Host
 from causalcast.runtime.identity import new_identity, new_incarnation
 from causalcast.runtime.inputs import Inherited, Redelivers
@@ -75,6 +77,8 @@ class Launch:
         self.journal = Path(journal) if journal is not None and durability != "none" else None
         self.stack = protocols.stack(self._default_stack() if stack is None else stack)
         self.dynamics = dynamics
+        self.founders = Founders(self.roster) if peers and stack is None and dynamics == NO_DYNAMICS else None
+        """Set if these arguments meant a fixed roster in 0.1.0."""
         self.listen = Address.parse(listen)
         self.peers = {peer: _dialable(text) for peer, text in peers.items()}
         self.contacts = tuple(map(_dialable, contacts))
@@ -187,7 +191,9 @@ class Launch:
                 return TreeHost(me, stack, self.listen, self.contacts, self._tls, self.dynamics.advertise, journal)
             if stack.dynamic:
                 kind = DynamicHost if journal is None else JournaledHost
-                return kind(me, stack, self.listen, self.contacts, self._tls, self.dynamics, journal, self.peers)
+                host = kind(me, stack, self.listen, self.contacts, self._tls, self.dynamics, journal, self.peers)
+                host.founders = self.founders
+                return host
             return Host(me, self.roster, stack, self.listen, self.peers, self._tls, journal)
         except BaseException:
             if journal is not None:

@@ -171,6 +171,9 @@ SEARCH_S: Final = 3.0
 DRAIN_S: Final = 2.0
 """A contact whose application has taken no event for so long reads its links again, although a joiner waits."""
 
+RESTART_S: Final = 2.0
+"""How long a restarted founder with a fixed roster waits for the others to restart too, before it joins them."""
+
 SETTLE_S: Final = 0.03
 """How long broadcasts pause before `give_state` is called."""
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, get_args
 from causalcast.model import (
     Event,
     GroupClosedError,
+    MembershipChanged,
     Tag,
 )
 from causalcast.runtime.limits import (
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
     from causalcast.runtime.applier import Applier
+    from causalcast.runtime.founders import Founders
     from causalcast.runtime.handover import Idleness, Redelivery
     from causalcast.runtime.host import Host
     from causalcast.runtime.session_host import SessionHost
@@ -42,6 +44,7 @@ class Receiver:
         self._applier: Applier | None = None
         self._redelivery: Redelivery | None = None
         self._idleness: Idleness | None = None
+        self._founders: Founders | None = None
         self._tracer: Tracer | None = None
         self._host: Host | SessionHost | None = None
         self._queue: deque[Event] = deque()
@@ -67,17 +70,23 @@ class Receiver:
         return self
 
     async def __anext__(self) -> Event:
-        if not self._queue or (self._in_turn >= EVENTS_AT_ONCE and self._ends_turn()) or get_ident() != self._thread:
-            other = await self._wait_for_event(self._running)
-            if other is not None:
-                return other
-        self._in_turn += 1
-        # `_take_one`, without a call more for each event.
-        event = self._take()
-        self._counts[type(event)] += 1
-        if self._tracer is not None:
-            self._tracer.take(event)
-        return event
+        while True:
+            if (
+                not self._queue
+                or (self._in_turn >= EVENTS_AT_ONCE and self._ends_turn())
+                or get_ident() != self._thread
+            ):
+                other = await self._wait_for_event(self._running)
+                if other is not None:
+                    return other
+            self._in_turn += 1
+            # `_take_one`, without a call more for each event.
+            event = self._take()
+            self._counts[type(event)] += 1
+            if self._tracer is not None:
+                self._tracer.take(event)
+            if type(event) is not MembershipChanged or not (self._founders and self._founders.drops(event)):
+                return event
 
     def _take_one(self) -> Event:
         event = self._take()
