@@ -160,7 +160,7 @@ def test_a_node_that_waits_for_its_contact_can_be_ended() -> None:
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        (("--join", "127.0.0.1:1"), ["the members of 'tcb' are fixed"]),
+        (("--join", "127.0.0.1:1", "--stack", "tcb"), ["the members of 'tcb' are fixed"]),
         (("--join", "nowhere", "--stack", "pc"), ["'nowhere' is no address"]),
         (("--peers", "b=127.0.0.1:1", "--stack", "pc"), ["members of 'pc' come and go"]),
     ],
