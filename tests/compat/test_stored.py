@@ -42,8 +42,10 @@ def printed(command):
 
 
 @pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic", "cbcast", "unordered"])
-def test_killed_members_come_back_from_their_journals_and_get_every_message_once(expected, stored_ports, stack):
-    with tarfile.open(f"journals/{stack}.tar.gz") as archive:
+@pytest.mark.parametrize("folder", [Path("journals"), Path(__file__).with_name("journal-3")], ids=["released", "3"])
+def test_killed_members_come_back_and_get_every_message_once(expected, stored_ports, folder, stack):
+    """The journals of format 3 were written in the same scene as those of the release."""
+    with tarfile.open(folder / f"{stack}.tar.gz") as archive:
         archive.extractall(stack, filter="data")
     sent = expected["journals"][stack]["sent"]
 
