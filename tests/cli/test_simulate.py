@@ -125,3 +125,11 @@ def test_a_check_says_what_it_leaves_open(tmp_path: Path) -> None:
 )
 def test_checks_that_cannot_be_made(options: str, words: list[str]) -> None:
     assert_one_line(run("simulate", *options.split()), 2, *words)
+
+
+def test_f_widens_the_neighbourhood_of_a_tree_and_is_refused_elsewhere() -> None:
+    line = ("simulate", "--stack", "locamu(children=1)", "--messages", "2", "--json")
+    narrow, wide = (json.loads(run(*line, "--f", f).stdout) for f in "12")
+    assert narrow["deliveries"] == wide["deliveries"] == 40
+    assert narrow["sends"] < wide["sends"]
+    assert_one_line(run("simulate", "--f", "2"), 2, "no parameter 'f'")

@@ -13,6 +13,7 @@ from causalcast.cli.breach import properties_of, save_schedule, show_schedule
 from causalcast.cli.console import stdout_console
 from causalcast.cli.errors import CommandError
 from causalcast.cli.progress import showing
+from causalcast.cli.tolerance import Tolerance, tolerating
 from causalcast.protocols import DEFAULT_STACK, stack
 
 if TYPE_CHECKING:
@@ -58,6 +59,7 @@ def explore(  # noqa: PLR0913 - one parameter per option
     stack_name: Annotated[
         str, typer.Option("--stack", help="One of `causalcast stacks`, or your own: module:NAME.")
     ] = DEFAULT_STACK,
+    f: Tolerance = None,
     nodes: Annotated[int, typer.Option(min=1, max=8, help="How many processes.")] = 3,
     broadcasts: Annotated[int, typer.Option(min=0, help="How many messages, of all processes together, in turn.")] = 2,
     anyone: Annotated[bool, typer.Option("--anyone", help="Share the broadcasts out in every way instead.")] = False,
@@ -109,6 +111,7 @@ def explore(  # noqa: PLR0913 - one parameter per option
 
     - `causalcast explore --stack unordered --properties P3 --save build/p3.schedule`
     """
+    stack_name = tolerating(stack_name, f)
     case = _case(stack_name, nodes, broadcasts, anyone, _faults(faults), script, properties, prompt, timers)
     # A schedule must name the stack so that a replay finds it.
     case = replace(case, stack=replace(case.stack, name=stack_name), seed=seed)

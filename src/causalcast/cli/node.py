@@ -23,6 +23,7 @@ from causalcast.cli.health import notifying, serving
 from causalcast.cli.lines import LineError, Publish, Subscribe, Unsubscribe, parse_line
 from causalcast.cli.pipes import LineReader, LineWriter
 from causalcast.cli.settings import Config  # noqa: TC001 - Typer reads annotations
+from causalcast.cli.tolerance import Tolerance, tolerating
 from causalcast.model import (
     CausalcastError,
     Delivered,
@@ -96,6 +97,7 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
         str | None,
         typer.Option("--stack", help="One of `causalcast stacks`; tcb-dynamic, or tcb for a journal of that."),
     ] = None,
+    f: Tolerance = None,
     topics: Annotated[
         bool, typer.Option("--topics", help="Lines are `sub TOPIC`, `unsub TOPIC` and `pub TOPIC TEXT`.")
     ] = False,
@@ -161,6 +163,8 @@ def node(  # noqa: PLR0913, PLR0917 - the options of the command
     With `--journal` a node that is killed or ended goes on where it was when it is started again, without joining
     again; `causalcast leave` has it leave for good.
     """
+    if f is not None:
+        stack_name = tolerating(stack_name or PRODUCTION_STACK, f)
     chosen = stack(stack_name or PRODUCTION_STACK)
     if topics and not chosen.topics:
         raise CommandError(f"--topics: {stack_name!r} has no topics; `causalcast stacks` says which stacks have", 2)

@@ -19,6 +19,7 @@ from causalcast.cli.console import stdout_console
 from causalcast.cli.errors import CommandError
 from causalcast.cli.progress import showing, time_left
 from causalcast.cli.replay import replay_file
+from causalcast.cli.tolerance import Tolerance, tolerating
 from causalcast.model import CausalcastError, ProtocolViolationError
 from causalcast.protocols import DEFAULT_STACK, stack
 from causalcast.trace import JsonLinesWriter
@@ -46,6 +47,7 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
             "--stack", help="One of `causalcast stacks`, or your own: module:NAME.", show_default=DEFAULT_STACK
         ),
     ] = None,
+    f: Tolerance = None,
     nodes: Annotated[int, typer.Option(min=1, help="How many processes.")] = 5,
     messages: Annotated[int, typer.Option(min=0, help="How many messages each sender broadcasts.")] = 100,
     senders: Annotated[
@@ -125,6 +127,8 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
     if properties and check is None:
         raise CommandError("--properties says what --check checks: give --check FILE too", 2)
     if replay is not None:
+        if f is not None:
+            raise CommandError("--replay takes f from its schedule: leave out --f", 2)
         with _sink(trace) as sink:
             code = replay_file(replay, sink, stack_name)
         raise typer.Exit(code)
@@ -132,7 +136,7 @@ def simulate(  # noqa: PLR0913, PLR0917 - the options of the command
     from causalcast.simulation.scenario import Scenario  # noqa: PLC0415
     from causalcast.simulation.topology import overlay_of, parse_overlay  # noqa: PLC0415
 
-    stack_name = stack_name or DEFAULT_STACK
+    stack_name = tolerating(stack_name or DEFAULT_STACK, f)
     checked = properties_of(properties)
     if until is not None and not math.isfinite(until * 1e9):
         raise CommandError(f"--until: {until} is no number of seconds", 2)
