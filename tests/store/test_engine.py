@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import random
 import re
+from importlib import resources
 from pathlib import Path
 
 import msgspec
 import pytest
+from lupa.lua51 import LuaError, LuaRuntime
 
 import causalcast
 from causalcast.store.acl import Users
@@ -36,6 +38,9 @@ def node():
         "local function f() while true do end end while true do xpcall(f, f) end",
         "while true do coroutine.resume(coroutine.create(function() while true do end end)) end",
         "while true do redis.pcall('incr', 'n') end",
+        "string.find(string.rep('a', 300), string.rep('a*', 30) .. 'b')",
+        "string.rep('a', 1e7):gsub('(.-),', '')",
+        "for _ in string.rep('a', 60):gmatch(string.rep('a?', 60) .. 'b') do end",
         "local s = 'x' while true do s = s .. s end",
         "local t = {string.rep('x', 1e5)} for i = 1, 60 do t = {t, t} end return t",
         "redis.pcall('set', 'large', string.rep('x', 2e6))",
@@ -47,6 +52,28 @@ def test_a_script_past_a_limit_is_ended_and_leaves_nothing(node, body):
     before = node.content()
     assert isinstance(node("eval", f"redis.call('del', 'k') {body}".encode(), b"0"), AbortError)
     assert (node.content(), node("eval 'return 1' 0")) == (before, 1)
+
+
+def test_the_rehearsal_of_a_pattern_ends_where_lua_does():
+    lua, rng, matches = LuaRuntime(), random.Random(1), 0
+    find = lua.eval("string.find")
+    rehearse = lua.execute(resources.files("causalcast.store.lua").joinpath("patterns.lua").read_text())
+    pieces = [*"aab.*+-?$^()", "(a*)", "(.-)", "()", "%1", "%a", "%-", "[ab]", "[^a]", "[]%]]", "%bab", "%f[b]"]
+    for _ in range(100 * RUNS):
+        text = "".join(rng.choices("aaabb-$^]*", k=rng.randrange(9)))
+        pattern = "".join(rng.choices(pieces, k=rng.randrange(6)))
+        try:
+            found = find(text, pattern)
+        except LuaError:
+            continue
+        if re.search(r"[*+?%.[-]", pattern):
+            matches += bool(found)
+            assert rehearse(text, pattern, 1, 1, pattern[0] == "^") == (found and found[1] + 1), (text, pattern)
+    assert matches > 10 * RUNS
+
+
+def test_a_pattern_cannot_overflow_the_stack(node):
+    assert "too complex" in str(node("eval", b"return string.find('', string.rep('a*', 1000))", b"0"))
 
 
 @pytest.mark.parametrize("name", ["io", "os", "require", "dofile", "load", "debug", "python", "getfenv", "newproxy"])
@@ -64,6 +91,7 @@ def test_a_script_has_no_way_out(node, name):
         ("{bit.tohex(bit.ror(1, 1)), bit.arshift(-8, 1)}", [b"80000000", -4]),
         ("type(select(2, pcall(cjson.decode, '{')))", b"string"),
         ("redis.call('rpush', 'k', unpack(cjson.decode('[' .. string.rep('1,', 7998) .. '1]')))", 7999),
+        ("select(2, string.rep('ab, ', 2e4):gsub('(%a+),%s*', '%1'))", 20_000),
         ("(pcall(rawset, redis, 'call', 1))", None),
         ("(loadstring(string.dump(function() end))) == nil", 1),
     ],

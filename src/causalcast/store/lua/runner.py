@@ -136,9 +136,10 @@ class Scripts:
             b"version_number": int.from_bytes(map(int, REDIS_VERSION.split("."))),
             b"collect_above_kb": MAX_MEMORY_BYTES // 4096,
         }
-        sandbox = resources.files(__package__).joinpath("sandbox.lua").read_bytes()
+        folder = resources.files(__package__)
+        sandbox, patterns = (folder.joinpath(name).read_bytes() for name in ("sandbox.lua", "patterns.lua"))
         self._compile, self._enter, codecs.null = self._lua.execute(
-            sandbox, table(host), table(libraries), _INSTRUCTIONS_PER_CHECK
+            sandbox, table(host), table(libraries), _INSTRUCTIONS_PER_CHECK, self._lua.compile(patterns)
         )
 
     def _compiled(self, source: bytes, name: bytes) -> Any:

@@ -1,6 +1,7 @@
 -- The world of a script. It sees only `globals`, read-only, and never holds a Python object: each function of the host
 -- is wrapped in a closure, and reports failure as (false, message).
-local host, libraries, instructions_per_check = ...
+local host, libraries, instructions_per_check, bound_patterns = ...
+local find = string.find
 
 local aborted = false
 local protected = setmetatable({}, {__mode = "k"})
@@ -156,6 +157,8 @@ end
 local cjson = wrapped(libraries.cjson)
 cjson.null = newproxy()
 
+bound_patterns(check_time)
+
 local repeated = string.rep
 function string.rep(text, count) return text == "" and text or repeated(text, count) end
 getmetatable("").__metatable = sealed
@@ -177,7 +180,7 @@ local where
 local function locate(problem)
   for level = 2, 12 do
     local frame = debug.getinfo(level, "Sl")
-    if frame and frame.source:find("^@user_") then
+    if frame and find(frame.source, "^@user_") then
       where = frame.source .. ":" .. frame.currentline
       break
     end
