@@ -90,6 +90,8 @@ def test_random_commands_get_the_replies_of_redis(protocol):
                 ours, theirs = both(*args) if rng.random() < 0.9 else both(b"eval", RELAY, b"0", *args)
                 if args[0] in UNORDERED:
                     ours, theirs = ((head, sorted(body)) for head, body in (ours, theirs))
+                if ours == theirs and args[1:] and ours[0][:1] != b"-" and rng.random() < 0.2:
+                    ours, theirs = both(b"command", b"getkeysandflags", *args)
                 if ours != theirs:
                     differences[args[0]] = f"seed {seed}: {quoted(args)}: {ours}, not {theirs}"
                     break

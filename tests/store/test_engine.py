@@ -148,7 +148,7 @@ def test_a_scan_finds_every_key_that_stays(node):
 def test_rights_hold_for_commands_keys_channels_and_scripts(node):
     node("acl setuser app on >pw ~app:* %R~shared:* &news +@all -@admin -flushall")
     node("auth app pw")
-    for line in ("set app:k 1", "get shared:k", "publish news x"):
+    for line in ("set app:k 1", "get shared:k", "copy shared:k app:k", "publish news x"):
         assert not isinstance(node(line), ReplyError), line
     for line in (
         *(

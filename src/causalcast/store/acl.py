@@ -13,6 +13,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.errors import ReplyError, StoreError, shown
+from causalcast.store.key_flags import flagged_keys
 from causalcast.store.patterns import matcher
 from causalcast.store.table import Command, every_command
 
@@ -32,8 +33,7 @@ _ALIASES: Final = {b"allkeys": b"~*", b"allchannels": b"&*", b"allcommands": b"+
 _KEY_RULE: Final = re.compile(rb"(?:%(R|W|RW|WR))?~(\S*)", re.IGNORECASE).fullmatch
 _CHANNELS: Final = {"publish": 2, "spublish": 2, "subscribe": None, "ssubscribe": None, "psubscribe": None}
 """Where the channels among the arguments end."""
-_BLIND_WRITES: Final = {"setex", "psetex", "mset", "del", "unlink", "lpush", "rpush", "hset", "sadd", "xadd", "expire"}
-"""These and a SET without GET need no right to read; every other write does."""
+_RIGHTS: Final = {"access": ord("R"), **dict.fromkeys(("insert", "update", "delete"), ord("W"))}
 
 
 class Selector:
@@ -75,11 +75,8 @@ class Selector:
         """The kind and name of what is not allowed."""
         if entry.name not in self.commands and "no_auth" not in entry.flags:
             return "command", entry.name.encode()
-        if entry.name in _BLIND_WRITES or (entry.name == "set" and b"get" not in map(bytes.lower, args[3:])):
-            needed = set(b"W")
-        else:
-            needed = set(b"RW" if entry.replicates else b"R")
-        for key in entry.keys(args):
+        for key, flags in flagged_keys(entry, args):
+            needed = {_RIGHTS[flag] for flag in flags[1:]}
             if not any(needed <= rights and matcher(pattern)(key) for pattern, rights in self.keys.items()):
                 return "key", key
         if entry.name in _CHANNELS and b"*" not in self.channels:

@@ -11,6 +11,7 @@ from causalcast.store.commands.common import choice, pairs
 from causalcast.store.data.keyspace import DATABASES
 from causalcast.store.errors import ReplyError, shown, wrong_arity
 from causalcast.store.info import REDIS_VERSION, info
+from causalcast.store.key_flags import flagged_keys
 from causalcast.store.numbers import integer
 from causalcast.store.patterns import matcher
 from causalcast.store.resp import Arguments, Members, Reply, Several, Verbatim
@@ -193,8 +194,9 @@ def _command_list(_client: Client, args: Arguments) -> Reply:
     return [name for name, entry in entries.items() if by == 1 and shown(args[-1].lower()) in entry.categories]
 
 
-@command("command|getkeys", -3, "@connection", NO_KEYS)
-def _command_getkeys(_client: Client, args: Arguments) -> Reply:
-    if keys := find(args[2:]).keys(args[2:]):
-        return keys
+@command("command|getkeys", -3, "@connection", NO_KEYS, with_flags=False)
+@command("command|getkeysandflags", -3, "@connection", NO_KEYS, with_flags=True)
+def _command_getkeys(_client: Client, args: Arguments, with_flags: bool) -> Reply:
+    if keys := flagged_keys(find(args[2:]), args[2:]):
+        return [[key, Members(flags)] if with_flags else key for key, flags in keys]
     raise ReplyError("ERR The command has no key arguments")
