@@ -10,6 +10,7 @@ from functools import partial
 
 import pytest
 
+from causalcast.store.client import Wait
 from causalcast.store.data.cells import BytesCell
 from causalcast.store.data.rows import parse_field_row
 from causalcast.store.data.values import KINDS
@@ -27,6 +28,11 @@ GROUPS = [
     "xadd K * F N;xtrim K maxlen 1",
     "rename k l;copy l k replace;flushall;move K 1",
 ]
+
+
+@pytest.fixture(autouse=True)
+def close_checkpoints(monkeypatch):
+    monkeypatch.setattr("causalcast.datatypes.cell.CHECKPOINT_DISTANCES", (8, 2, 1))
 
 
 def draw(rng, templates):
@@ -182,17 +188,49 @@ def test_sites_never_give_the_same_stream_id():
     assert len(set(ids)) == world.nodes[0]("xlen s") == 60
 
 
-def test_patches_from_both_sides_of_a_partition_are_stored_and_replayed_once(monkeypatch):
-    world, replays, patched = World(2), [], BytesCell.patched
+@pytest.fixture
+def replays(monkeypatch):
+    """The lengths of all replays."""
+    lengths, replayed = [], BytesCell.replayed
+    monkeypatch.setattr(BytesCell, "replayed", lambda *args: lengths.append(len(args[2])) or replayed(*args))
+    return lengths
+
+
+def test_patches_from_both_sides_of_a_partition_are_stored_and_replayed_once(replays):
+    world = World(2)
     for bit in range(600):
         node = world.nodes[bit % 2]
         node(f"setbit k {bit} 1")
         node.flush()
     assert max(map(len, node.state.values())) < 100
-    monkeypatch.setattr(BytesCell, "patched", staticmethod(lambda *both: replays.append(1) or patched(*both)))
     world.exchange()
     assert [node("bitcount k") for node in world.nodes] == [600, 600]
-    assert len(replays) < 3 * 600
+    assert sum(replays) < 3 * 600
+
+
+def test_patches_that_cross_while_a_site_is_away_replay_only_the_latest(replays):
+    world = World(2)
+    for _ in range(1000):
+        world.now += 1
+        for node in world.nodes:
+            node(f"append k {node.name}")
+        world.exchange()
+    assert {node("get k") for node in world.nodes} == {b"ab" * 1000}
+    assert sum(replays) < 40 * 1000
+
+
+def test_after_a_long_replay_only_commands_that_would_repeat_it_wait(monkeypatch):
+    monkeypatch.setattr("causalcast.store.engine.LONG_REPLAY_S", 0)
+    monkeypatch.setattr("causalcast.store.engine.REST_FACTOR", 10**9)
+    other, node = World(2).nodes
+    node.client.id = 1
+    for each in (other, other, node, node):
+        each("append k x")
+        each.flush()
+    node.deliver(*node.deliverable()[0])
+    assert [node("get k"), node("get k")] == [b"xxx"] * 2
+    node.catch_up()
+    assert (type(node("get k")), node("incr l")) == (Wait, 1)
 
 
 def test_additions_do_not_pile_up_while_a_site_is_away():

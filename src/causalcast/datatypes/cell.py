@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
+from functools import reduce
+from itertools import groupby, takewhile
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
@@ -22,6 +24,8 @@ if TYPE_CHECKING:
 ASSIGN, PATCH = range(2)
 MAX_OFFSET = 1 << 24
 """The greatest offset of a range: a few bytes sent make every member allocate that much padding."""
+CHECKPOINT_DISTANCES = (4096, 256, 16)
+"""A replay keeps the values it had this many patches before the end, where the next late patch is likely to fall."""
 _STALE = ...
 _BIG_INTEGER = 1  # MessagePack extension: sums may outgrow its 64 bits
 
@@ -59,7 +63,8 @@ class Cell(DataType):
     that was assigned concurrently, has no effect.
 
     Additions take constant space for each author and epoch. Patches are kept until they are settled, and the first
-    read after one has arrived out of order replays them. Subclasses may replace `plus` and `patched`.
+    read after one has arrived out of order replays them from the last checkpoint before it. Subclasses may replace
+    `plus`, `patched` and `replayed`.
     """
 
     code: ClassVar[str] = "c"
@@ -72,15 +77,15 @@ class Cell(DataType):
     base: Any = None
     """The settled value beneath `sums` and `patches`, while there are any."""
     patches: list[tuple[Stamp, Any]] = msgspec.field(default_factory=list)
+    checkpoints: tuple[tuple[int, Any], ...] = ()
+    """Ascending numbers of patches, each with the value after so many. Only a cache."""
 
     @property
     def value(self) -> Any:
         """The current value."""
         if self.cached is _STALE:
             value = self._summed(self._start(), self.sums) if self.sums else self._start()
-            for _, patch in self.patches:
-                value = self._edited(value, patch)
-            self.cached = value
+            self.cached = self._replay(value) if self.patches else value
         return self.cached
 
     @staticmethod
@@ -108,6 +113,18 @@ class Cell(DataType):
         padding = "\0" if isinstance(part, str) else b"\0"
         return value[:offset].ljust(offset, padding) + part + value[offset + len(part) :]
 
+    def replayed(self, value: Any, patches: list[tuple[Stamp, Any]]) -> Any:
+        """The value after several patches. A run of appends copies it once."""
+        for appends, run in groupby(map(itemgetter(1), patches), _is_append):
+            if appends:
+                parts = [part for _, part in run]
+                value = parts[0][:0] if value is None else value
+                if fitting := [part for part in parts if type(part) is type(value)]:
+                    value += value[:0].join(fitting)
+            else:
+                value = reduce(self._edited, run, value)
+        return value
+
     def addition(self, amount: float) -> Any:
         """The operation that adds `amount`. Floats are patches, since their sum depends on the order."""
         if self.patches or isinstance(amount, float) or isinstance(self.value, float):
@@ -134,6 +151,7 @@ class Cell(DataType):
         """Add to the author's running sum. An author whose cell has `patches` must use `patch` instead."""
         if self.patches:
             self.settle(context.horizon)  # the patches that the author had settled come first
+            self.checkpoints = ()
         running = self.sums.get(context.series)
         if running is None:
             self._keep_base()
@@ -155,10 +173,22 @@ class Cell(DataType):
         while at < len(patches) and context.saw(patches[at][0]):  # of the same batch, under another label
             at += 1
         patches.insert(at, (context.stamp, patch))
+        while self.checkpoints and self.checkpoints[-1][0] > at:
+            self.checkpoints = self.checkpoints[:-1]
         if at == len(patches) - 1 and self.cached is not _STALE:
             self.cached = self._edited(self.cached, patch)
         else:
             self.cached = _STALE
+
+    def defer(self) -> None:
+        """Leave the patches that follow to the next read, which applies them together."""
+        self._keep_base()
+        self.cached = _STALE
+
+    def retract(self, value: Any) -> None:
+        """Take back the last of several patches; `value` is the value before it."""
+        self.patches.pop()
+        self.cached, self.checkpoints = value, ()
 
     def observed(self) -> Any:
         if not self.sums:
@@ -175,7 +205,7 @@ class Cell(DataType):
         self.assigned = [entry for entry in self.assigned if not unwanted(entry[0])]
         self.patches = [entry for entry in self.patches if not unwanted(entry[0])]
         self.sums = {series: running for series, running in self.sums.items() if not unwanted(running.last)}
-        self.cached = _STALE
+        self.cached, self.checkpoints = _STALE, ()
 
     def stamps(self) -> list[Stamp]:
         """The stamps of the live operations that are not settled; of a running sum, the last."""
@@ -193,13 +223,9 @@ class Cell(DataType):
             done = [series for series, running in self.sums.items() if epoch_of(running.last) <= horizon]
             self.base = self._summed(self.base, {series: self.sums.pop(series) for series in done})
         if self.patches and not any(running.live for running in self.sums.values()):
-            folded = 0
-            for stamp, patch in self.patches:
-                if epoch_of(stamp) > horizon:
-                    break
-                self.base = self._edited(self.base, patch)
-                folded += 1
-            del self.patches[:folded]
+            folded = list(takewhile(lambda entry: epoch_of(entry[0]) <= horizon, self.patches))
+            self.base, self.checkpoints = self.replayed(self.base, folded), ()
+            del self.patches[: len(folded)]
         if self.sums or self.patches:
             return False
         self.cached, self.base = self.value, None
@@ -241,7 +267,7 @@ class Cell(DataType):
             self.base = self.value
 
     def _remove(self, observed: Any, context: Context) -> None:
-        self.base = None
+        self.base, self.checkpoints = None, ()
         if context.missed:
             self.assigned = [entry for entry in self.assigned if not context.saw(entry[0])]
             self.patches = [entry for entry in self.patches if not context.saw(entry[0])]
@@ -255,6 +281,21 @@ class Cell(DataType):
                 count, total = observed[series]
                 if count > running.removed_count:
                     running.removed_count, running.removed_total = count, int(total)
+
+    def _replay(self, start: Any) -> Any:
+        patches, kept = self.patches, list(self.checkpoints)
+        done, value = kept[-1] if kept else (0, start)
+        for distance in CHECKPOINT_DISTANCES:
+            # Aligned, so that a checkpoint lasts until the end has moved on by its distance.
+            if (stop := (len(patches) // distance - 1) * distance) > done:
+                done, value = stop, self.replayed(value, patches[done:stop])
+                kept.append((done, value))
+        self.checkpoints = tuple(
+            (count, each)
+            for count, each in kept
+            if any(count % d == 0 and len(patches) - count < 2 * d for d in CHECKPOINT_DISTANCES)
+        )
+        return self.replayed(value, patches[done:])
 
     def _start(self) -> Any:
         return max(self.assigned)[1] if self.assigned else self.base
@@ -320,6 +361,10 @@ class SharedCell(Shared[Cell]):
         if value is not None and type(value) is not type(part):
             raise refusal(part, f"written into a value of type {type(value).__name__}", "set() to replace the value")
         self._document.write(self._path, (PATCH, (offset, part)))
+
+
+def _is_append(patch: Any) -> bool:
+    return not isinstance(patch, (int, float)) and patch[0] is None
 
 
 def _widened(value: Any) -> Any:

@@ -43,6 +43,10 @@ LEAST_SLOW_S: Final = 0.001
 """With a lower threshold of the slow log, GET and SET are timed one by one too."""
 RETRY_S: Final = 0.005
 """How often a command that waits for room or for the end of a pause looks again."""
+LONG_REPLAY_S: Final = 0.02
+REST_FACTOR: Final = 3
+"""After a long replay of late patches, commands on that key wait so many times as long. Otherwise a key that is read
+while a partition heals would be replayed for every few messages, and the site would never catch up."""
 ARGUMENT_OVERHEAD: Final = 64
 """Bytes that a waiting argument takes beside its content."""
 _WHILE_SUBSCRIBED: Final = {"ping", "quit", "reset", *(f"{a}{b}subscribe" for a in ("", "p", "s") for b in ("", "un"))}
@@ -110,6 +114,7 @@ class Engine:
         self.paused_until = 0.0
         """By the monotonic clock; set by CLIENT PAUSE."""
         self.pauses_reads = False
+        self._resting: dict[Name, float] = {}
         self._simple = {
             spelling: entry
             for name, entry in COMMANDS.items()
@@ -126,7 +131,11 @@ class Engine:
         self._slow = config.slowlog_log_slower_than / 1e6 if config.slowlog_log_slower_than >= 0 else math.inf
         self._notes_use = config.maxmemory_policy.endswith(("lru", "lfu"))
         self._guarded = bool(
-            config.maxmemory or config.min_replicas_to_write or self.homes.patterns or self.paused_until
+            config.maxmemory
+            or config.min_replicas_to_write
+            or self.homes.patterns
+            or self.paused_until
+            or self._resting
         )
         watching = self._notes_use or config.notify_keyspace_events or self._slow < LEAST_SLOW_S
         self.unobserved = not self._guarded and not watching
@@ -185,14 +194,23 @@ class Engine:
                 raise ReplyError("ERR the transaction exceeds client-query-buffer-limit; split it")
             client.queued.append(args)
             return "QUEUED"
-        if client.id and self._must_wait(entry):
-            return Wait(partial(self._later, client, entry, args))
         steps = [(entry, args)]
         if entry.name == "exec":
             steps = [] if client.doomed else [(find(each), each) for each in client.queued or ()]
+        if client.id and ((rest := self._rest(client, steps) if self._resting else 0) or self._must_wait(entry)):
+            return Wait(partial(self._later, client, entry, args, rest))
         for each in {each for each, _ in steps}:
             self._admit(each)
         return self.homes.route(client, steps) if self.homes.patterns else None
+
+    def _rest(self, client: Client, steps: list[tuple[Command, Arguments]]) -> float:
+        """Seconds until the keys of a request may be replayed again."""
+        now = time.monotonic()
+        self._resting = {name: until for name, until in self._resting.items() if until > now}
+        if not self._resting:
+            self.configure()
+        names = (client.db.name(key) for entry, args in steps for key in entry.keys(args))
+        return max((self._resting.get(name, now) - now for name in names if client.db.outdated(name)), default=0)
 
     def _must_wait(self, entry: Command) -> bool:
         if 0 < self.paused_until < time.monotonic():
@@ -202,7 +220,8 @@ class Engine:
             return True
         return entry.replicates and not self.sites.has_room() and not self.sites.refusal()
 
-    async def _later(self, client: Client, entry: Command, args: Arguments) -> Reply:
+    async def _later(self, client: Client, entry: Command, args: Arguments, rest: float) -> Reply:
+        await asyncio.sleep(rest)
         while self._must_wait(entry):
             await asyncio.sleep(RETRY_S)
         return self.execute(client, args)
@@ -280,6 +299,11 @@ class Engine:
         usage.seconds += took
         if took >= self._slow:
             statistics.note_slow(client, entry, args, took)
+        if replayed := self.replica.replayed:
+            self.replica.replayed = None
+            if took > LONG_REPLAY_S:
+                self._resting[replayed] = time.monotonic() + REST_FACTOR * took
+                self.configure()
         if self._notes_use and "|" not in entry.name:
             self.eviction.note(client.db, entry.keys(args))
         return reply

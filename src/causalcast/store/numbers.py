@@ -5,7 +5,6 @@ from __future__ import annotations
 import decimal
 import math
 import re
-from fractions import Fraction
 from typing import Final
 
 from causalcast.store.errors import ReplyError
@@ -21,7 +20,8 @@ _INFINITY: Final = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE).fullmatch
 _EXACT: Final = decimal.Context(prec=decimal.MAX_PREC, Emax=decimal.MAX_EMAX)
 _MAX_FLOAT_CHARACTERS: Final = 5 * 1024
 _MANTISSA_BITS: Final = 64
-_MAX_EXTENDED: Final = 1 << 16384
+_MAX_EXPONENT: Final = 16384
+_NOT_FINITE: Final = "ERR increment would produce NaN or Infinity"
 _PLACES: Final = 17
 
 
@@ -57,31 +57,43 @@ def integer_sum(text: bytes, amount: int) -> bytes:
     return format(_EXACT.add(decimal.Decimal(text.decode()), amount), "f").encode()
 
 
-def extended(text: bytes, error: str = NOT_FLOAT) -> Fraction | None:
-    """A number as an x87 `long double`, which Redis uses for INCRBYFLOAT; `None` for an infinity."""
+def extended(text: bytes, error: str = NOT_FLOAT) -> tuple[int, int] | None:
+    """Mantissa and exponent of an x87 `long double`, which Redis uses for INCRBYFLOAT; `None` for an infinity."""
+    if len(text) < _MAX_FLOAT_CHARACTERS and _DECIMAL(text):
+        numerator, denominator = decimal.Decimal(text.decode()).as_integer_ratio()
+        shift = denominator.bit_length() + _MANTISSA_BITS + 1
+        quotient, rest = divmod(numerator << shift, denominator)
+        # A sticky lowest bit keeps an inexact quotient from looking like a tie.
+        return _rounded(quotient | bool(rest), -shift, error)
     if _INFINITY(text):
         return None
-    if len(text) < _MAX_FLOAT_CHARACTERS and _DECIMAL(text):
-        number = _rounded(Fraction(decimal.Decimal(text.decode())))
-        if abs(number) < _MAX_EXTENDED:
-            return number
     raise ReplyError(error)
 
 
 def float_sum(text: bytes, amount: bytes, error: str = NOT_FLOAT) -> bytes:
     """The result of INCRBYFLOAT, computed in integers so that it is the same on every processor."""
     left, right = extended(text, error), extended(amount)
-    if left is None or right is None or abs(total := _rounded(left + right)) >= _MAX_EXTENDED:
-        raise ReplyError("ERR increment would produce NaN or Infinity")
-    digits = decimal.Decimal(round(total * 10**_PLACES)).scaleb(-_PLACES, _EXACT)
+    if left is None or right is None:
+        raise ReplyError(_NOT_FINITE)
+    least = min(left[1], right[1])
+    mantissa, exponent = _rounded((left[0] << left[1] - least) + (right[0] << right[1] - least), least, _NOT_FINITE)
+    digits = decimal.Decimal(_shifted(mantissa * 10**_PLACES, -exponent)).scaleb(-_PLACES, _EXACT)
     return format(digits, "f").rstrip("0").rstrip(".").encode()
 
 
-def _rounded(number: Fraction) -> Fraction:
-    exponent = number.numerator.bit_length() - number.denominator.bit_length()
-    exponent += abs(number) >= Fraction(2) ** exponent
-    unit = Fraction(2) ** (exponent - _MANTISSA_BITS)
-    return round(number / unit) * unit
+def _rounded(mantissa: int, exponent: int, overflow: str) -> tuple[int, int]:
+    excess = mantissa.bit_length() - _MANTISSA_BITS
+    mantissa = _shifted(mantissa, excess)
+    if mantissa.bit_length() + exponent + excess > _MAX_EXPONENT:
+        raise ReplyError(overflow)
+    return mantissa, exponent + excess
+
+
+def _shifted(number: int, bits: int) -> int:
+    """`number / 2**bits`, rounded half to even."""
+    if bits <= 0:
+        return number << -bits
+    return (number + (1 << bits - 1) - 1 + (number >> bits & 1)) >> bits
 
 
 def span(start: int, stop: int, length: int) -> tuple[int, int]:

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import math
+from functools import reduce
+from itertools import groupby
+from operator import itemgetter
 from typing import Any
 
 from causalcast.datatypes.cell import Cell
@@ -29,12 +32,26 @@ class BytesCell(Cell):
         value = value or b""
         if patch[0] == APPEND:
             return value + patch[1]
-        if patch[0] == SET_RANGE:
-            return _overwritten(value, patch[1], patch[2])
-        _, offset, width, bits = patch
-        start, size, shift, window = _window(value, offset, width)
-        window = window & ~((1 << width) - 1 << shift) | bits << shift
-        return _overwritten(value, start, window.to_bytes(size))
+        offset, part = _range(value, patch)
+        view = memoryview(value.ljust(offset, b"\0"))
+        return b"".join((view[:offset], part, view[offset + len(part) :]))
+
+    def replayed(self, value: Any, patches: list[tuple[bytes, Any]]) -> Any:
+        """The value after several patches. A run of edits of its bytes works in one buffer."""
+        for numeric, run in groupby(map(itemgetter(1), patches), lambda p: type(p) is int or p[0] == ADD_FLOAT):
+            if numeric:
+                value = reduce(self._edited, run, value)
+                continue
+            buffer = bytearray(value or b"")
+            for patch in run:
+                if patch[0] == APPEND:
+                    buffer += patch[1]
+                else:
+                    offset, part = _range(buffer, patch)
+                    buffer += bytes(max(offset - len(buffer), 0))
+                    buffer[offset : offset + len(part)] = part
+            value = bytes(buffer)
+        return value
 
 
 class ScoreCell(Cell):
@@ -56,11 +73,16 @@ def read_bits(value: bytes, offset: int, width: int) -> int:
     return window >> shift & (1 << width) - 1
 
 
-def _window(value: bytes, offset: int, width: int) -> tuple[int, int, int, int]:
+def _window(value: bytes | bytearray, offset: int, width: int) -> tuple[int, int, int, int]:
     start, stop = offset // 8, (offset + width + 7) // 8
     window = int.from_bytes(value[start:stop].ljust(stop - start, b"\0"))
     return start, stop - start, stop * 8 - offset - width, window
 
 
-def _overwritten(value: bytes, offset: int, part: bytes) -> bytes:
-    return value[:offset].ljust(offset, b"\0") + part + value[offset + len(part) :]
+def _range(value: bytes | bytearray, patch: Any) -> tuple[int, bytes]:
+    """The offset and the bytes that a patch writes."""
+    if patch[0] == SET_RANGE:
+        return patch[1], patch[2]
+    _, offset, width, bits = patch
+    start, size, shift, window = _window(value, offset, width)
+    return start, (window & ~((1 << width) - 1 << shift) | bits << shift).to_bytes(size)

@@ -54,6 +54,11 @@ class Database:
         """Whether there is such a key, and it has not expired."""
         return name in self.values and self.deadlines.get(name, NEVER) >= self.replica.now
 
+    def outdated(self, name: Name) -> bool:
+        """Whether the next read of a key must replay late patches."""
+        found = self.values.get(name)
+        return isinstance(found, Value) and bool(found.outdated)
+
     def get(self, key: bytes) -> bytes | Value | None:
         """The value of a key; a string is `bytes`."""
         name = self.letter + key.decode("latin-1")
@@ -63,6 +68,7 @@ class Database:
         if isinstance(found, bytes):
             return found[found[0] :]
         if found.outdated:
+            self.replica.replayed = name
             found.refresh()
         return found.items[WHOLE] if type(found) is String else found
 
@@ -197,8 +203,7 @@ class Database:
         """Add to a field so that concurrent additions count too."""
         name = self.name(key)
         found = self.values.get(name)
-        cell = found.unsettled.get(field) if isinstance(found, Value) else None
-        if cell is not None and not isinstance(cell, bytes) and cell.patches:
+        if isinstance(found, Value) and found.patches(field):
             self.patch(key, kind, field, amount)
         else:
             self._edit(key, Write(name, kind.kind, add=(field, amount)))

@@ -173,11 +173,19 @@ class Keyspace:
     def changing(self, key: Key, part: Value, field: bytes, patch: tuple[Any, Context] | None = None) -> None:
         """Note that a field is about to change, perhaps only by a patch."""
         if self.undo is not None:
-            self.undo.append(partial(self._restore_field, key.name, part.kind, field, part.remember(field)))
+            if patch is not None and part.patches(field):  # remembering would copy them all
+                self.undo.append(partial(self._retract, key.name, part.kind, field, part.cell(field).value))
+            else:
+                self.undo.append(partial(self._restore_field, key.name, part.kind, field, part.remember(field)))
         if patch is None:
             self.storage.changed_fields.add((key.name, part.kind, field))
         else:
             self.storage.patched(key.name, part, field, *patch)
+
+    def _retract(self, name: Name, kind: str, field: bytes, value: Any) -> None:
+        cell = self._key(name).part(kind).cell(field)
+        cell.retract(value)
+        self._restore_field(name, kind, field, (value, cell))
 
     def _restore_field(self, name: Name, kind: str, field: bytes, remembered: tuple[Any, Any]) -> None:
         self._key(name).part(kind).revert(field, *remembered)

@@ -53,6 +53,8 @@ class Replica:
         self.context: Context | None = None
         """That of the open batch, if there is one."""
         self.repairs: list[Repair] = []
+        self.replayed: Name | None = None
+        """The key whose late patches a read has last replayed."""
         self._state = state
         self._batch_limit = payload_limit - _HEADER_BYTES
         self._count = self._serial = 0

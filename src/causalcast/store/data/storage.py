@@ -48,6 +48,7 @@ class Storage:
         for (name, kind, field), count in self._patch_rows.items():
             part = key(name).part(kind)
             cell = part.cell(field)
+            cell.defer()
             for number in range(count):
                 patch, label, *batch = msgspec.msgpack.decode(self._state[rows.patch_row(number, name, kind, field)])
                 cell.patch(patch, Context(*batch).labelled(label) if label else Context(*batch))

@@ -38,7 +38,7 @@ class Value:
         self.unsettled: dict[bytes, Stamp | Cell] = {}
         """A stamp stands for a cell that holds one assignment and nothing else."""
         self.outdated: set[bytes] | None = None
-        """Fields whose `items` await `refresh`. A late patch replays all others, and a partition makes many late."""
+        """Fields whose `items` await `refresh`. A late patch replays those after it, and partitions make many late."""
         self.size = 0
         self._pool: list[bytes] | None = None
 
@@ -56,6 +56,11 @@ class Value:
             value = self.items.get(field)
             found = self.unsettled[field] = self.cell_type(value, assigned=[(found, value)] if found else [])
         return found
+
+    def patches(self, field: bytes) -> int:
+        """The number of a field's unsettled patches."""
+        found = self.unsettled.get(field)
+        return 0 if found is None or isinstance(found, bytes) else len(found.patches)
 
     def assign(self, field: bytes, value: Any, observed: Any, context: Context) -> None:
         """Replace what `context` has seen of a field; `None` removes it."""
