@@ -240,3 +240,28 @@ def test_additions_do_not_pile_up_while_a_site_is_away():
         node("zincrby z 1 m")
         node.flush()
     assert sum(map(len, node.state.values())) < 500
+
+
+def test_expired_rate_limits_leave_nothing_while_a_site_is_away():
+    world = World(2)
+    for number in range(10):
+        world.nodes[number % 2](f"incr {number}")
+        world.nodes[number % 2](f"pexpire {number} 5")
+        world.exchange()
+        for node in world.nodes:
+            node(f"incr {number}")
+    world.exchange()
+    let_all_expire(world)
+    assert [(len(node.state), node.replica.keyspace.keys) for node in world.nodes] == [(3, {})] * 2
+
+
+def test_a_late_removal_of_a_counter_spares_its_successor():
+    world = World(2)
+    first, second = world.nodes
+    first("incrby k 5")
+    world.exchange()
+    second("del k")
+    first("del k")
+    first("incrby k 7")
+    world.exchange()
+    assert first("get k") == second("get k") == b"7"

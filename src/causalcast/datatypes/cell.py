@@ -13,7 +13,7 @@ import msgspec
 
 from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
 from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.timeline import Stamp, epoch_of, series_of
+from causalcast.datatypes.timeline import Stamp, dot_of, epoch_of, series_of
 from causalcast.datatypes.values import checked_integer, checked_number, checked_text, refusal
 
 if TYPE_CHECKING:
@@ -38,6 +38,8 @@ class RunningSum(msgspec.Struct, array_like=True, gc=False):
     total: Any
     removed_count: int = 0
     removed_total: Any = 0
+    first: int = 0
+    """The counter of the batch that began it. An author that removes its own sum begins another in the same series."""
 
     @property
     def live(self) -> bool:
@@ -155,7 +157,7 @@ class Cell(DataType):
         running = self.sums.get(context.series)
         if running is None:
             self._keep_base()
-            self.sums[context.series] = RunningSum(context.stamp, 1, amount)
+            self.sums[context.series] = RunningSum(context.stamp, 1, amount, 0, 0, context.counter)
         else:
             running.last = context.stamp
             running.count += 1
@@ -249,7 +251,7 @@ class Cell(DataType):
         if not (self.assigned or self.sums or self.patches):
             return encode((_widened(self.value),))
         sums = [
-            (each.last, each.count, _widened(each.total), each.removed_count, _widened(each.removed_total))
+            (each.last, each.count, _widened(each.total), each.removed_count, _widened(each.removed_total), each.first)
             for each in self.sums.values()
         ]
         return encode((_widened(self.base), self.assigned, sums, self.patches))
@@ -273,11 +275,16 @@ class Cell(DataType):
             self.patches = [entry for entry in self.patches if not context.saw(entry[0])]
         else:
             self.assigned, self.patches = [], []
-        # A sum stays until it is settled, even if nothing of it is live: its author may continue it.
-        for series, running in self.sums.items():
-            if context.saw(running.last):
+        if not self.sums:
+            return
+        # Another's sum stays until it is settled, even if nothing of it is live: its author may continue it.
+        for series, running in list(self.sums.items()):
+            author = dot_of(running.last)[0]
+            if author == context.origin:
+                del self.sums[series]
+            elif context.saw(running.last):
                 running.removed_count, running.removed_total = running.count, running.total
-            elif observed and series in observed:
+            elif observed and series in observed and running.first <= context.missed[author]:
                 count, total = observed[series]
                 if count > running.removed_count:
                     running.removed_count, running.removed_total = count, int(total)

@@ -147,7 +147,7 @@ class Key:
             if ends and field in part.unsettled:
                 cell = part.cell(field)
                 cell.discard(ended)
-                part.show(field, cell.value)
+                part.show_rest(field, cell)
 
     def _edit(self, write: Write, void: bool, observed: dict[bytes, Any], context: Context, changing: Changing) -> None:
         part = self.part(write.kind)

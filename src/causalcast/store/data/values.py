@@ -77,7 +77,13 @@ class Value:
             cell.reset(observed, context)
         else:
             cell.assign(value, observed, context)
+        self.show_rest(field, cell)
+
+    def show_rest(self, field: bytes, cell: Cell) -> None:
+        """Show what a removal has left of a cell. An empty one goes now: settling waits for absent sites."""
         self.show(field, cell.value)
+        if not (cell.assigned or cell.sums or cell.patches):
+            del self.unsettled[field]
 
     def show(self, field: bytes, value: Any) -> None:
         """Make `value` what commands read. A field that stays keeps its position, on which cursors rely."""
