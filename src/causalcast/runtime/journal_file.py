@@ -26,8 +26,10 @@ if TYPE_CHECKING:
 
 FORMAT: Final = 3
 OLDEST_FORMAT: Final = 2
-WAL_PAGES: Final = 4_096
-"""Pages of SQLite's write-ahead log after which they are brought into the file: 16 MiB, about as much as is written
+PAGE_BYTES: Final = 16 * 1024
+"""Of a new file. SQLite makes two system calls for each page of a volume."""
+WAL_BYTES: Final = 16 * 2**20
+"""Size of SQLite's write-ahead log at which it is brought into the file: about as much as is written
 until a snapshot takes its place, so that most is written once.
 """
 APPLICATION: Final = int.from_bytes(b"caus", "big")
@@ -57,6 +59,11 @@ class Header(msgspec.Struct, frozen=True, array_like=True):
 
 
 _STATE_TABLE: Final = "CREATE TABLE state (key BLOB PRIMARY KEY, value BLOB, checksum INTEGER)"
+_UPSERT: Final = (
+    "INSERT OR FAIL INTO state VALUES {} "
+    "ON CONFLICT (key) DO UPDATE SET value = excluded.value, checksum = excluded.checksum"
+)
+"""Unlike REPLACE, this leaves a row and its index entry where they are."""
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_header: Final = msgspec.msgpack.Decoder(Header).decode
 
@@ -177,7 +184,7 @@ class JournalFile:
                 if kept := [
                     (key, value, zlib.crc32(value, zlib.crc32(key))) for key, value in some if value is not None
                 ]:
-                    execute(f"REPLACE INTO state VALUES {','.join(['(?,?,?)'] * len(kept))}", list(chain(*kept)))
+                    execute(_UPSERT.format(",".join(["(?,?,?)"] * len(kept))), list(chain(*kept)))
         self.number = number
 
     @contextlib.contextmanager
@@ -233,6 +240,7 @@ def _begin(path: Path, tail: Path, owner: Owner) -> None:
     connection = sqlite3.connect(draft, isolation_level=None)
     try:
         header = _encode(Header(owner, secrets.randbits(63) | 1))
+        connection.execute(f"PRAGMA page_size = {PAGE_BYTES}")
         connection.execute("BEGIN")
         connection.execute(f"PRAGMA application_id = {APPLICATION}")
         connection.execute(f"PRAGMA user_version = {FORMAT}")
@@ -256,10 +264,13 @@ def _connect(path: Path) -> sqlite3.Connection:
         # The lock is taken before anything else and kept, so that no other process can read what is half written.
         connection.execute("PRAGMA locking_mode = EXCLUSIVE")
         connection.execute("PRAGMA synchronous = NORMAL")
-        connection.execute(f"PRAGMA wal_autocheckpoint = {WAL_PAGES}")
+        # Some builds overwrite freed pages by default, which would write every volume once more.
+        connection.execute("PRAGMA secure_delete = FAST")
         connection.execute("PRAGMA checkpoint_fullfsync = ON")
         connection.execute("BEGIN EXCLUSIVE")
         connection.execute("COMMIT")
+        (page,) = connection.execute("PRAGMA page_size").fetchone()
+        connection.execute(f"PRAGMA wal_autocheckpoint = {WAL_BYTES // page}")
         if connection.execute("PRAGMA application_id").fetchone() == (APPLICATION,):
             connection.execute("PRAGMA journal_mode = WAL")
     except BaseException:
