@@ -42,9 +42,9 @@ def cost(ports: list[int], test: str, depth: int) -> list[float]:
 def requests(tests: list[str]) -> Iterator[Case]:
     with contextlib.ExitStack() as stack:
         servers = [[stack.enter_context(redis_server())]]
-        for durability in ("none", "interval"):
+        for journaled in (False, True):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            cluster = stack.enter_context(Cluster(folder, f"--durability={durability}", direct=True))
+            cluster = stack.enter_context(Cluster(folder, "--durability=interval", direct=True, journaled=journaled))
             servers.append([cluster.add(name).port for name in ("paris", "tokyo", "lima")])
         for test, depth in itertools.product(tests, REQUESTS):
             rounds = [[each for ports in servers for each in cost(ports, test, depth)] for _ in range(ROUNDS)]

@@ -115,9 +115,10 @@ class SiteProcess:
 class Cluster:
     """Sites with journals in `folder`. Unless `direct`, their links pass a proxy that can cut them."""
 
-    def __init__(self, folder: Path, *options: str, direct: bool = False) -> None:
+    def __init__(self, folder: Path, *options: str, direct: bool = False, journaled: bool = True) -> None:
         self.sites: list[SiteProcess] = []
         self._folder, self._options, self.direct = folder, options, direct
+        self._journaled = journaled
         self._network = Network()
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
@@ -145,7 +146,10 @@ class Cluster:
     def add(self, name: str, *options: str, clock_ahead_s: int = 0) -> SiteProcess:
         """Start a site that joins through the earlier ones."""
         site = SiteProcess(
-            name, self._folder, ["--journal", f"{name}.journal", *self._options, *options], clock_ahead_s
+            name,
+            self._folder,
+            [f"--journal={name}.journal"] * self._journaled + [*self._options, *options],
+            clock_ahead_s,
         )
         if not self.direct:
             site.address = f"127.0.0.1:{self._run(self._network.add(name, site.listen))}"

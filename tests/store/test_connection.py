@@ -27,7 +27,7 @@ def test_requests_are_read_the_same_however_they_are_cut(requests, size):
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("site"), "--durability=none", direct=True) as cluster:
+    with Cluster(tmp_path_factory.mktemp("site"), direct=True, journaled=False) as cluster:
         yield cluster.add("paris")
 
 
@@ -70,6 +70,20 @@ def test_a_client_that_never_reads_is_held_back_and_a_subscriber_is_closed(site)
         subscriber.recv(100)
         assert not all(site.client.publish("news", bytes(2**20)) for _ in range(100))
         assert 0 < int(site.client.get("served")) < 150
+
+
+def test_a_mass_insertion_is_slowed_down_and_not_closed(site):
+    site.client.config_set("client-query-buffer-limit", "1mb")
+    with dial(site) as link, link.makefile("rb") as replies:
+        link.sendall(encode([b"hset", b"mass", b"f", bytes(200)]) * 20_000 + b"quit\r\n")
+        assert replies.read() == b":1\r\n" + b":0\r\n" * 19_999 + b"+OK\r\n"
+    site.client.config_set("client-query-buffer-limit", "256mb")
+
+
+def test_a_client_may_send_a_long_pipeline_before_it_reads(site):
+    with dial(site) as link, link.makefile("rb") as replies:
+        link.sendall(encode([b"echo", bytes(2**20)]) * 64 + b"quit\r\n")
+        assert len(replies.read()) > 64 * 2**20
 
 
 def test_a_reply_that_would_fill_the_memory_is_an_error(site):

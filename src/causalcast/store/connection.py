@@ -14,7 +14,6 @@ from causalcast.store import express
 from causalcast.store.client import Block, Client, Wait
 from causalcast.store.data.replica import BATCH_BYTES
 from causalcast.store.data.values import KINDS
-from causalcast.store.engine import ARGUMENT_OVERHEAD
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import NULL_ARRAY, Arguments, Reply, RequestParser, encode
 
@@ -27,6 +26,9 @@ MAX_UNREAD_BYTES: Final = 32 * 2**20
 """With so much unread, a client's further commands wait, and a subscriber or monitor is closed."""
 MAX_UNAUTHENTICATED_BYTES: Final = 64 * 1024
 COMMANDS_PER_TURN: Final = 1000
+BYTES_PER_TURN: Final = 16 * 1024
+"""Parsed for one client in one turn of the event loop, apart from the content of a long argument."""
+READ_AHEAD_BYTES: Final = 256 * 1024
 LINGER_S: Final = 10.0
 """How long a closed client may take to read its last replies."""
 
@@ -43,14 +45,13 @@ class Connection(Client, asyncio.Protocol):
         self._site = site
         self._loop = asyncio.get_running_loop()
         self._parser = RequestParser()
-        self._input: deque[bytes] = deque()
-        self._input_bytes = 0
+        self._input = bytearray()
         self._requests: deque[Arguments] = deque()
         self._output = bytearray()
         self._waits_in: Arguments | None = None
         self._task: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._timed_out = self._closing = self._congested = self._scheduled = self._ended = False
+        self._timed_out = self._closing = self._congested = self._scheduled = self._ended = self._paused = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         engine = self.engine
@@ -80,26 +81,33 @@ class Connection(Client, asyncio.Protocol):
 
     def pause_writing(self) -> None:
         self._congested = True
+        self._pace_reading()
 
     def resume_writing(self) -> None:
         self._congested = False
         self._run_soon()
 
     def data_received(self, data: bytes) -> None:
-        # Reading never pauses: clients send a whole pipeline before they read, and a blocked one may hang up.
         if self._closing:
             return
-        if self._requests or self._input or self._parser.error:
-            self._input.append(data)
-            self._input_bytes += len(data) + ARGUMENT_OVERHEAD
+        if self._requests or self._input or self._parser.error or len(data) > BYTES_PER_TURN:
+            self._input += data
+            self._pace_reading()
         else:
             self._requests += self._parser.feed(data)
         if not self._scheduled:
             self._run()
-        if waiting := self._input_bytes + self._parser.held:
+        if waiting := len(self._input) + self._parser.held:
             limit = self.engine.config.client_query_buffer_limit if self.authenticated else MAX_UNAUTHENTICATED_BYTES
             if waiting > limit:
                 self._fail(ReplyError(f"ERR Protocol error: more than {limit} bytes of requests are waiting"))
+
+    def _pace_reading(self) -> None:
+        # A congested client may send its whole pipeline before it reads, and a blocked one may hang up.
+        paused = len(self._input) > READ_AHEAD_BYTES and not self._congested and self.block is None
+        if paused != self._paused and not self._transport.is_closing():
+            self._paused = paused
+            (self._transport.pause_reading if paused else self._transport.resume_reading)()
 
     def _run_soon(self) -> None:
         if not self._scheduled and (self._requests or self._input or self._ended or self._parser.error):
@@ -110,9 +118,10 @@ class Connection(Client, asyncio.Protocol):
         self._scheduled = False
         self.active = self.engine.replica.now = time.time_ns() // 1_000_000
         if self._input and not self._requests and self._parser.error is None:
-            data = self._input.popleft()
-            self._input_bytes -= len(data) + ARGUMENT_OVERHEAD
-            self._requests += self._parser.feed(data)
+            size = BYTES_PER_TURN + self._parser.awaited
+            self._requests += self._parser.feed(bytes(self._input[:size]))
+            del self._input[:size]
+            self._pace_reading()
         if self._waits_in is None and not self._congested and self.held < MAX_UNREAD_BYTES:
             try:
                 self._execute()
@@ -135,16 +144,15 @@ class Connection(Client, asyncio.Protocol):
 
     def _execute(self) -> None:
         engine, requests, output = self.engine, self._requests, self._output
-        execute, batch, due = engine.execute, engine.replica.batch, engine.pubsub.due
-        touched = engine.replica.keyspace.touched
+        batch, touched = engine.replica.batch, engine.replica.keyspace.touched
         left = len(requests) - COMMANDS_PER_TURN
         while requests and len(requests) > left and len(output) <= MAX_UNREAD_BYTES:
-            if requests[0][0] in express.NAMES and express.run(self, requests, output):
+            if (short_cut := express.RUNS.get(requests[0][0])) and short_cut(self, requests, output):
                 if touched or len(batch) > BATCH_BYTES:
                     engine.follow_up()
                 continue
             args = requests.popleft()
-            reply = execute(self, args)
+            reply = engine.execute(self, args)
             if type(reply) is Block or type(reply) is Wait:
                 self._waits_in = args
                 self._take(reply)
@@ -154,7 +162,7 @@ class Connection(Client, asyncio.Protocol):
                 self.muted -= 1
             else:
                 output += encode(reply, self.resp3)
-            if touched or due or len(batch) > BATCH_BYTES:
+            if touched or engine.pubsub.due or len(batch) > BATCH_BYTES:
                 engine.follow_up()
 
     def _take(self, reply: Reply) -> None:
@@ -168,6 +176,7 @@ class Connection(Client, asyncio.Protocol):
             self.resume(NULL_ARRAY)
         else:
             self.engine.waiting.block(self, reply)
+            self._pace_reading()
             if reply.timeout and self._timer is None:
                 self._timer = self._loop.call_later(reply.timeout, self._time_out)
 

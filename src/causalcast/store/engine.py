@@ -137,9 +137,9 @@ class Engine:
             or self.paused_until
             or self._resting
         )
-        watching = self._notes_use or config.notify_keyspace_events or self._slow < LEAST_SLOW_S
-        self.unobserved = not self._guarded and not watching
-        """No setting needs to see each GET and SET."""
+        self.plain_reads = not (self._notes_use or self._slow < LEAST_SLOW_S or self.paused_until)
+        """No setting needs to see each GET."""
+        self.plain_writes = self.plain_reads and not (self._guarded or config.notify_keyspace_events)
 
     @property
     def used_memory(self) -> int:

@@ -149,6 +149,22 @@ _LINES: Final = {b"*%d" % count: 2 * count + 1 for count in range(1, 256)}
 _SIZES: Final = {b"$%d" % size: size for size in range(4096)}
 
 
+def _split(data: bytes, requests: list[Arguments]) -> bytes:
+    """Take whole requests from the front while their arguments are short and free of CRLF; returns the rest."""
+    lines = data.split(b"\r\n")
+    at, last = 0, len(lines) - 1
+    size = _SIZES.get
+    while (count := _LINES.get(lines[at])) and (end := at + count) <= last:
+        line = at + 2
+        while line < end and size(lines[line - 1]) == len(lines[line]):
+            line += 2
+        if line < end:
+            break
+        requests.append(lines[at + 2 : end : 2])
+        at = end
+    return lines[at] if at == last else b"\r\n".join(lines[at:])
+
+
 class RequestParser:
     """An incremental parser, linear in its input however that is cut. After an `error` it must not be fed again."""
 
@@ -163,25 +179,17 @@ class RequestParser:
         """Bytes received of the request that is not complete."""
         self.error: ReplyError | None = None
 
+    @property
+    def awaited(self) -> int:
+        """Bytes that an argument still lacks. They are only copied, not parsed."""
+        return max(self._size - len(self._buffer), 0)
+
     def feed(self, data: bytes) -> list[Arguments]:
         """The requests that `data` completes."""
-        requests = []
-        if not self.held:
-            # Most reads hold whole requests with short arguments free of CRLF: split, then check the lengths.
-            lines = data.split(b"\r\n")
-            at, last = 0, len(lines) - 1
-            size = _SIZES.get
-            while (count := _LINES.get(lines[at])) and (end := at + count) <= last:
-                line = at + 2
-                while line < end and size(lines[line - 1]) == len(lines[line]):
-                    line += 2
-                if line < end:
-                    break
-                requests.append(lines[at + 2 : end : 2])
-                at = end
-            if at == last and not lines[last]:
-                return requests
-            data = data[sum(map(len, lines[:at])) + 2 * at :]
+        requests: list[Arguments] = []
+        resumed = bool(self.held)
+        if not resumed and not (data := _split(data, requests)):
+            return requests
         self._buffer += data
         self.held += len(data)
         try:
@@ -189,6 +197,8 @@ class RequestParser:
                 if not self._missing:
                     if self._arguments:
                         requests.append(self._arguments)
+                    if resumed:
+                        self._buffer[:], resumed = _split(bytes(self._buffer), requests), False
                     self._arguments, self.held = [], len(self._buffer)
         except ReplyError as error:
             self.error = error
