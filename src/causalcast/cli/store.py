@@ -53,7 +53,7 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     journal: Annotated[Path | None, _option("FILE", "Keep the data there.")] = None,
     durability: Annotated[
         Literal["every-message", "interval", "none"],
-        typer.Option(help="A reply waits for the disk; for the operating system; there is no journal."),
+        typer.Option(help="A reply waits for the disk, or with the other two for the operating system."),
     ] = "every-message",
     home: Annotated[list[str] | None, _option("PATTERN=SITE", "Run writes to these keys there. Repeatable.")] = None,
     backlog: Annotated[str, _option("BYTES", "Disk for what absent sites lack.")] = "4gb",
@@ -98,7 +98,7 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
         raise CommandError(f"a site has one name of at most {MAX_SITE_NAME_BYTES} bytes, not {name} {url}", 2)
     logging.basicConfig(level=logging.INFO, format="causalcast: %(message)s")
     logger.addFilter(lambda record: not record.exc_info)  # such an error ends the site, and is printed as one line
-    journaled = journal is not None and durability != "none"
+    journaled = journal is not None
     config = _configured([f"maxmemory={maxmemory}", f"maxmemory-policy={maxmemory_policy}", *(setting or ())])
     config.fixed.update(appendonly="yes" if journaled else "no", appendfsync=_APPENDFSYNC[durability])
     fit_open_files(config)
@@ -118,7 +118,8 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
         advertise=advertise or None,
         group=group,
         journal=journal,
-        durability=durability,
+        # The group's `none` would ignore the journal, while Redis's `appendfsync no` still writes its file.
+        durability="interval" if durability == "none" else durability,
         tls=causalcast.Tls(*filter(None, given)) if all(given) else None,
         backlog_limit=_backlog(backlog),
         grace_period=GRACE_S if backlog_policy == "evict" else None,

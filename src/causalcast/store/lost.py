@@ -30,7 +30,18 @@ class LostWrites:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self.count = 0
+        self.count = self._synced = 0
+
+    def sync(self) -> None:
+        """Bring the file to the disk, before the journal forgets these writes. Raises `OSError`."""
+        if self._synced < self.count:
+            for path in (self._path, self._path.parent):
+                file = os.open(path, os.O_RDONLY)
+                try:
+                    os.fsync(file)
+                finally:
+                    os.close(file)
+            self._synced = self.count
 
     def add(self, lost: Lost) -> None:
         """Append a batch's writes. Raises `OSError`."""

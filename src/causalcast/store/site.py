@@ -119,6 +119,7 @@ class Site:
             if self._outbox:
                 self.soon()
         replica.save()
+        self._lost.sync()
 
     def _apply(self, message: Message) -> None:
         self._read_clock()
@@ -255,11 +256,8 @@ class Site:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _follow_group(self) -> None:
-        async for event in self.group:
-            if isinstance(event, MembershipChanged):
-                for what, names in (("joined", event.joined), ("left", event.left), ("was evicted", event.evicted)):
-                    for name in set(names) - {self._replica.identity}:
-                        logger.info("%s %s", name, what)
+        async for _ in self.group:  # `_observe` has the events; this raises what ends the group
+            pass
 
     async def _keep_up(self) -> None:
         engine, replica = self.engine, self._replica
