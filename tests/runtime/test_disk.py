@@ -92,6 +92,19 @@ def test_interval_waits_only_for_a_disk_that_is_far_behind(tmp_path, disk, monke
     run(main())
 
 
+def test_interval_syncs_by_itself_after_a_single_message(tmp_path, monkeypatch):
+    monkeypatch.setattr("causalcast.runtime.journal.SYNC_INTERVAL_S", 0.01)
+    synced = []
+    monkeypatch.setattr(tail, "sync_data", lambda _: synced.append((tmp_path / "j-tail").read_bytes()))
+
+    async def main():
+        async with pair(tmp_path / "j", durability="interval") as (a, _):
+            await a.broadcast(b"the only one")
+            await until(lambda: synced and b"the only one" in synced[-1])
+
+    run(main())
+
+
 def test_a_message_sent_just_before_close_leaves_after_its_sync(tmp_path, disk):
     async def main():
         async with pair(tmp_path / "j") as (a, b):

@@ -135,7 +135,7 @@ def test_what_is_open_is_refused(tmp_path: Path) -> None:
 
 def test_damage_is_refused_or_harms_nothing(tmp_path: Path) -> None:
     path = tmp_path / "j"
-    begin(path, 200)
+    begin(path, 800)
     good = path.read_bytes()
     journal = Journal(path, OWNER, "interval")
     expected = (journal.state, journal.log)

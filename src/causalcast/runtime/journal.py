@@ -31,6 +31,8 @@ __all__ = ["DURABILITIES", "Durability", "Journal", "JournalError", "Owner", "ow
 
 Durability: TypeAlias = Literal["every-message", "interval", "none"]
 DURABILITIES: Final[tuple[str, ...]] = get_args(Durability)
+SYNC_INTERVAL_S: Final = 1.0
+"""With `interval`, a sync begins so long after output that did not wait for one."""
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _ONE_DONE: Final = msgspec.msgpack.encode([Done(1)])
@@ -57,6 +59,7 @@ class Journal:
         """Something was stored since the last sync began."""
         self._syncing: asyncio.Future[None] | None = None
         self._next_sync: asyncio.Future[None] | None = None
+        self._sync_timer: asyncio.TimerHandle | None = None
         self._replacing: Future[None] | None = None
         self._closing: Future[None] | None = None
         self._file = JournalFile(path, owner)
@@ -245,7 +248,16 @@ class Journal:
 
     def barrier(self) -> asyncio.Future[None] | None:
         """What output made now must wait for, if anything. Shared; cancelled if the journal closes without a sync."""
-        return self._synced() if self._durable or self._writer.behind else None
+        if self._durable or self._writer.behind:
+            return self._synced()
+        if self._sync_timer is None and self._unsynced:
+            self._sync_timer = asyncio.get_running_loop().call_later(SYNC_INTERVAL_S, self._sync_when_due)
+        return None
+
+    def _sync_when_due(self) -> None:
+        self._sync_timer = None
+        if not self.closed:
+            self._synced()
 
     async def durable(self) -> None:
         """Wait until all inputs and snapshots so far are on the disk, at any durability. Raises `JournalError`."""
