@@ -88,12 +88,15 @@ def test_a_full_disk_is_one_line(tmp_path: Path) -> None:
     assert_one_line(done, 2, "cannot write the trace", "No space left on device")
 
 
-def test_a_reader_that_goes_away_is_no_error() -> None:
-    with subprocess.Popen([COMMAND, "stacks"], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+@pytest.mark.parametrize("unbuffered", ["", "1"])
+@pytest.mark.parametrize(("command", "status"), [("stacks", 0), ("explore --stack unordered --properties P3", 1)])
+def test_a_reader_that_goes_away_changes_no_exit_status(monkeypatch, command, status, unbuffered) -> None:
+    monkeypatch.setenv("PYTHONUNBUFFERED", unbuffered)
+    with subprocess.Popen([COMMAND, *command.split()], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         assert process.stdout is not None
         assert process.stderr is not None
         process.stdout.close()
-        assert process.wait(20) == 0
+        assert process.wait(20) == status
         assert process.stderr.read() == b""
 
 
@@ -143,13 +146,14 @@ def test_a_sound_trace_passes_with_status_0_and_one_json_object(tmp_path: Path) 
     assert done.stdout.count("\n") == 1
     assert (verdict["verdict"], verdict["processes"], verdict["messages"]) == ("pass", 4, 80)
     assert (verdict["findings"], verdict["counts"], verdict["quarantined"]) == ([], {}, 0)
-    assert "Starting Spark" in done.stderr
+    assert "Reading the traces" in done.stderr
 
 
 def test_a_violation_is_shown_with_status_1_and_a_report(tmp_path: Path) -> None:
     run("simulate", "--stack", "unordered", "--nodes", "6", "--messages", "60", "--trace", str(tmp_path))
     done = run("audit", str(tmp_path), "--out", str(tmp_path / "out"), timeout=240)
     assert done.returncode == 1
+    assert "Starting Spark" in done.stderr
     assert "fail" in done.stdout
     assert "causal-order (P3): " in done.stdout
     assert "its cause" in done.stdout

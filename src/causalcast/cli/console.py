@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import io
 import os
 import sys
-from typing import Final
+from typing import Any, Final
 
 from rich.console import Console
 
@@ -15,6 +16,16 @@ class _Console(Console):
     def on_broken_pipe(self) -> None:
         """Leave it to the command: rich would end the process with the exit status of a failed audit."""
         raise BrokenPipeError
+
+
+class _Results(io.FileIO):
+    """Standard output that drops what nobody reads, so that a command runs on to its verdict and exit status."""
+
+    def write(self, data: Any) -> int:
+        try:
+            return super().write(data)
+        except BrokenPipeError:
+            return len(data)
 
 
 def stdout_console() -> Console:
@@ -36,6 +47,11 @@ def open_standard_streams() -> None:
                 os.dup2(descriptor, number)
                 os.close(descriptor)
             setattr(sys, name, open(number, mode, encoding="utf-8", closefd=False))  # noqa: SIM115
+    if (plain := sys.stdout) is sys.__stdout__:
+        plain.flush()
+        results = io.BufferedWriter(_Results(plain.fileno(), "w", closefd=False))
+        at_once = plain.line_buffering or plain.write_through
+        sys.stdout = io.TextIOWrapper(results, plain.encoding, plain.errors, line_buffering=at_once)
 
 
 def forget_stdout() -> None:
