@@ -9,12 +9,17 @@ something was, and lies under `--out`; 2 it cannot run.
 from __future__ import annotations
 
 import argparse
+import contextlib
+import importlib
+import io
 import itertools
 import logging
-import subprocess
+import multiprocessing
+import os
 import sys
+import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from fuzz import TARGETS
 
@@ -24,14 +29,25 @@ if TYPE_CHECKING:
 OUT = Path("build/fuzz")
 
 
-def fuzz(target: str, options: argparse.Namespace) -> None:
-    """Fuzz one target; ends the process."""
+def _instrumented() -> Any:
+    """Atheris, after causalcast was imported with its instrumentation; that takes seconds the first time."""
     try:
         import atheris  # noqa: PLC0415 - replays, and whoever asks for help, need none
     except ImportError:
         sys.exit("fuzz: Atheris is not installed: pip install 'atheris>=3.0' (Linux on x86-64, Python 3.11 to 3.13)")
-    with atheris.instrument_imports(include=["causalcast"], enable_loader_override=False):
-        from fuzz.member import Target, seeds  # noqa: PLC0415 - what is imported here is instrumented
+    with (
+        atheris.instrument_imports(include=["causalcast"], enable_loader_override=False),
+        contextlib.redirect_stderr(io.StringIO()),
+    ):
+        importlib.import_module("fuzz.member")
+    return atheris
+
+
+def fuzz(target: str, options: argparse.Namespace) -> None:
+    """Fuzz one target; ends the process."""
+    atheris = _instrumented()
+    from fuzz.member import Target, seeds  # noqa: PLC0415 - must be instrumented first
+
     logging.disable()
     folder: Path = options.out / target
     corpus = folder / "corpus"
@@ -59,14 +75,16 @@ def replay(target: str, path: Path) -> None:
 
 def _each(targets: Sequence[str], options: argparse.Namespace) -> int:
     """Each target in a process of its own, since libFuzzer ends the one that it runs in."""
+    _instrumented()
     worst = 0
     for target in targets:
-        command = [sys.executable, "-m", "fuzz", target, "--seed", str(options.seed), "--out", str(options.out)]
-        command += ["--rss-mb", str(options.rss_mb)]
-        command += ["--seconds", str(options.seconds)] if options.runs is None else ["--runs", str(options.runs)]
-        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
-        lines = done.stdout.splitlines()
-        if done.returncode:
+        with tempfile.TemporaryFile("w+", errors="replace") as log:
+            child = multiprocessing.get_context("fork").Process(target=_logged, args=(target, options, log.fileno()))
+            child.start()
+            child.join()
+            log.seek(0)
+            lines = log.read().splitlines()
+        if child.exitcode:
             print("\n".join(lines[-40:]))
             print(f"{target}: FOUND something; the input is in {options.out / target}")
             worst = 1
@@ -75,6 +93,12 @@ def _each(targets: Sequence[str], options: argparse.Namespace) -> int:
             runs = next((line.split()[-1] for line in lines if "number_of_executed_units" in line), "?")
             print(f"{target}: nothing found in {int(runs):,} runs; {_coverage(reached[-1] if reached else '')}")
     return worst
+
+
+def _logged(target: str, options: argparse.Namespace, log: int) -> None:
+    os.dup2(log, 1)
+    os.dup2(log, 2)
+    fuzz(target, options)
 
 
 def _coverage(line: str) -> str:

@@ -17,6 +17,7 @@ import asyncio
 import struct
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
+from unittest import mock
 
 from causalcast.model import CausalcastError, Roster
 from causalcast.protocols import stack
@@ -68,15 +69,17 @@ def in_memory(run: Callable[[MemoryLoop], Coroutine[None, None, None]]) -> None:
     loop = MemoryLoop()
     asyncio.set_event_loop(loop)
     try:
-        loop.run_until_complete(run(loop))
+        # A hello names the group's id, which must therefore be the same in every run.
+        with mock.patch("secrets.token_hex", lambda size: "00" * size):
+            loop.run_until_complete(run(loop))
+    finally:
         for task in asyncio.all_tasks(loop):
             task.cancel()
         loop.run_until_complete(_turns())
-        if loop.uncaught:
-            raise FaultError(f"an exception was not caught: {loop.uncaught[0]!r}") from loop.uncaught[0]
-    finally:
         asyncio.set_event_loop(None)
         loop.close()
+    if loop.uncaught:
+        raise FaultError(f"an exception was not caught: {loop.uncaught[0]!r}") from loop.uncaught[0]
 
 
 async def _turns() -> None:
@@ -165,7 +168,8 @@ def seeds(target: str) -> tuple[bytes, list[bytes]]:
 
     in_memory(talk)
     heard = [stream for stream in streams if _says(stream, b"\xa1a\xa1b") or _says(stream, b"\xa1a\xa0")]
-    hello = heard[0][: HEADER.size + HEADER.unpack_from(heard[0])[0]]
+    link = max(heard, key=len)  # the short ones are visits
+    hello = link[: HEADER.size + HEADER.unpack_from(link)[0]]
     found = [bytes([0]) + stream for stream in streams]
     for stream in streams:
         bodies = list(_bodies(stream))

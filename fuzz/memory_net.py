@@ -33,6 +33,9 @@ class MemoryServer:
         self._loop = loop
         self._port = port
 
+    async def start_serving(self) -> None:
+        """It serves from the start."""
+
     def close(self) -> None:
         """Accept nobody any more."""
         self._loop.listening.pop(self._port, None)
@@ -104,13 +107,24 @@ class MemoryLoop(asyncio.SelectorEventLoop):
         self.uncaught: list[BaseException] = []
         self.wires: list[Wire] = []
         """The dialling ends, in order."""
+        self._dialled: dict[socket.socket, int] = {}
         self.set_exception_handler(self._collect)
 
     async def create_server(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
         self.listening[port] = protocol_factory
         return MemoryServer(self, port)
 
-    async def create_connection(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
+    async def getaddrinfo(self, *_: Any, **__: Any) -> Any:
+        """No name that the fuzzer makes up may reach a resolver."""
+        raise socket.gaierror(socket.EAI_NONAME, "no such name")
+
+    async def sock_connect(self, sock: socket.socket, address: Any) -> None:
+        """Note the port; the socket itself is never connected."""
+        sock.close()
+        self._dialled[sock] = address[1]
+
+    async def create_connection(self, protocol_factory: Any, *_: Any, sock: Any = None, **__: Any) -> Any:
+        port = self._dialled.pop(sock)
         if port not in self.listening:
             raise ConnectionRefusedError(111, "nobody listens there")
         dialling = protocol_factory()

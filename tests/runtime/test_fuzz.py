@@ -11,8 +11,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from causalcast.protocols.stack import StackProcess
+from causalcast.runtime.dynamic_host import DynamicHost
 from causalcast.runtime.host import Host
 from causalcast.runtime.mesh import Mesh
+from causalcast.runtime.session_host import SessionHost
 from fuzz import TARGETS
 from fuzz.member import FaultError, Target, seeds
 
@@ -29,23 +31,29 @@ def frames_among(inputs: Sequence[bytes]) -> bytes:
     return max((data for data in inputs if data[0] == 2), key=len)
 
 
-@pytest.mark.parametrize("target", TARGETS if HAS_ATHERIS else ())
-def test_nothing_is_found_in_a_bounded_run(target: str, tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "fuzz", target, "--runs", "1000", "--out", str(tmp_path)]
+@pytest.mark.skipif(not HAS_ATHERIS, reason="Atheris has no wheel for this machine")
+def test_nothing_is_found_in_a_bounded_run(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "fuzz", "--runs", "1000", "--out", str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=250, check=False)
-    assert done.returncode == 0, done.stderr[-3000:]
+    assert done.returncode == 0, done.stdout + done.stderr
     # It ends a few inputs later if the bound falls into the mutations of one.
-    executed = re.search(r"number_of_executed_units: (\d+)", done.stderr)
-    assert executed is not None
-    assert 1_000 <= int(executed[1]) < 1_100
+    reached = dict(re.findall(r"(\w+): nothing found in 1,0\d\d runs; (\d+) branches", done.stdout))
+    assert reached.keys() == TARGETS.keys()
+    assert min(map(int, reached.values())) > 500
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_what_members_say_to_each_other_is_borne(target: str) -> None:
+def test_what_members_say_to_each_other_is_borne(target: str, monkeypatch: pytest.MonkeyPatch) -> None:
     hello, inputs = seeds(target)
     assert len(inputs) > 20
     for data in inputs:
         Target(target, hello).run(data)
+    # A hello that is refused would leave the protocol untried.
+    reached = []
+    for host in (Host, DynamicHost, SessionHost):
+        monkeypatch.setattr(host, "received", lambda *frames: reached.append(frames))
+    Target(target, hello).run(frames_among(inputs))
+    assert reached
 
 
 def test_an_exception_in_a_member_is_a_find(monkeypatch: pytest.MonkeyPatch) -> None:
