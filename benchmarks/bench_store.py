@@ -14,14 +14,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from benchmarks.report import Case, write
+from causalcast.store.server import TRIM_S
 from chaos.store_sites import Cluster, connect, redis_server
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-ROUNDS = 3
+ROUNDS = 5
 VALUE_BYTES = 100
-REQUESTS = {1: 20_000, 16: 100_000}
+REQUESTS = {1: 20_000, 16: 200_000}
 """By the depth of the pipeline."""
 
 
@@ -32,11 +33,12 @@ def cpu(port: int) -> float:
 
 def cost(ports: list[int], test: str, depth: int) -> list[float]:
     """Microseconds of CPU at each server for a request to the first."""
+    count = REQUESTS[depth] // (1 if test in {"get", "set"} else 4)  # the others are slower
     before = list(map(cpu, ports))
-    line = f"redis-benchmark -q -c 20 -r 10000 -d {VALUE_BYTES} -p {ports[0]} -t {test} -P {depth} -n {REQUESTS[depth]}"
+    line = f"redis-benchmark -q -c 20 -r 10000 -d {VALUE_BYTES} -p {ports[0]} -t {test} -P {depth} -n {count}"
     subprocess.run(line.split(), check=True, stdout=subprocess.DEVNULL)
     connect(ports[0]).wait(len(ports) - 1, 0)
-    return [(cpu(port) - then) / REQUESTS[depth] * 1e6 for port, then in zip(ports, before, strict=True)]
+    return [(cpu(port) - then) / count * 1e6 for port, then in zip(ports, before, strict=True)]
 
 
 def requests(tests: list[str]) -> Iterator[Case]:
@@ -54,24 +56,28 @@ def requests(tests: list[str]) -> Iterator[Case]:
             yield Case(f"{test.upper()}, pipeline {depth}, 3 sites", figures)
 
 
-def filled(port: int, keys: int) -> float:
-    """Resident megabytes of a server once it holds `keys` strings."""
+def filled(port: int, keys: int) -> tuple[float, float]:
+    """Resident megabytes of a server at rest with `keys` strings, and how many of these the strings have added."""
     client = connect(port)
+    empty = client.info("memory")["used_memory_rss"] / 1e6
     for start in range(0, keys, 1000):
         client.mset({f"key:{number:012}": b"x" * VALUE_BYTES for number in range(start, start + 1000)})
-    return float(client.info("memory")["used_memory_rss"] / 1e6)
+    time.sleep(TRIM_S + 1)
+    full = client.info("memory")["used_memory_rss"] / 1e6
+    return full, full - empty
 
 
 def many_keys(keys: int) -> Case:
     with redis_server() as port:
-        figures = {"redis_MB": filled(port, keys)}
+        theirs = filled(port, keys)
     with (
         tempfile.TemporaryDirectory() as folder,
         Cluster(Path(folder), "--durability=interval", direct=True) as cluster,
     ):
         site = cluster.add("paris")
-        figures["store_MB"] = filled(site.port, keys)
-        figures["memory_over_redis"] = figures["store_MB"] / figures["redis_MB"]
+        ours = filled(site.port, keys)
+        figures = {"redis_MB": theirs[0], "store_MB": ours[0]}
+        figures |= {"process_over_redis": ours[0] / theirs[0], "data_over_redis": ours[1] / theirs[1]}
         site.kill()
         began = time.monotonic()
         site.start()

@@ -174,6 +174,9 @@ class Volume:
         """Make the extent free; its records must be kept elsewhere."""
         self._words[_VOLUME] = 0
         self._bytes[_FIRST * _WORD : self._place * _WORD] = bytes(self.used)
+        if sys.platform == "linux":
+            # The page cache keeps the stores. Unmapped, the pages need not be write-protected one by one at the sync.
+            self._map.madvise(mmap.MADV_DONTNEED)
 
     def flush(self) -> None:
         """Hand the stores to the file. Raises `OSError`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import ipaddress
 import logging
 import os
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("causalcast")
 
 LISTEN_BACKLOG: Final = 1024
+TRIM_S: Final = 5.0
 RESERVED_FILES: Final = 64
 """File descriptors that clients must leave to the journal and the links."""
 
@@ -49,6 +51,14 @@ def fit_open_files(config: Config) -> None:
         with contextlib.suppress(ValueError, OSError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted if hard < 0 else min(wanted, hard), hard))
         config.maxclients = max(resource.getrlimit(resource.RLIMIT_NOFILE)[0] - RESERVED_FILES, 1)
+
+
+async def _return_free_memory() -> None:
+    """glibc keeps what large requests, snapshots and grown tables have freed, until it is asked to give it back."""
+    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    while trim is not None:
+        await asyncio.sleep(TRIM_S)
+        await asyncio.to_thread(trim, ctypes.c_size_t(0))
 
 
 class _Loading(asyncio.Protocol):
@@ -95,6 +105,7 @@ class Server:
             raise StoreError(f"cannot listen for clients on {host}:{port}: {reason}; change --port or --bind") from None
         self._config.fixed.update(bind=host, port=str(listener.sockets[0].getsockname()[1]))
         living, stopped = asyncio.create_task(self._live()), asyncio.create_task(self.stopping.wait())
+        trimming = asyncio.create_task(_return_free_memory())
         try:
             await asyncio.wait((living, stopped), return_when=asyncio.FIRST_COMPLETED)
             listener.close()
@@ -102,6 +113,7 @@ class Server:
                 await self.site.drain()
         finally:
             stopped.cancel()
+            trimming.cancel()
             living.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await living
