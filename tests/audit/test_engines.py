@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import pyspark
 import pytest
 
 from causalcast.audit import EnvironmentUnusable, InputUnusable, audit_in_session, intake, run_audit
@@ -108,6 +109,9 @@ def test_the_configuration_in_spark_home_counts_on_a_cluster_only(
 
     assert users.isdisjoint(session._environment(False, tmp_path))
     assert users.issubset(session._environment(True, tmp_path))
+    (tmp_path / "jars").mkdir()
+    (tmp_path / "jars" / f"spark-core_2.13-{pyspark.__version__}.jar").touch()
+    assert {"SPARK_HOME", "HADOOP_CONF_DIR", "PYSPARK_SUBMIT_ARGS"}.isdisjoint(session._environment(True, tmp_path))
 
 
 def test_the_local_engine_needs_neither_java_nor_pyspark(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ from rich.filesize import decimal
 from causalcast.audit import state
 from causalcast.audit.columns import widen
 from causalcast.audit.engine.base import Engine, Keep, Output, Tasks, partition_of
+from causalcast.audit.engine.progress import step
 from causalcast.audit.findings.notes import MAX_NOTED
 from causalcast.audit.logs import bundle_file
 from causalcast.audit.logs.bundles import Bundle, bundle, bundle_of
@@ -23,6 +24,8 @@ from causalcast.audit.stages import TOGETHER, Part, by_process
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+
+    from pyspark.sql import SparkSession
 
     from causalcast.audit.logs.digests import LogIndex
     from causalcast.audit.logs.faults import LogFinding
@@ -89,6 +92,7 @@ class _Read:
 
     facts: list[Facts]
     source: Bundle | Path | None
+    paths: dict[int, str]
 
 
 def read_files(engine: Engine, files: Sequence[File], folder: Path | None) -> Intake:
@@ -124,9 +128,23 @@ def read_files(engine: Engine, files: Sequence[File], folder: Path | None) -> In
 def read_tables(engine: Engine, tables: Tasks, name: str, partitions: int = 0) -> Intake:
     """Read tasks that are Arrow tables or lists of rows; messages call them `name`."""
     stage = partial(_read_table, name, engine.folder, _partitions(engine, partitions))
-    output: Output[_Read] = engine.run(f"Reading the {name}", stage, tables)
-    parts = [_part(read.source, {0: name}) for read in output.results if read.source is not None]
-    return _intake(engine, parts, output.kept, [(name, read.facts[0]) for read in output.results], ())
+    return _stateless(engine, engine.run(f"Reading the {name}", stage, tables), ())
+
+
+def read_connected(engine: Engine, session: SparkSession, files: Sequence[File]) -> Intake:
+    """Read files of which some are served by the Hadoop connectors of the engine's session."""
+    from causalcast.audit.reading import spark_rows  # noqa: PLC0415 - needs PySpark
+
+    size = sum(file.size for file in files)
+    with step(engine.say, f"Opening the files through Hadoop ({len(files):,})"):
+        tasks = spark_rows.tasks(session, files)
+    stage = partial(_read_task, engine.folder, _partitions(engine, size // BYTES_PER_PARTITION))
+    return _stateless(engine, engine.run(f"Reading the traces ({decimal(size)})", stage, tasks), files)
+
+
+def _stateless(engine: Engine, output: Output[_Read], files: Sequence[File]) -> Intake:
+    parts = [_part(read.source, read.paths) for read in output.results if read.source is not None]
+    return _intake(engine, parts, output.kept, [(read.paths[0], read.facts[0]) for read in output.results], files)
 
 
 def _partitions(engine: Engine, wanted: int) -> int:
@@ -168,6 +186,11 @@ def _read_spans(folder: Path | None, partitions: int, spans: list[reader.Span]) 
         yield from _bundled(batch, dict(zip(range(len(batch.facts)), paths, strict=False)), folder, partitions)
 
 
+def _read_task(folder: Path | None, partitions: int, task: reader.Task) -> Iterator[_Read | Keep]:
+    for batch in task.batches():
+        yield from _bundled(batch, {0: task.path}, folder, partitions)
+
+
 def _read_table(name: str, folder: Path | None, partitions: int, rows: Any) -> Iterator[_Read | Keep]:
     batch = reader.from_arrow(rows, name) if isinstance(rows, pa.Table) else reader.from_rows(rows, name)
     return _bundled(batch, {0: name}, folder, partitions)
@@ -178,9 +201,9 @@ def _bundled(
 ) -> Iterator[_Read | Keep]:
     whole = bundle(batch.table, batch.piece)
     if not partitions:
-        yield _Read(batch.facts, whole if folder is None else bundle_file.save(whole, folder))
+        yield _Read(batch.facts, whole if folder is None else bundle_file.save(whole, folder), paths)
         return
-    yield _Read(batch.facts, None)
+    yield _Read(batch.facts, None, paths)
     keys = np.array([partition_of(whole.names[code], partitions) for code in whole.process.tolist()])
     for key in np.unique(keys).tolist():
         groups = np.flatnonzero(keys == key)

@@ -7,6 +7,7 @@ import os
 import tempfile
 from collections import Counter
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -23,12 +24,12 @@ from causalcast.audit.findings import notes
 from causalcast.audit.findings.coverage import PROPERTIES, absent_logs
 from causalcast.audit.findings.file import FindingsFile
 from causalcast.audit.findings.outputs import FINDINGS, write_outputs
-from causalcast.audit.intake import Intake, read_files, read_tables
+from causalcast.audit.intake import Intake, read_connected, read_files, read_tables
 from causalcast.audit.logs.further import check_names, judge_further
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import BadRows, name_notes, time_notes
 from causalcast.audit.reading.sources import Inputs, find_inputs, refuse_changed
-from causalcast.audit.reading.storage import is_remote, output_folder
+from causalcast.audit.reading.storage import by_connector, connectors, is_remote, output_folder
 from causalcast.audit.stages import judge
 from causalcast.model.properties import is_further
 
@@ -84,11 +85,17 @@ def run_audit(  # noqa: PLR0913 - the options of the command
         raise InputUnusable(f"there is no engine {engine!r}: choose spark or local")
     if engine == "local" and master is not None:
         raise InputUnusable(f"the local engine has no master: leave out {master}, or choose the engine spark")
-    audit = replace(_Audit.of(sources, out, crashed, processes, properties), gaps=gaps)
+    audit = replace(_Audit.of(sources, crashed, processes, properties), gaps=gaps)
     with _named_errors(out), contextlib.ExitStack() as stack:
+        # Mistakes in paths show before Spark's start; a URI may need Spark's connectors.
+        remote = engine == "spark" and any(map(is_remote, (*audit.names, out or "")))
+        session = stack.enter_context(_session(master, progress)) if remote else None
+        audit = audit.listed(out, session)
         folder = None if out is None else stack.enter_context(output_folder(out))
         kept = stack.enter_context(_state_in(None if out is None or is_remote(out) else folder))
-        runner = stack.enter_context(_spark(master, kept, progress)) if engine == "spark" else LocalEngine(progress)
+        if engine == "spark" and session is None:
+            session = stack.enter_context(_session(master, progress))
+        runner = LocalEngine(progress) if session is None else stack.enter_context(_spark(session, kept, progress))
         result = audit.run(runner, kept, folder)
         if folder is not None:
             if report:
@@ -123,9 +130,11 @@ def audit_in_session(
     """
     if type(session).__module__.startswith("pyspark.sql.connect"):
         raise EnvironmentUnusable(NO_CONNECT)
-    audit = _Audit.of(sources, None, crashed, processes, properties)
-    with _named_errors(None), tempfile.TemporaryDirectory() as folder, _spark(None, None, progress, session) as engine:
-        result = audit.run(engine, None, Path(folder))
+    audit = _Audit.of(sources, crashed, processes, properties)
+    with _named_errors(None), tempfile.TemporaryDirectory() as folder, _connectors_of(session):
+        audit = audit.listed(None, session)
+        with _spark(session, None, progress) as engine:
+            result = audit.run(engine, None, Path(folder))
         return SessionAudit(result, session.createDataFrame(pq.read_table(Path(folder, FINDINGS))))
 
 
@@ -148,15 +157,25 @@ def _state_in(out: Path | None) -> Iterator[Path | None]:
 
 
 @contextlib.contextmanager
-def _spark(
-    master: str | None, kept: Path | None, say: Callable[[str], None] | None, session: SparkSession | None = None
-) -> Iterator[Engine]:
+def _session(master: str | None, say: Callable[[str], None] | None) -> Iterator[SparkSession]:
     with contextlib.ExitStack() as stack:
-        if session is None:
-            with step(say, "Starting Spark"):
-                session = stack.enter_context(spark_session(master))
-        from causalcast.audit.engine.spark import SparkEngine  # noqa: PLC0415 - the local engine needs no PySpark
+        with step(say, "Starting Spark"):
+            session = stack.enter_context(spark_session(master))
+        with _connectors_of(session):
+            yield session
 
+
+def _connectors_of(session: SparkSession) -> contextlib.AbstractContextManager[None]:
+    from causalcast.audit.reading.hadoop import connector  # noqa: PLC0415 - the local engine needs no PySpark
+
+    return connectors(partial(connector, session))
+
+
+@contextlib.contextmanager
+def _spark(session: SparkSession, kept: Path | None, say: Callable[[str], None] | None) -> Iterator[Engine]:
+    from causalcast.audit.engine.spark import SparkEngine  # noqa: PLC0415 - the local engine needs no PySpark
+
+    with contextlib.ExitStack() as stack:
         if kept is None and is_local(session.sparkContext.master):
             kept = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="causalcast-audit-")))
         engine = SparkEngine(session, stack.enter_context(state.scratch(kept)) if kept else None, say)
@@ -170,19 +189,20 @@ class _Audit:
     """The subject of one run: files in `inputs`, or else a `table`, and the user's word on processes and properties."""
 
     names: tuple[str, ...]
-    inputs: Inputs
     table: Any
     crashed: frozenset[str]
     processes: int | frozenset[str] | None
     unwanted: frozenset[str]
     further: frozenset[str]
     gaps: bool = False
+    inputs: Inputs = Inputs(())  # noqa: RUF009 - immutable
+    session: SparkSession | None = None
+    """The session whose connectors the inputs were listed with."""
 
     @classmethod
     def of(
         cls,
         sources: Traces,
-        out: str | Path | None,
         crashed: Collection[str],
         processes: int | Collection[str] | None,
         properties: Collection[str] | None,
@@ -196,17 +216,22 @@ class _Audit:
         expected = processes if processes is None or isinstance(processes, int) else _names(processes)
         asked = (_names(crashed), expected, frozenset(PROPERTIES) - wanted, further)
         if _is_frame(sources):
-            return cls(("DataFrame",), Inputs(()), sources, *asked)
+            return cls(("DataFrame",), sources, *asked)
         if hasattr(sources, "__arrow_c_stream__"):
             try:
-                return cls(("table",), Inputs(()), pa.table(sources), *asked)
+                return cls(("table",), pa.table(sources), *asked)
             except pa.ArrowException:  # a column of pandas with unlike values, as tags are
                 sources = sources.astype(object).where(sources.notna(), None).to_dict("records")
         given = [sources] if isinstance(sources, str | os.PathLike) else list(sources)
         if not all(isinstance(each, str | os.PathLike) for each in given):
-            return cls(("rows",), Inputs(()), given, *asked)
-        names = tuple(os.fspath(each) for each in given)
-        return cls(names, find_inputs(names, without=out), None, *asked)
+            return cls(("rows",), given, *asked)
+        return cls(tuple(os.fspath(each) for each in given), None, *asked)
+
+    def listed(self, out: str | Path | None, session: SparkSession | None) -> _Audit:
+        """Return the audit with the files of its sources."""
+        if self.table is not None:
+            return self
+        return replace(self, inputs=find_inputs(self.names, without=out), session=session)
 
     def run(self, engine: Engine, kept: Path | None, out: Path | None) -> AuditResult:
         """Judge; write all findings to `out`. `kept` is the state folder."""
@@ -220,6 +245,8 @@ class _Audit:
 
     def _read(self, engine: Engine, kept: Path | None) -> Intake:
         table = self.table
+        if self.session is not None and any(by_connector(file.path) for file in self.inputs.files):
+            return read_connected(engine, self.session, self.inputs.files)
         if table is None:
             return read_files(engine, self.inputs.files, kept)
         if not _is_frame(table):
@@ -244,7 +271,8 @@ class _Audit:
     def _judge(self, intake: Intake, out: Path | None) -> AuditResult:
         engine, where = intake.engine, notes.listed(self.names)
         check_names(self.further, sum(facts.rows for _, facts in intake.facts))
-        carried = check_carried(engine, self.inputs.imports, gaps=self.gaps)
+        on_driver = any(map(by_connector, self.inputs.imports))
+        carried = check_carried(LocalEngine(engine.say) if on_driver else engine, self.inputs.imports, gaps=self.gaps)
         judged, dropped = judge(intake.rows, engine, crashed=self.crashed, doubtful=intake.doubtful).without(
             self.unwanted
         )

@@ -15,16 +15,18 @@ import pytest
 from pyarrow import fs
 
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.reading import storage
+from causalcast.audit.reading import spark_rows, storage
 from tests.audit.local import run_audit
 from tests.audit.reading.test_folders import THIRD
 from tests.audit.reading.test_rows import parquet
 from tests.audit.reading.writers import json_lines, outcome, sheet
-from tests.audit.test_trouble import PAIR
+from tests.audit.test_trouble import PAIR, log
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
+
+    from pyspark.sql import SparkSession
 
 FILES = {
     "run 1/a.jsonl": json_lines(PAIR[2:3]).encode(),
@@ -37,14 +39,18 @@ FILES = {
 }
 
 
-def check_storage(system: fs.FileSystem, root: str, uri: str) -> None:
+def fill(system: fs.FileSystem, root: str) -> None:
     for name, data in FILES.items():
         system.create_dir(os.path.dirname(f"{root}/{name}"))
         with system.open_output_stream(f"{root}/{name}", None) as file:
             file.write(data)
+
+
+def check_storage(system: fs.FileSystem, root: str, uri: str) -> None:
+    fill(system, root)
     clean = outcome([*PAIR, *THIRD])
 
-    assert outcome(f"{uri}/run*") == clean
+    assert outcome(f"{uri}/run*") == outcome(f"{uri}/run [^2]/{{a.*,deep,process=c}}") == clean
     for _ in range(2):
         assert outcome(f"{uri}/run 1/", out=f"{uri}/run 1/out", report=True) == clean
     assert json.loads(system.open_input_file(f"{root}/run 1/out/audit.json").read())["counts"] == {"causal-order": 1}
@@ -79,6 +85,32 @@ def test_a_uri_that_cannot_work_is_refused_at_once(uri: str, said: str, monkeypa
 
     with pytest.raises(InputUnusable, match=said):
         run_audit(uri)
+
+
+def test_a_hadoop_connector_of_the_session_serves_its_scheme(
+    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Hadoop's mount table stands for any connector: only Java, with the session's settings, finds the files."""
+    monkeypatch.delattr(storage, "_connect")
+    fill(fs.LocalFileSystem(), str(tmp_path))
+    (tmp_path / "d[1].jsonl").write_bytes(json_lines(log("d", *["join", "leave"] * 150)).encode() + b"\n\xff\n")
+    spark.conf.set(f"fs.viewfs.mounttable.mounted.link.{tmp_path}", tmp_path.as_uri())
+    uri, here = f"viewfs://mounted{tmp_path}", run_audit(tmp_path)
+    assert (here.counts["causal-order"], here.quarantine[0].line) == (1, 302)
+    monkeypatch.setattr(spark_rows, "BY_DRIVER", 0)
+    spark.conf.set("spark.sql.files.maxPartitionBytes", "8k")
+    spark.conf.set("spark.sql.files.openCostInBytes", "0")
+    try:
+        there = run_audit(uri, out=f"{uri}/out", engine="spark")
+    finally:
+        spark.conf.unset("spark.sql.files.maxPartitionBytes")
+        spark.conf.unset("spark.sql.files.openCostInBytes")
+
+    assert repr(there).replace("viewfs://mounted", "") == repr(here)
+    assert json.loads((tmp_path / "out" / "audit.json").read_bytes())["counts"] == here.counts
+    for source, said in ((f"{uri}/absent", "no such file"), ("other://x/y", "a Hadoop connector for it")):
+        with pytest.raises(InputUnusable, match=said):
+            run_audit(source, engine="spark")
 
 
 @pytest.fixture

@@ -59,4 +59,6 @@ def test_spark_partitioned_by_process(spark: SparkSession, tmp_path: Path) -> No
         frame = spark.read.json(str(tmp_path / "source"))
         frame.write.partitionBy("process").save(str(tmp_path / form), format=form, header=True)
         assert outcome(tmp_path / form) == clean, form
-    assert outcome(tmp_path / "csv", engine="spark") == clean
+    for codec in ("snappy", "lz4", "deflate"):  # Hadoop's own framing, in files that have no name of a trace
+        spark.read.text(str(tmp_path / "source")).write.text(str(tmp_path / codec), compression=codec)
+        assert outcome(tmp_path / codec) == clean, codec

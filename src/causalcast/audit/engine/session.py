@@ -221,7 +221,11 @@ def _start(master: str | None, scratch: Path) -> SparkSession:
 
 
 def _environment(local: bool, scratch: Path) -> dict[str, str | None]:
-    """Return the variables to set or unset for Spark's start: a cluster's configuration counts, local mode has none."""
+    """Return the variables to set or unset for Spark's start.
+
+    On a cluster the user's configuration counts. Local mode keeps only what brings connectors: Hadoop's configuration,
+    `PYSPARK_SUBMIT_ARGS`, and the jars of a `SPARK_HOME` of PySpark's own release.
+    """
     java = find_java()
     changes: dict[str, str | None] = dict.fromkeys(_CONNECT)
     if java != _WRAPPER:
@@ -233,7 +237,9 @@ def _environment(local: bool, scratch: Path) -> dict[str, str | None]:
         (scratch / "spark-defaults.conf").write_text("spark.ui.enabled false\n")
         changes["SPARK_CONF_DIR"] = str(scratch)
     if local:
-        changes |= dict.fromkeys(("SPARK_HOME", "HADOOP_CONF_DIR", "YARN_CONF_DIR", "PYSPARK_SUBMIT_ARGS"))
+        release = ".".join(importlib.import_module("pyspark").__version__.split(".")[:2])
+        if not (home and any(Path(home, "jars").glob(f"spark-core_*-{release}.*"))):
+            changes["SPARK_HOME"] = None
         changes |= dict.fromkeys(("PYSPARK_PYTHON", "PYSPARK_DRIVER_PYTHON"), sys.executable)
         changes["PYTHONWARNINGS"] = f"ignore:{_PANDAS_3}"
         changes["SPARK_LOCAL_IP"] = "127.0.0.1"

@@ -181,7 +181,7 @@ def _behind(file: File, at: _Position) -> tuple[bytes, bytes, bool] | None:
 
 
 def _text_from(file: File, offset: int) -> Iterator[bytes]:
-    if file.utf8 and b"".join(text.blocks(file.path, last=1)) == b"{":
+    if file.utf8 and not file.compression and b"".join(text.blocks(file.path, last=1)) == b"{":
         yield from text.blocks(file.path, first=offset)
         return
     for block in text.as_utf8(text.blocks(file.path, file.compression)):

@@ -89,7 +89,7 @@ def stream(
     session.dataSource.register(TraceTail)
     lines = session.readStream.format(TraceTail.name()).options(path=str(folder.resolve()), offsets=offsets).load()
     with tempfile.TemporaryDirectory(prefix="causalcast-watch-") as checkpoint:
-        writer = lines.writeStream.foreachBatch(each_batch).option("checkpointLocation", checkpoint)
+        writer = lines.writeStream.foreachBatch(each_batch).option("checkpointLocation", f"file://{checkpoint}")
         query = writer.trigger(processingTime=TRIGGER).start()
         try:
             busy = time.monotonic()

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 Form: TypeAlias = Literal["lines", "document", "csv", "parquet", "archive"]
 
 ENDINGS: Final = "jsonl|ndjson|json|csv|tsv|parquet|pq"
-_PACKED: Final = r"(?:\.(?:gz|gzip|zst|zstd|bz2|xz|lz4|snappy))?"
+_PACKED: Final = r"(?:\.(?:gz|gzip|zst|zstd|bz2|xz|lz4|snappy|deflate))?"
 TRACE_NAME: Final = re.compile(
     rf"(?P<log>.*\.(?P<ending>{ENDINGS})){_PACKED}(?P<rotation>[._-]\d[\d._:TZ+-]*?)?{_PACKED}", re.I | re.DOTALL
 )
@@ -86,8 +86,11 @@ def sniff(path: str, look: Look) -> Sniffed:
         raise InputUnusable(f"{path!a}: the name is not UTF-8, so no result could hold it: rename the file")
     with named_errors(path), open_file(path) as opened:
         raw = opened.read(HEAD)
-    compression, utf8 = compression_of(raw), encoding_of(raw) == UTF8
+    compression, utf8 = compression_of(raw) or _hadoop_codec(path, raw), encoding_of(raw) == UTF8
     head = head_of(path, compression) if compression or not utf8 or raw[:1] in b"\0\xef" else raw
+    if compression:
+        with contextlib.closing(blocks(path, compression, size=HEAD)) as unpacked:
+            utf8 = encoding_of(next(unpacked, b"")) == UTF8
     name = TRACE_NAME.fullmatch(path)
     ending = name["ending"].lower() if name else ""
     whole = len(head) < HEAD
@@ -130,6 +133,14 @@ def head_of(path: str, compression: str) -> bytes:
     except Refused as error:
         raise InputUnusable(f"{path}: {error.reason}") from None
     return head
+
+
+def _hadoop_codec(path: str, raw: bytes) -> str:
+    """Return the compression of text that Spark or Hadoop wrote with a codec that has no magic number."""
+    ending = path.rpartition(".")[2]
+    if ending in ("snappy", "lz4") and raw.startswith(b"\0"):
+        return f"hadoop-{ending}"
+    return "gzip" if ending == "deflate" and raw.startswith(b"x") else ""  # Arrow's gzip reads zlib too
 
 
 def _partition(path: str) -> Iterator[tuple[str, str]]:

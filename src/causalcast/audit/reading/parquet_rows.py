@@ -12,11 +12,11 @@ from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading.storage import is_remote, open_file
 from causalcast.audit.reading.tables import Chunk, known_columns, with_partition
 from causalcast.audit.reading.text import blocks
-from causalcast.audit.reading.values import WORDS, Refused
+from causalcast.audit.reading.values import REQUIRED, WORDS, Refused
 from causalcast.trace.schema import SCHEMA_KEY, other_schema
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from causalcast.audit.reading.formats import File
 
@@ -46,10 +46,7 @@ def parquet_chunk(file: File, first: int, last: int) -> Chunk:
     partition = dict(file.partition)
     with _opened(file) as source:
         meta = pq.read_metadata(source)
-        if reason := other_schema((meta.metadata or {}).get(SCHEMA_KEY)):
-            raise Refused(None, reason)
-        schema = meta.schema.to_arrow_schema()
-        fields = {name: schema.field(index) for name, index in known_columns(schema.names, partition).items()}
+        fields = _fields(meta, partition)
         words = [field.name for name, field in fields.items() if name in WORDS and not pa.types.is_nested(field.type)]
         titles = [field.name for field in fields.values()]
         reader = pq.ParquetFile(source, metadata=meta, read_dictionary=words, pre_buffer=file.size > SMALL)
@@ -58,7 +55,14 @@ def parquet_chunk(file: File, first: int, last: int) -> Chunk:
     return _chunk(with_partition(table.rename_columns(list(fields)), partition))
 
 
-def arrow_chunk(table: pa.Table) -> Chunk:
+def columns_of(file: File) -> pa.Schema:
+    """Return the columns that `parquet_chunk` reads, but for those of no type; the errors are the same."""
+    with _opened(file) as source:
+        fields = _fields(pq.read_metadata(source), dict(file.partition))
+    return pa.schema([(f.name, f.type) for name, f in fields.items() if name in REQUIRED or f.type != pa.null()])
+
+
+def arrow_chunk(table: pa.Table, partition: Mapping[str, str] | None = None) -> Chunk:
     """Return the rows of a table.
 
     Raises:
@@ -66,8 +70,15 @@ def arrow_chunk(table: pa.Table) -> Chunk:
     """
     if reason := other_schema((table.schema.metadata or {}).get(SCHEMA_KEY)):
         raise Refused(None, reason)
-    columns = known_columns(table.column_names, {})
-    return _chunk(table.select(list(columns.values())).rename_columns(list(columns)))
+    columns = known_columns(table.column_names, partition or {})
+    return _chunk(with_partition(table.select(list(columns.values())).rename_columns(list(columns)), partition or {}))
+
+
+def _fields(meta: pq.FileMetaData, partition: Mapping[str, str]) -> dict[str, pa.Field]:
+    if reason := other_schema((meta.metadata or {}).get(SCHEMA_KEY)):
+        raise Refused(None, reason)
+    schema = meta.schema.to_arrow_schema()
+    return {name: schema.field(index) for name, index in known_columns(schema.names, partition).items()}
 
 
 def _chunk(table: pa.Table) -> Chunk:

@@ -9,7 +9,7 @@ import contextlib
 import itertools
 from dataclasses import dataclass
 from hashlib import sha256
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 import numpy as np
@@ -27,7 +27,7 @@ from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.tables import Chunk, Reject
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from numpy.typing import NDArray
 
@@ -60,6 +60,13 @@ class Batch:
     table: pa.Table
     piece: NDArray[np.int64]
     facts: list[Facts]
+
+
+class Task(NamedTuple):
+    """Some rows of the file `path`, to be read on an executor."""
+
+    path: str
+    batches: Callable[[], Iterable[Batch]]
 
 
 def cut(file: File, start: int = 0) -> list[Span]:
@@ -134,6 +141,22 @@ def from_lines(data: bytes, name: str, before: int = 0) -> Batch:
     """Read whole JSON lines that stand in the file `name` behind `before` others."""
     with _located(name, before=before):
         return _single(line_chunks((data[at : at + text.BLOCK] for at in range(0, len(data), text.BLOCK)), {}))
+
+
+def from_fetched(file: File, table: pa.Table, *, first: bool) -> list[Batch]:
+    """Read rows of Parquet, or lines in one column, that Spark fetched; `first` if the file begins with them."""
+    partition = dict(file.partition)
+    with _located(file.path, before=0 if first else None):
+        if file.form == "parquet":
+            return [_single([parquet_rows.arrow_chunk(table, partition)])]
+        blocks = (b"\n".join([*lines.to_numpy(zero_copy_only=False), b""]) for lines in table.column(0).chunks)
+        return [_single(line_chunks(text.as_utf8(blocks) if first else blocks, partition))]
+
+
+def parquet_columns(file: File) -> pa.Schema:
+    """Return the columns of a Parquet file that `read` takes, and raise its errors on the footer."""
+    with _located(file.path):
+        return parquet_rows.columns_of(file)
 
 
 def place_in(file: File, name: str) -> str:
@@ -257,11 +280,11 @@ def _fingerprinted(span: Span, facts: Facts) -> Iterator[bytes]:
 
 
 @contextlib.contextmanager
-def _located(name: str, span: Span | None = None, before: int = 0) -> Iterator[None]:
+def _located(name: str, span: Span | None = None, before: int | None = 0) -> Iterator[None]:
     try:
         yield
     except values.Refused as error:
-        if error.line is not None:
+        if error.line is not None and before is not None:
             name = f"{name}:{error.line + (before if span is None else _lines_before(span))}"
         raise InputUnusable(f"{name}: {error.reason}") from None
 

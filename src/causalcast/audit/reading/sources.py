@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import re
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from causalcast.audit.errors import InputUnusable, NoTraceFile
@@ -66,7 +68,8 @@ class Inputs:
 def find_inputs(sources: Sequence[str | Path], *, without: str | Path | None = None) -> Inputs:
     """List the trace files of `sources`: files or folders, as paths or URIs. Folders are searched to any depth.
 
-    A file that is named itself is read whatever its name. The folder `without`, where the audit writes, is left out.
+    A file that is named itself is read whatever its name, and so are the files with events in a folder where none has
+    the name of a trace. The folder `without`, where the audit writes, is left out.
 
     Raises:
         InputUnusable: a source does not exist or cannot be read.
@@ -126,7 +129,9 @@ class _Search:
         entries = list(self._visible(root, entries))
         imports = [entry for entry in entries if os.path.basename(entry.path) in (CLOCKS_FILE, REJECTED_FILE)]
         self.imports |= dict.fromkeys(storage.canonical(entry.path) for entry in imports)
-        seen = _each(_examine, [entry for entry in entries if entry not in imports], remote=storage.is_remote(source))
+        entries = [entry for entry in entries if entry not in imports]
+        named = imports or any(TRACE_NAME.fullmatch(entry.path) for entry in entries)
+        seen = _each(partial(_examine, any_name=not named), entries, remote=storage.is_remote(source))
         found = {each.file.path: each for each in seen if isinstance(each, Sniffed)}
         unread = {each.path: each for each in seen if isinstance(each, Unread)}
         if not found and not imports:
@@ -170,12 +175,12 @@ class _Search:
                 yield entry
 
 
-def _examine(entry: Entry) -> Sniffed | Unread:
+def _examine(entry: Entry, *, any_name: bool) -> Sniffed | Unread:
     name = os.path.basename(entry.path)
     if name.startswith(f".{CLOCKS_FILE}"):
         raise InputUnusable(f"{entry.path}: an import was ended before it was done: import again")
     if entry.below and (name.startswith((".", "_")) or not TRACE_NAME.fullmatch(name)):
-        return _left_out(entry, name)
+        return _otherwise_named(entry, name, read=any_name and not name.startswith((".", "_")))
     if entry.look is None:
         raise InputUnusable(f"{entry.path}: cannot be read: it is a link to nothing, a pipe or a device")
     path = entry.path if entry.below and not os.path.islink(entry.path) else storage.canonical(entry.path)
@@ -187,7 +192,8 @@ def _examine(entry: Entry) -> Sniffed | Unread:
     return sniffed
 
 
-def _left_out(entry: Entry, name: str) -> Unread:
+def _otherwise_named(entry: Entry, name: str, *, read: bool) -> Sniffed | Unread:
+    """Account for a file that has no name of a trace; `read` it, if so asked, where it holds events."""
     path, alike = entry.path, _LIKE_A_TRACE.search(name) is not None
     if _BACKUP.fullmatch(name):
         return _unread(path, "by its name it is a backup")
@@ -201,9 +207,11 @@ def _left_out(entry: Entry, name: str) -> Unread:
         return _unread(path, "it has no name of a trace and cannot be opened", suspect=alike)
     if sniffed is not None and sniffed.file.form == "archive":
         return _unread(path, "it is a workbook or an archive; save it as CSV, or unpack it", suspect=alike)
-    if sniffed is not None and sniffed.events:
-        return _unread(path, "it holds events under no name of a trace; name it as a source too", suspect=True)
-    return _unread(path, "it has no name of a trace")
+    if sniffed is not None and read and (sniffed.events or sniffed.empty):
+        return sniffed
+    events = sniffed is not None and sniffed.events
+    why = "it holds events under no name of a trace; name it as a source too" if events else "it has no name of a trace"
+    return _unread(path, why, suspect=events)
 
 
 def _unread(path: str, why: str, *, suspect: bool = False) -> Unread:
@@ -217,5 +225,6 @@ def _printable(path: str) -> str:
 def _each(function: Callable[[_In], _Out], items: Sequence[_In], *, remote: bool) -> list[_Out]:
     if not remote:
         return [function(item) for item in items]
+    context = copy_context()  # it has the connectors
     with ThreadPoolExecutor(_REQUESTS) as pool:
-        return list(pool.map(function, items))
+        return list(pool.map(lambda item: context.copy().run(function, item), items))

@@ -1,4 +1,7 @@
-"""Paths and URIs behind one interface: listing, reading and uploading, with `pyarrow.fs` for all that is not local."""
+"""Paths and URIs behind one interface: listing, reading and uploading.
+
+A URI is served by the Spark session's Hadoop connector for its scheme, if there is one, and else by `pyarrow.fs`.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +11,9 @@ import re
 import shutil
 import stat
 import tempfile
+from contextvars import ContextVar
 from fnmatch import fnmatchcase
-from functools import lru_cache
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from urllib.parse import unquote
@@ -20,7 +24,7 @@ from pyarrow import fs
 from causalcast.audit.errors import InputUnusable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 Look: TypeAlias = tuple[int, int, int, int]
 """Size, modification time, change time and inode of a file; 0 for those that its storage does not have."""
@@ -33,10 +37,13 @@ _AZURE: Final = ("abfs", "abfss")
 _ADVICE: Final = {
     **dict.fromkeys(_S3, "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL"),
     **dict.fromkeys(_GCS, "GOOGLE_APPLICATION_CREDENTIALS"),
-    **dict.fromkeys(_HDFS, "HADOOP_HOME and CLASSPATH: HDFS needs Hadoop's libhdfs"),
+    **dict.fromkeys(_HDFS, "HADOOP_HOME and CLASSPATH for Hadoop's libhdfs, or use --engine spark, which needs none"),
 }
 _GCS_RETRY_SECONDS: Final = 15
 """The client's default is a quarter of an hour."""
+_CONNECTORS: Final[ContextVar[Callable[[str, str], fs.FileSystem | None]]] = ContextVar(
+    "connectors", default=lambda _scheme, _authority: None
+)
 
 
 class Entry(NamedTuple):
@@ -52,6 +59,25 @@ def is_remote(source: str | Path) -> bool:
     """Return whether a source is a URI of other storage than this machine's files."""
     found = _URI.match(str(source))
     return found is not None and found[1].lower() != "file"
+
+
+@contextlib.contextmanager
+def connectors(connect: Callable[[str, str], fs.FileSystem | None]) -> Iterator[None]:
+    """Prefer, within the block and its context, the file systems that `connect` has for a scheme and authority."""
+    token = _CONNECTORS.set(cache(connect))
+    try:
+        yield
+    finally:
+        _CONNECTORS.reset(token)
+
+
+def by_connector(path: str) -> bool:
+    """Return whether a path is served by one of `connectors`, so that no other process can open it."""
+    found = _URI.match(path)
+    try:
+        return bool(found and is_remote(path) and _CONNECTORS.get()(found[1].lower(), found[2]))
+    except OSError:  # it has a connector, which fails again when the path is opened
+        return True
 
 
 def local_path(source: str | Path) -> Path:
@@ -76,7 +102,7 @@ def named_errors(path: str, verb: str = "read") -> Iterator[None]:
         yield
     except (OSError, EOFError, pa.ArrowException) as error:
         reason = getattr(error, "strerror", None) or (str(error).strip().splitlines() or [type(error).__name__])[0]
-        advice = _ADVICE.get(path.partition("://")[0].lower()) if is_remote(path) else None
+        advice = _ADVICE.get(path.partition("://")[0].lower()) if is_remote(path) and not by_connector(path) else None
         where = getattr(error, "filename", None) or path
         raise InputUnusable(f"{where}: cannot be {verb}: {reason}{f' (check {advice})' if advice else ''}") from error
 
@@ -115,7 +141,7 @@ def listing(source: str | Path) -> list[Entry]:
     with named_errors(str(source)):
         found = _list(source)
         if found is None and _URI.match(str(source)):
-            found = _matching(str(source))
+            found = [entry for pattern in _alternatives(str(source)) for entry in _matching(pattern)] or None
     if found is None:
         raise InputUnusable(f"{source}: no such file or folder")
     return sorted(found, key=lambda entry: entry.below)
@@ -137,7 +163,8 @@ def output_folder(out: str | Path) -> Iterator[Path]:
             probe = f"{inner}/.{Path(folder).name}"
             if system.type_name not in ("s3", "gcs"):
                 system.create_dir(inner)
-            system.open_output_stream(probe).close()
+            with system.open_output_stream(probe, None):
+                pass
         with contextlib.suppress(OSError):  # a role may be allowed to write and not to delete
             system.delete_file(probe)
         yield Path(folder)
@@ -188,13 +215,23 @@ def _list_remote(uri: str) -> list[Entry] | None:
     return found
 
 
-def _matching(uri: str) -> list[Entry] | None:
+def _alternatives(pattern: str) -> Iterator[str]:
+    """Yield a pattern with each choice of its `{a,b}`."""
+    waiting = [pattern]
+    while waiting:
+        if found := re.fullmatch(r"(.*)\{([^{}]*)\}(.*)", one := waiting.pop()):
+            waiting += [found[1] + choice + found[3] for choice in reversed(found[2].split(","))]
+        else:
+            yield one
+
+
+def _matching(uri: str) -> list[Entry]:
     found = re.fullmatch(r"(.*?://[^*?\[]*)/([^/]*[*?\[].*?)/?", uri)
     if found is None:
-        return None
-    wanted = found[2].split("/")
+        return _list(uri) or []
+    wanted = found[2].replace("[^", "[!").split("/")
     every = _list(found[1]) or []
-    return [one for one in every if len(one.below) >= len(wanted) and all(map(fnmatchcase, one.below, wanted))] or None
+    return [one for one in every if len(one.below) >= len(wanted) and all(map(fnmatchcase, one.below, wanted))]
 
 
 def _remote_look(info: fs.FileInfo) -> Look | None:
@@ -205,8 +242,13 @@ def _locate(uri: str) -> tuple[fs.FileSystem, str]:
     found = _URI.match(uri)
     assert found is not None
     scheme, authority, path = found[1].lower(), found[2], found[3]
+    if (system := _CONNECTORS.get()(scheme, authority)) is not None:
+        return system, path or "/"
     if scheme not in (*_S3, *_GCS, *_HDFS, *_AZURE):
-        raise InputUnusable(f"{uri}: {scheme}:// is not read: use a path, file://, s3://, s3a://, gs:// or hdfs://")
+        raise InputUnusable(
+            f"{uri}: {scheme}:// is not read without --engine spark and a Hadoop connector for it: "
+            "use those, or a path, file://, s3://, s3a://, gs:// or hdfs://"
+        )
     if scheme in (*_S3, *_GCS) and not re.fullmatch(r"[\w.-]+", authority):
         # Not repeated in the message: it may hold a secret.
         raise InputUnusable(f"write {scheme}://BUCKET/PATH; server and keys are taken from {_ADVICE[scheme]}")

@@ -32,6 +32,9 @@ def blocks(
     """
     with named_errors(path), open_file(path) as file:
         file.seek(first)
+        if compression.startswith("hadoop-"):
+            yield from _hadoop_blocks(file, "snappy" if compression == "hadoop-snappy" else "lz4_raw")
+            return
         stream = _decompressed(file, compression) if compression else file
         try:
             while first != last and (block := stream.read(size if last < 0 else min(size, last - first))):
@@ -43,6 +46,17 @@ def blocks(
 
 def _decompressed(file: IO[bytes], compression: str) -> IO[bytes]:
     return lzma.LZMAFile(file) if compression == "xz" else pa.CompressedInputStream(file, compression)
+
+
+def _hadoop_blocks(file: IO[bytes], codec: str) -> Iterator[bytes]:
+    """Yield the blocks of Hadoop's `BlockCompressorStream`: two sizes, unpacked and packed, before each."""
+    while header := file.read(4):
+        if not (size := int.from_bytes(header)) and len(header) == 4:
+            continue
+        packed = int.from_bytes(file.read(4))
+        if max(size, packed) > MAX_LINE:
+            raise OSError(f"a block of {max(size, packed):,} bytes: this is not Hadoop's {codec}")
+        yield pa.decompress(file.read(packed), size, codec, asbytes=True)
 
 
 def as_utf8(raw: Iterable[bytes]) -> Iterator[bytes]:

@@ -1,0 +1,114 @@
+"""Tasks of reading for files that only a Hadoop connector reaches, and so no Python on an executor.
+
+Spark fetches JSON lines and Parquet in parallel and hands lines and columns, unchecked, to the one reader. The driver
+reads small inputs, and the formats that Spark would alter or cannot read.
+"""
+
+from __future__ import annotations
+
+import itertools
+import pickle
+import posixpath
+import re
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import unquote, urlsplit
+
+import numpy as np
+import pyarrow as pa
+from pyspark.sql.pandas.types import from_arrow_schema
+
+from causalcast.audit.reading import hadoop, reader, storage
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from pyspark import RDD
+    from pyspark.sql import SparkSession
+
+    from causalcast.audit.reading.formats import File
+
+BY_DRIVER: Final = 16 * 2**20
+"""Bytes of input up to which the driver reads it all: starting Spark SQL takes longer."""
+_CODECS: Final = {".gz": "gzip", ".bz2": "bz2", ".deflate": "gzip", ".snappy": "hadoop-snappy", ".lz4": "hadoop-lz4"}
+"""Spark tells a compression by the name, the reader by the content."""
+_ALTERED: Final = re.compile(r"time|date|duration|null|uint|half|view|fixed|extension|decimal256")
+"""Arrow types that do not come through Spark as they are."""
+_HIDDEN: Final = re.compile(r"[._].*|.*\._COPYING_")
+"""Names that Spark skips silently."""
+_ORIGIN: Final = ("_metadata.file_path", "_metadata.file_block_start")
+
+
+def tasks(session: SparkSession, files: Sequence[File]) -> RDD[tuple[Any, reader.Task]]:
+    """Return tasks that read `files`, with keys that put those of each file in order."""
+    large = sum(file.size for file in files if storage.by_connector(file.path)) > BY_DRIVER
+    alike: dict[tuple[str, pa.Schema | None], dict[str, tuple[int, File]]] = {}
+    rest: list[tuple[Any, reader.Task]] = []
+    for number, file in enumerate(files):
+        connected = storage.by_connector(file.path)
+        columns = reader.parquet_columns(file) if large and connected and file.form == "parquet" else None
+        if large and connected and _fetchable(file, columns):
+            scheme, _, authority, path = file.path.split("/", 3)
+            alike.setdefault((scheme + authority, columns), {})[_normal(path)] = number, file
+            continue
+        for span in reader.cut(file):
+            read = partial(iter, list(reader.read([span]))) if connected else partial(reader.read, [span])
+            rest.append(((number, span.first, 0), reader.Task(file.path, read)))
+    context = session.sparkContext
+    with hadoop.os_errors():
+        fetched = [_fetched(session, some, columns) for (_, columns), some in alike.items()]
+    return context.union([context.parallelize(rest), *fetched])
+
+
+def _fetchable(file: File, columns: pa.Schema | None) -> bool:
+    name = posixpath.basename(file.path)
+    if _HIDDEN.fullmatch(name) or _CODECS.get(posixpath.splitext(name)[1], "") != file.compression:
+        return False
+    if columns is not None:
+        return not (file.compression or any(_ALTERED.search(str(t).replace("not null", "")) for t in columns.types))
+    return file.form == "lines" and file.utf8 and not (file.headless or file.completion)
+
+
+def _fetched(
+    session: SparkSession, files: Mapping[str, tuple[int, File]], columns: pa.Schema | None
+) -> RDD[tuple[Any, reader.Task]]:
+    paths = [re.sub(r"([\\\[\]{}*?])", r"\\\1", file.path) for _, file in files.values()]
+    source = session.read.options(recursiveFileLookup=True, ignoreCorruptFiles=False, ignoreMissingFiles=False)
+    if columns is None:
+        frame = source.text(paths).selectExpr(*_ORIGIN, "cast(value as binary)")
+    else:
+        frame = source.schema(from_arrow_schema(columns)).parquet(*paths).selectExpr(*_ORIGIN, "*")
+    return frame.mapInArrow(partial(_packed, files), "task binary").rdd.map(lambda row: pickle.loads(row[0]))
+
+
+def _packed(files: Mapping[str, tuple[int, File]], batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+    """Turn a partition into keyed tasks, each with about `SPAN_BYTES` of one block of a file."""
+    for (uri, start), runs in itertools.groupby(_runs(batches), lambda run: (run[0][0].as_py(), run[1][0].as_py())):
+        number, file = files[_normal(unquote(urlsplit(uri).path))]
+        for index, table in enumerate(_tables(run.select(range(len(_ORIGIN), run.num_columns)) for run in runs)):
+            task = reader.Task(file.path, partial(reader.from_fetched, file, table, first=not (start or index)))
+            yield pa.record_batch({"task": [pickle.dumps(((number, start, index), task))]})
+
+
+def _runs(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+    """Cut batches where the file or its block changes."""
+    for batch in filter(len, batches):
+        changes = np.diff(batch[0].dictionary_encode().indices) | np.diff(batch[1])
+        for first, end in itertools.pairwise([0, *(np.flatnonzero(changes) + 1), len(batch)]):
+            yield batch.take(np.arange(first, end))  # a slice would be pickled with the whole batch
+
+
+def _tables(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.Table]:
+    held, size = [], 0
+    for batch in batches:
+        held.append(batch)
+        size += batch.nbytes
+        if size >= reader.SPAN_BYTES:
+            yield pa.Table.from_batches(held)
+            held, size = [], 0
+    if held:
+        yield pa.Table.from_batches(held)
+
+
+def _normal(path: str) -> str:
+    return posixpath.normpath(path.lstrip("/"))
