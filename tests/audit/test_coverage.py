@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import runpy
 from collections.abc import Callable
+from dataclasses import make_dataclass
 from pathlib import Path
 from typing import Any
 
@@ -119,9 +120,20 @@ def test_only_the_properties_asked_for_count() -> None:
 
     assert run_audit(rows, properties=["P1", "P3"]).roots == {"missing-cause": 1}
     assert assert_causal(rows, properties=["P1"]).not_judged["P3"] == "not asked for"
+    with pytest.raises(AssertionError, match="nothing was judged, since only P4 was asked for and no broadcast"):
+        assert_causal(rows, properties=["P4"])
 
 
-@pytest.mark.parametrize("form", [iter, pd.DataFrame, lambda rows: [TraceEvent(**row) for row in rows]])
+@pytest.mark.parametrize(
+    "form",
+    [
+        iter,
+        pd.DataFrame,
+        lambda rows: [TraceEvent(**row) for row in rows],
+        lambda rows: pd.DataFrame(rows).itertuples(),
+        lambda rows: [make_dataclass("Row", row)(**row) for row in rows],
+    ],
+)
 @pytest.mark.parametrize("tag", [{}, {"context": [["b", 1]]}])
 def test_the_assertion_fails_with_the_first_findings(form: Any, tag: dict[str, Any]) -> None:
     rows = [*PAIR[:2], PAIR[2] | tag, *PAIR[3:]]

@@ -27,7 +27,7 @@ from causalcast.audit.findings.outputs import FINDINGS, write_outputs
 from causalcast.audit.intake import Intake, read_connected, read_files, read_tables
 from causalcast.audit.logs.further import check_names, judge_further
 from causalcast.audit.reading import reader
-from causalcast.audit.reading.quarantine import BadRows, name_notes, time_notes
+from causalcast.audit.reading.quarantine import BadRows, name_notes, parser_notes, time_notes
 from causalcast.audit.reading.sources import Inputs, find_inputs, refuse_changed
 from causalcast.audit.reading.storage import by_connector, connectors, is_remote, output_folder
 from causalcast.audit.stages import judge
@@ -217,6 +217,10 @@ class _Audit:
         asked = (_names(crashed), expected, frozenset(PROPERTIES) - wanted, further)
         if _is_frame(sources):
             return cls(("DataFrame",), sources, *asked)
+        if type(sources).__name__ == "LazyFrame":
+            sources = sources.collect()
+        if isinstance(sources, dict) and "event" in sources:
+            raise InputUnusable("the trace is one dict: give a list of rows, or pyarrow.table(columns)")
         if hasattr(sources, "__arrow_c_stream__"):
             try:
                 return cls(("table",), pa.table(sources), *asked)
@@ -284,7 +288,8 @@ class _Audit:
         absent = list(absent_logs(logged, known.absent, peers, coverage.gone | self.crashed, self.processes))
         named = (peers | coverage.gone | {f.process for f in absent if f.process is not None}) - logged
         judged = replace(judged, known=replace(known, absent=tuple(sorted(named.union(known.absent)))))
-        found = [*notes.bad_row_findings(intake.bad), *notes.unread_findings(self.inputs.unread)]
+        unread = self.inputs.not_judged({path for path, facts in intake.facts if facts.rows or facts.bad})
+        found = [*notes.bad_row_findings(intake.bad), *notes.unread_findings(unread)]
         found += intake.located([*known.findings, *absent])
         if self.further:
             self._add_further(carried, coverage.gone | self.crashed)
@@ -292,6 +297,8 @@ class _Audit:
         number = len(found) + sum(len(part) for replay in judged.faulty for part in replay.violations)
         if not (number or carried.events or carried.counts):
             coverage.refuse_empty(where)
+            if not self.further:
+                coverage.refuse_unjudged(where, set(PROPERTIES) - self.unwanted)
         with (
             step(engine.say if number else None, f"Collecting the findings ({number:,})"),
             FindingsFile(out / FINDINGS) if out else contextlib.nullcontext() as file,
@@ -303,8 +310,8 @@ class _Audit:
         if carried.events and not (coverage.broadcasts or coverage.deliveries):
             not_judged = dict.fromkeys(PROPERTIES, "no broadcasts, so the verdict is on the clocks and causes alone")
         not_judged = dict(sorted((not_judged | dict.fromkeys(self.unwanted, "not asked for")).items()))
-        said = [*notes.not_judged_notes(not_judged), *notes.unread_notes(self.inputs.unread), *time_notes(intake.facts)]
-        said += name_notes(logged | set(judged.known.absent))
+        said = [*notes.not_judged_notes(not_judged), *notes.unread_notes(unread), *time_notes(intake.facts)]
+        said += parser_notes(intake.facts) + name_notes(logged | set(judged.known.absent))
         said += [f"Findings of properties that were not asked for, and do not count: {dropped}."] if dropped else []
         return add_carried(replace(result, notes=(*result.notes, *said), not_judged=not_judged), carried)
 
@@ -321,6 +328,8 @@ def _nothing_usable(bad: BadRows) -> str:
     if bad.count == 0:
         return "no rows"
     first = bad.rows[0]
-    return (
-        f"none of {bad.count} rows can be used; the first: {notes.place_of_row(first.file, first.line)}: {first.reason}"
+    at = notes.place_of_row(first.file, first.line)
+    foreign = (
+        "" if bad.processes else " (logs of ShiViz, GoVector, TLA+ and OpenTelemetry need causalcast import first)"
     )
+    return f"none of {bad.count} rows can be used; the first: {at}: {first.reason}{foreign}"

@@ -36,6 +36,8 @@ SUSPECT: dict[str, str | bytes] = {
     "tokyo.ndjson": "\r\n",
     "tokyo.json": "[]",
     "tokyo.csv": sheet([]),
+    "cleared.csv": "process;seq;event\r\n" + ";;\r\n" * 5000,
+    "spaced.json": "[ ]",
     "tokyo.jsonl.gz": gzip.compress(b""),
 }
 HARMLESS = {

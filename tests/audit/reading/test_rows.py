@@ -56,7 +56,7 @@ def parquet(rows: list[dict[str, Any]], **options: Any) -> bytes:
         ({"origin": ""}, "no origin: the event deliver needs one"),
         ({"event": "delivered"}, "event is 'delivered', expected one of broadcast, crash, deliver"),
         ({"time_ns": "1700000000.25"}, "time_ns is '1700000000.25', expected whole nanoseconds"),
-        ({"time_ns": "01/02/2024"}, "time_ns is '01/02/2024', expected whole nanoseconds"),
+        ({"time_ns": "Monday"}, "time_ns is 'Monday', expected whole nanoseconds"),
         ({"payload_bytes": "#REF!"}, "payload_bytes is '#REF!', expected a whole number"),
     ],
 )
@@ -130,7 +130,7 @@ def test_lines_are_counted_across_blocks_and_spans(name: str, tmp_path: Path, mo
         ("t.csv", "process,seq,event,seq\na,1,join,2\n", "two columns of one name, seq"),
         ("t.csv", "a,1,broadcast,a,1\n", ":1: no trace: expected a header"),
         ("t.csv", 'process,seq,event,note\na,1,join,"open\na,2,leave,\n', ":2: not CSV"),
-        ("t.csv", "process,seq,event\né,1,join\n".encode("cp1252"), "expected text in UTF-8"),
+        ("t.csv", b"process,seq,event\n\x81,1,join\n", "expected text in UTF-8"),
         ("t.csv", "process,seq,event\na,b,1,join\n", "4 cells, expected the header's 3"),
         ("t.xlsx", b"PK\x03\x04", "save it as CSV"),
         ("t.jsonl", json_lines(PAIR).encode("utf-16")[:-1], "begins as UTF-16"),
@@ -141,6 +141,18 @@ def test_lines_are_counted_across_blocks_and_spans(name: str, tmp_path: Path, mo
 def test_an_unusable_file_is_named_with_what_to_do(name: str, data: str | bytes, said: str, tmp_path: Path) -> None:
     with pytest.raises(InputUnusable, match=f"{name}.*{re.escape(said)}"):
         run_audit([write(tmp_path / name, data)])
+
+
+@pytest.mark.parametrize("date", ["31.01.2024 12:00", "1/2/24 1:00:01 PM", "2024/1/31 9:30", "31-01-2024"])
+def test_the_plain_csv_of_excel_is_read_with_notes(date: str, tmp_path: Path) -> None:
+    rows = json.loads(json.dumps(PAIR).replace('"a"', '"zürich"'))
+    write(tmp_path / "a.csv", sheet([row | {"time_ns": date} for row in rows[:3]]).encode("cp1252"))
+    write(tmp_path / "b.jsonl", json_lines(rows[3:]))
+
+    result = run_audit(tmp_path)
+
+    assert (result.verdict, result.events) == ("pass", len(PAIR))
+    assert all(said in " ".join(result.notes) for said in ("a.csv: not UTF-8", "a.csv: dates in a regional form"))
 
 
 def test_events_that_were_sorted_above_the_header_are_no_title(tmp_path: Path) -> None:
@@ -180,3 +192,18 @@ def test_times_that_are_no_nanoseconds_are_noticed(start: float, step: int, said
 
     assert result.verdict == "pass"
     assert [f"looks {said}" in note for note in result.notes if "time_ns" in note] == ([True] if said else [])
+
+
+@pytest.mark.parametrize("groups", [0, 1])
+@pytest.mark.parametrize("footer", [0, 50_000])
+def test_parquet_without_rows_is_an_absent_log(groups: int, footer: int, tmp_path: Path) -> None:
+    table = pa.Table.from_pylist(PAIR).slice(0, 0).replace_schema_metadata({"writer": "x" * footer})
+    with pq.ParquetWriter(tmp_path / "c.parquet", table.schema) as writer:
+        for _ in range(groups):
+            writer.write_table(table)
+
+    for source in (tmp_path, table, pa.Table.from_batches([], table.schema)):
+        with pytest.raises(InputUnusable, match="no rows"):
+            run_audit(source)
+    write(tmp_path / "ab.parquet", parquet(PAIR))
+    assert run_audit(tmp_path).counts == {"absent-log": 1}

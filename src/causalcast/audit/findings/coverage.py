@@ -51,6 +51,15 @@ class Coverage:
                 "and are these the application's events? send and receive are those of single links"
             )
 
+    def refuse_unjudged(self, where: str, wanted: Collection[str]) -> None:
+        """Raise `NothingJudged` if properties are `wanted` and no row speaks of any of them."""
+        reasons = self.not_judged()
+        if wanted and all(name in reasons for name in wanted):
+            raise NothingJudged(
+                f"{where}: nothing was judged, since only {', '.join(sorted(wanted))} was asked for and "
+                f"{reasons[min(wanted)]}: ask for other properties too"
+            )
+
 
 def absent_logs(
     logged: Collection[str],

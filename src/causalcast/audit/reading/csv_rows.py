@@ -26,6 +26,11 @@ MOST_TITLE_LINES: Final = 50
 """Lines within which the header is looked for."""
 _SEPARATORS: Final = ",;\t|"
 _ROWS: Final = 20_000
+_CODE_PAGE: Final = "not UTF-8, so read as Windows-1252; if names look wrong, save it as UTF-8"
+_REGIONAL_DATE: Final = (
+    r"^(\d\d?[./-]\d\d?[./-]\d\d(\d\d)?|\d{4}[./]\d\d?[./]\d\d?)(,? +\d\d?:\d\d[\d:.,]*(\pZ?[AaPp][Mm])?)?$"
+)
+_NO_TIMES: Final = "dates in a regional form in time_ns were ignored; for latencies write 2024-01-31T12:00:00.123Z"
 _NULLS: Final = pa.array(["", "\\N"])
 
 
@@ -64,11 +69,22 @@ def csv_chunks(text: Iterable[bytes], partition: Mapping[str, str]) -> Iterator[
     Raises:
         Refused: there is no header, it lacks a column, or quotes do not match.
     """
-    lines = (
-        line.decode(errors="surrogateescape")
-        for _, _, data in whole_lines(text)
-        for line in data.splitlines(keepends=True)
-    )
+    notes: set[str] = set()
+
+    def decoded(line: bytes) -> str:
+        try:
+            return line.decode()
+        except UnicodeError:  # Excel's plain "CSV". In any other code page unlike names remain unlike too.
+            notes.add(_CODE_PAGE)
+            return line.decode("cp1252", "surrogateescape")
+
+    lines = (decoded(line) for _, _, data in whole_lines(text) for line in data.splitlines(keepends=True))
+    for chunk in _chunks(lines, partition):
+        chunk.notes |= notes
+        yield chunk
+
+
+def _chunks(lines: Iterator[str], partition: Mapping[str, str]) -> Iterator[Chunk]:
     top = list(itertools.islice(lines, MOST_TITLE_LINES))
     header = find_header(top)
     if header is None:
@@ -140,8 +156,14 @@ class _Rows:
             chunk = from_records(zip(self.lines, records, self._texts(), strict=True), end, self.partition)
             chunk.rejects += self.rejects
             return chunk
+        notes = set()
+        if "time_ns" in columns:
+            regional = pc.match_substring_regex(columns["time_ns"], _REGIONAL_DATE)
+            if regional.true_count:  # day and month cannot be told apart, and the verdict needs neither
+                columns["time_ns"] = pc.if_else(regional, None, columns["time_ns"])
+                notes.add(_NO_TIMES)
         table = _plain_names(with_partition(pa.table(columns), self.partition))
-        return Chunk(table, self.lines, end, self.rejects, self._texts)
+        return Chunk(table, self.lines, end, self.rejects, self._texts, notes)
 
     def _texts(self) -> list[str]:
         return [self.header.separator.join(row) for row in self.cells]

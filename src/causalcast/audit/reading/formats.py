@@ -94,7 +94,7 @@ def sniff(path: str, look: Look) -> Sniffed:
     name = TRACE_NAME.fullmatch(path)
     ending = name["ending"].lower() if name else ""
     whole = len(head) < HEAD
-    empty, events, foreign = whole and head.strip() in (b"", b"[]", b"[\n]"), False, False
+    empty, events, foreign = whole and bool(re.fullmatch(rb"(\[\s*\])?", head.strip())), False, False
     form: Form = "document" if is_document(head) else "lines"
     if head.startswith(_ARCHIVES) or head[257:262] == b"ustar":
         form = "archive"

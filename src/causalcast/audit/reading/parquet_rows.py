@@ -51,7 +51,10 @@ def parquet_chunk(file: File, first: int, last: int) -> Chunk:
         titles = [field.name for field in fields.values()]
         reader = pq.ParquetFile(source, metadata=meta, read_dictionary=words, pre_buffer=file.size > SMALL)
         groups = range(first, last if last >= 0 else meta.num_row_groups)
-        table = reader.read_row_groups(groups, columns=titles, use_threads=False).select(titles)
+        if groups:
+            table = reader.read_row_groups(groups, columns=titles, use_threads=False).select(titles)
+        else:  # pyarrow 18 fails on an empty list
+            table = pa.Table.from_batches([], pa.schema(fields.values()))
     return _chunk(with_partition(table.rename_columns(list(fields)), partition))
 
 

@@ -44,6 +44,8 @@ class Facts(msgspec.Struct):
     """Processes that sends and receptions name as their peer."""
     times: tuple[int, int] | None = None
     """The lowest and the highest time."""
+    notes: set[str] = set()
+    """Assumptions that the parser made."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +101,18 @@ def time_notes(spans: Iterable[tuple[str, Facts]]) -> list[str]:
         f"time_ns of {paths[0]}{f' and {len(paths) - 1} more' if paths[1:] else ''} ({min(times[paths[0]])}) {doubt}. "
         "Times never decide the verdict."
         for doubt, paths in doubts.items()
+    ]
+
+
+def parser_notes(spans: Iterable[tuple[str, Facts]]) -> list[str]:
+    """Return each assumption of a parser once, with the files that it was made for."""
+    files: dict[str, set[str]] = {}
+    for path, facts in spans:
+        for note in facts.notes:
+            files.setdefault(note, set()).add(path)
+    return [
+        f"{min(paths)}{f' and {len(paths) - 1} more' if len(paths) > 1 else ''}: {note}."
+        for note, paths in sorted(files.items())
     ]
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from dataclasses import dataclass
+from dataclasses import dataclass, fields, is_dataclass
 from hashlib import sha256
 from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -130,9 +130,8 @@ def from_arrow(table: pa.Table, name: str) -> Batch:
 
 
 def from_rows(rows: Iterable[Any], name: str) -> Batch:
-    """Read mappings or `TraceEvent`s as `read` does a file; messages call them `name`."""
-    given = (msgspec.structs.asdict(row) if isinstance(row, msgspec.Struct) else row for row in rows)
-    records = [(number, row, None) for number, row in enumerate(given, start=1)]
+    """Read mappings, dataclasses, named tuples or `TraceEvent`s as `read` does a file; messages call them `name`."""
+    records = [(number, _mapping(row), None) for number, row in enumerate(rows, start=1)]
     with _located(name):
         return _single([tables.from_records(records, len(records), {})])
 
@@ -191,6 +190,7 @@ class _Builder:
                 self._check()
             self._waiting.append((chunk, facts))
             facts.lines = chunk.end
+            facts.notes |= chunk.notes
             self.rows += chunk.table.num_rows + len(chunk.rejects)
             if self.rows - self._checked >= _WAITING_ROWS:
                 self._check()
@@ -227,6 +227,18 @@ class _Builder:
             for line, reason, row, _ in sorted(rejects, key=lambda reject: reject.line)[:room]:
                 facts.sample.append((line, reason, row[:MAX_TEXT].encode(errors="replace").decode()))
                 self._sampled += 1
+
+
+def _mapping(row: Any) -> Any:
+    if type(row) is dict:
+        return row
+    if isinstance(row, msgspec.Struct):
+        return msgspec.structs.asdict(row)
+    if is_dataclass(row):
+        return {field.name: getattr(row, field.name) for field in fields(row)}
+    if isinstance(row, tuple) and (names := getattr(row, "_fields", None) or getattr(row, "__fields__", None)):
+        return dict(zip(names, row, strict=True))  # a named tuple, or a `Row` of Spark
+    return row
 
 
 def _single(chunks: Iterable[Chunk]) -> Batch:

@@ -64,6 +64,12 @@ class Inputs:
         """The bytes of `files`."""
         return sum(file.size for file in self.files)
 
+    def not_judged(self, with_rows: set[str]) -> tuple[Unread, ...]:
+        """Return `unread`, and the files whose first bytes did not show that they are empty: those not `with_rows`."""
+        logs = set(map(rotation.log_of, with_rows))
+        empty = [file.path for file in self.files if file.path not in with_rows and not file.headless]
+        return (*self.unread, *(_empty(path, alone=rotation.log_of(path) not in logs) for path in empty))
+
 
 def find_inputs(sources: Sequence[str | Path], *, without: str | Path | None = None) -> Inputs:
     """List the trace files of `sources`: files or folders, as paths or URIs. Folders are searched to any depth.
@@ -144,9 +150,7 @@ class _Search:
         """Return the files of one log that are read."""
         files = [each.file for each in log if not each.empty]
         for path in (each.file.path for each in log if each.empty):
-            # A log that was just rotated is empty, and so is a part of a data set that got no row.
-            lost = not files and not re.match(r"part[-.]\d", os.path.basename(path))
-            self.unread[path] = Unread(path, f"{path} is empty{': a log may be missing' if lost else ''}", lost)
+            self.unread[path] = _empty(path, alone=not files)
         if len(files) < 2:
             return files
         earlier = {path: last for path, last in rotation.earlier_runs(files).items() if path not in self._named}
@@ -212,6 +216,12 @@ def _otherwise_named(entry: Entry, name: str, *, read: bool) -> Sniffed | Unread
     events = sniffed is not None and sniffed.events
     why = "it holds events under no name of a trace; name it as a source too" if events else "it has no name of a trace"
     return _unread(path, why, suspect=events)
+
+
+def _empty(path: str, *, alone: bool) -> Unread:
+    # A log that was just rotated is empty, and so is a part of a data set that got no row.
+    lost = alone and not re.match(r"part[-.]\d", os.path.basename(path))
+    return Unread(path, f"{path} is empty{': a log may be missing' if lost else ''}", lost)
 
 
 def _unread(path: str, why: str, *, suspect: bool = False) -> Unread:

@@ -52,6 +52,8 @@ class Chunk:
     rejects: list[Reject] = field(default_factory=list)
     texts: Callable[[], Sequence[str]] | None = None
     """Returns each row of `table` as the file has it."""
+    notes: set[str] = field(default_factory=set)
+    """Assumptions that the parser made."""
 
 
 def known_columns(titles: Sequence[str], partition: Mapping[str, str], line: int | None = None) -> dict[str, int]:
