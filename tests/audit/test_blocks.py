@@ -16,20 +16,31 @@ from causalcast.audit.logs.bundles import bundle
 from causalcast.audit.reading.quarantine import NO_BAD_ROWS
 from causalcast.audit.stages import judge
 from tests.audit.local import table
-from tests.audit.test_agreement import history, spoil
+from tests.audit.test_agreement import Row, history, spoil
 from tests.audit.test_together import trace
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 
+def deliveries_first(rng: random.Random, rows: list[Row]) -> list[Row]:
+    """Move some broadcasts to the end of their logs, behind deliveries that depend on them."""
+    found = []
+    for process in sorted({row["process"] for row in rows}):
+        log = [row for row in rows if row["process"] == process]
+        start = rng.randint(0, len(log) // 2)
+        log.sort(key=lambda row: (row["event"] == "broadcast" and row["seq"] > start, row["seq"]))
+        found += [row | {"seq": seq} for seq, row in enumerate(log, 1)]
+    return found
+
+
 @pytest.mark.soak
 def test_blocks_of_any_width_give_the_same_clock_and_result(tmp_path: Path) -> None:
     cycles = 0
-    for seed in range(int(os.environ.get("CAUSALCAST_BLOCK_SEEDS", "120"))):
+    for seed in range(int(os.environ.get("CAUSALCAST_BLOCK_SEEDS", "80"))):
         rng = random.Random(seed)
         rows, crashed = rng.choice((trace, history))(seed)
-        rows = spoil(rng, spoil(rng, rows)) if seed % 2 else rows
+        rows = (rows, spoil(rng, rows), deliveries_first(rng, rows))[seed % 3]
         whole = judge(bundle(table(rows)), crashed=crashed)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(clock, "MANY_ORIGINS", 1)

@@ -301,12 +301,13 @@ def test_what_happened_over_time_is_drawn_and_what_is_absent_is_said() -> None:
 
 
 def test_2000_processes_and_a_million_findings_of_each_kind_stay_bounded() -> None:
-    text = render_report(large(2_000))
+    result = large(2_000)
+    text = render_report(result)
     plain = Page(text).plain
     assert len(text.encode()) <= MAX_PAGE_BYTES
     assert "999,975 more roots of this kind" in plain
     assert "99,600 more characters" in plain
-    assert "16,000,000" in plain
+    assert f"{len(result.counts)},000,000 findings" in plain
     assert "Stable node-0000 absent" in plain  # whoever was not a plain member comes first
     assert len(island(text, "processes")) == 2_000
 
