@@ -376,3 +376,15 @@ def test_replicas_agree_after_overlapping_kills_deploys_and_lost_disks(
 
     run(main(), 200)
     audited(tmp_path / "trace")
+
+
+@pytest.mark.parametrize("rows", [{}, {"a": b"1", "b": b"2"}, {"é": b"1"}, [("a", b"1")]])
+def test_an_update_reaches_the_journal_and_open_copies(rows):
+    table, told = Table(), []
+    table.on_change = lambda: told.append(True)
+    state, copy = causalcast.State(table), Copy(table)
+    state.update(rows)
+    assert dict(state) == table.changed == copy.changed == dict(rows)
+    assert len(told) == bool(rows)
+    with pytest.raises(TypeError):
+        state.update({"c": b"", "d": None})

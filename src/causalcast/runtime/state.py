@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import MutableMapping
 from itertools import chain
 from threading import get_ident
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -59,6 +59,15 @@ class Table:
         else:
             shard[key] = value
 
+    def write_all(self, rows: dict[str, bytes]) -> None:
+        """Set one row or more."""
+        self.write(*next(iter(rows.items())))  # checks the thread, and tells of the change
+        if self.on_change is not None:
+            self.changed.update(rows)
+        for copy in self.copies:
+            copy.changed.update(rows)
+        self.load(rows.items())
+
     def drain(self) -> Changes:
         """The changes for the journal's next record."""
         changed, self.changed = self.changed, {}
@@ -105,11 +114,12 @@ class State(MutableMapping[str, bytes]):
     Setting raises `TypeError` for other types, and `ValueError` for a key that is no UTF-8 or a row above 512 MiB.
     """
 
-    __slots__ = ("_shards", "_write")
+    __slots__ = ("_shards", "_write", "_write_all")
 
     def __init__(self, table: Table) -> None:
         self._shards = table.shards
         self._write = table.write
+        self._write_all = table.write_all
 
     def __getitem__(self, key: str) -> bytes:
         return self._shards[hash(key) % SHARDS][key]
@@ -138,6 +148,15 @@ class State(MutableMapping[str, bytes]):
 
     def __repr__(self) -> str:
         return f"<State of {len(self):,} keys>"
+
+    def update(self, rows: Any = (), /, **more: bytes) -> None:
+        """As `dict.update`. A `dict` with ASCII keys is set faster than its rows one by one."""
+        typed = type(rows) is dict and {*map(type, rows)} == {str} and {*map(type, rows.values())} == {bytes}
+        keys = "".join(rows) if typed and not more else ""
+        if keys and keys.isascii() and len(keys) + sum(map(len, rows.values())) <= ROW_BYTES:
+            self._write_all(rows)
+        else:
+            super().update(rows, **more)
 
     def clear(self) -> None:
         for key in list(self):

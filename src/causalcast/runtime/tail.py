@@ -37,6 +37,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+_WRITTEN_BYTES: Final = 16 * 1024
+"""From this size on, one system call costs less than a page fault for each page of a body."""
 _WORD: Final = 8
 _FIELDS: Final = struct.Struct("=8sQQQ")
 _HEADER: Final = struct.Struct("=8sQQQQQQ")
@@ -85,6 +87,7 @@ class Volume:
     def __init__(self, file: int, offset: int, size: int) -> None:
         self.size = size
         self.number = 0
+        self._file, self._offset = file, offset
         skip = offset % mmap.ALLOCATIONGRANULARITY
         self._map = mmap.mmap(file, skip + size, offset=offset - skip)
         self._bytes = memoryview(self._map)[skip:]
@@ -137,7 +140,8 @@ class Volume:
         self._torn = True
         # An exception may have left a take there.
         words[place] = 0
-        self._bytes[start : start + length] = body
+        if length < _WRITTEN_BYTES or not self._write(start, body):
+            self._bytes[start : start + length] = body
         words[place + 1] = checked[1]
         words[end] = 0
         words[place] = length
@@ -145,6 +149,13 @@ class Volume:
         self._place = end
         self._torn = False
         return True
+
+    def _write(self, start: int, data: bytes) -> bool:
+        """Store by a system call where the mapping is sure to show it; returns whether all was stored."""
+        try:
+            return sys.platform == "linux" and os.pwrite(self._file, data, self._offset + start) == len(data)
+        except OSError:
+            return False
 
     def _mend(self) -> None:
         """Wipe what is behind the last record. A body counts if its checksum does."""
