@@ -94,8 +94,8 @@ def test_a_reply_that_would_fill_the_memory_is_an_error(site):
 
 def test_the_short_cut_for_get_and_set_changes_no_reply(site):
     lines = ["get k", "GET k", "get", "set k 1", "SET k 22", "set k 3 pxat 1", "set k 4 ex 900", "incr k", "del k"]
-    lines += ["sadd k x", "watch k", "multi", "exec", "exec", "select 1", "select 0"]
-    data = "\r\n".join(["flushall", *random.Random(1).choices(lines, k=900), "quit\r\n"]).encode()
+    lines += ["sadd k x", "watch k", "multi", "exec", "exec", "select 1", "select 0", "get é", "set é 1"]
+    data = "\r\n".join(["flushall", *random.Random(1).choices(lines, k=2000), "quit\r\n"]).encode()
     found = []
     for threshold in (0, 10_000):
         site.client.config_set("slowlog-log-slower-than", threshold)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
+from causalcast.store.data.operations import Put
 from causalcast.store.data.replica import BATCH_BYTES
 from causalcast.store.resp import encode
 from causalcast.store.table import COMMANDS
@@ -16,7 +17,9 @@ if TYPE_CHECKING:
     from causalcast.store.resp import Arguments
 
 MAX_RUN_BYTES: Final = 64 * 1024
-"""Of one run's replies, and of a key or value that is set here, so that it always fits the batch."""
+"""Of one run's replies, or of its keys and values, so that they always fit the batch."""
+_SHORT_BYTES: Final = 1024
+_HEADS: Final = [b"$%d\r\n" % size for size in range(_SHORT_BYTES)]
 _GET: Final = frozenset((b"GET", b"get"))
 _SET: Final = frozenset((b"SET", b"set"))
 
@@ -26,7 +29,12 @@ def _is_ordinary(client: Client) -> bool:
     return not special and client.authenticated and client.user.unrestricted
 
 
-def _count(client: Client, name: bytes, count: int, began: float) -> int:
+def _finish(client: Client, requests: deque[Arguments], name: bytes, count: int, began: float) -> int:
+    if count == len(requests):
+        requests.clear()
+    else:
+        for _ in range(count):
+            requests.popleft()
     entry = client.last = COMMANDS[name]
     usage = client.engine.statistics.commands[entry]
     usage.calls += count
@@ -38,36 +46,48 @@ def _gets(client: Client, requests: deque[Arguments], output: bytearray) -> int:
     if not (client.engine.plain_reads and _is_ordinary(client)):
         return 0
     db, count, began = client.db, 0, perf_counter()
-    letter, values, limit = db.letter, db.values, len(output) + MAX_RUN_BYTES
-    while requests and len(args := requests[0]) == 2 and args[0] in _GET and len(output) < limit:
-        name = letter + args[1].decode("latin-1")
-        row = values.get(name)
-        if type(row) is bytes and not (row[1] and db.deadlines[name] < db.replica.now):
-            value = row[row[0] :]
-            output += b"$%d\r\n%b\r\n" % (len(value), value)
-        elif row is None:
-            output += encode(None, client.resp3)
-        else:
-            break
-        requests.popleft()
-        count += 1
-    return _count(client, b"get", count, began)
+    letter, values, room = db.letter, db.values, MAX_RUN_BYTES
+    try:
+        for word, key in requests:
+            if word not in _GET or room < 0:
+                break
+            name = letter + (key.decode() if key.isascii() else key.decode("latin-1"))
+            row = values.get(name)
+            if type(row) is bytes and not (row[1] and db.deadlines[name] < db.replica.now):
+                value = row[row[0] :]
+                room -= (size := len(value))
+                output += _HEADS[size] if size < _SHORT_BYTES else b"$%d\r\n" % size
+                output += value
+                output += b"\r\n"
+            elif row is None:
+                output += encode(None, client.resp3)
+            else:
+                break
+            count += 1
+    except ValueError:
+        pass  # a request of another length
+    return _finish(client, requests, b"get", count, began)
 
 
 def _sets(client: Client, requests: deque[Arguments], output: bytearray) -> int:
     engine = client.engine
     if not (engine.plain_writes and _is_ordinary(client) and (engine.replica.context or engine.sites.has_room())):
         return 0
-    batch, put, count, began = engine.replica.batch, client.db.put, 0, perf_counter()
-    client.wrote = True
-    while requests and len(args := requests[0]) == 3 and args[0] in _SET and len(batch) <= BATCH_BYTES:
-        if len(args[1]) + len(args[2]) > MAX_RUN_BYTES:
+    letter, keys, began = client.db.letter, engine.replica.keyspace.keys, perf_counter()
+    puts, room = [], MAX_RUN_BYTES if len(engine.replica.batch) <= BATCH_BYTES else 0
+    for args in requests:
+        if len(args) != 3 or args[0] not in _SET:
             break
-        put(args[1], args[2])
-        requests.popleft()
-        count += 1
-    output += b"+OK\r\n" * count
-    return _count(client, b"set", count, began)
+        name = letter + args[1].decode("latin-1")
+        room -= len(name) + len(args[2])
+        if room < 0 or name in keys:
+            break
+        puts.append(Put(name, args[2]))
+    if puts:
+        client.wrote = True
+        engine.replica.put_all(puts)
+        output += b"+OK\r\n" * len(puts)
+    return _finish(client, requests, b"set", len(puts), began)
 
 
 RUNS: Final = dict.fromkeys(_GET, _gets) | dict.fromkeys(_SET, _sets)

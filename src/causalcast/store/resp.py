@@ -155,12 +155,18 @@ def _split(data: bytes, requests: list[Arguments]) -> bytes:
     at, last = 0, len(lines) - 1
     size = _SIZES.get
     while (count := _LINES.get(lines[at])) and (end := at + count) <= last:
-        line = at + 2
-        while line < end and size(lines[line - 1]) == len(lines[line]):
-            line += 2
-        if line < end:
-            break
-        requests.append(lines[at + 2 : end : 2])
+        if count == 5:  # GET and its like are spared the loop
+            _, a, name, b, key = lines[at:end]
+            if size(a) != len(name) or size(b) != len(key):
+                break
+            requests.append([name, key])
+        else:
+            line = at + 2
+            while line < end and size(lines[line - 1]) == len(lines[line]):
+                line += 2
+            if line < end:
+                break
+            requests.append(lines[at + 2 : end : 2])
         at = end
     return lines[at] if at == last else b"\r\n".join(lines[at:])
 

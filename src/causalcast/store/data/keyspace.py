@@ -88,13 +88,14 @@ class Keyspace:
         if value is None:
             if old is None:
                 return
-            del values[name], self._state[name]
+            del values[name]
+            self.storage.delete(name)
             self.size -= STRING_OVERHEAD + len(name) + len(old)
         else:
             if context.stamp is not self._header_stamp:
                 self._header, self._header_stamp = rows.compact_header(context.stamp, NEVER), context.stamp
             header = self._header if put.deadline == NEVER else rows.compact_header(context.stamp, put.deadline)
-            row = values[name] = self._state[name] = header + value
+            row = values[name] = self.storage.written[name] = header + value
             self.size += len(row) - len(old) if old else STRING_OVERHEAD + len(name) + len(row)
         if put.deadline != NEVER or (old and old[1]):
             self._set_deadline(name, put.deadline)
@@ -138,7 +139,7 @@ class Keyspace:
             self.changing(key, string, WHOLE)
             del self.keys[name]
             header = rows.compact_header(max(key.leases, default=b""), key.deadline(String.kind) or NEVER)
-            row = self.values[name[0]][name] = self._state[name] = header + string.items[WHOLE]
+            row = self.values[name[0]][name] = self.storage.written[name] = header + string.items[WHOLE]
             self.size += STRING_OVERHEAD + len(name) + len(row) - key.size
 
     def lease(self, name: Name) -> bytes:
@@ -152,7 +153,7 @@ class Keyspace:
         self.unsettled.add(name)
         row = self.values[name[0]].get(name)
         if isinstance(row, bytes):
-            del self._state[name]
+            self.storage.delete(name)
             key.size = STRING_OVERHEAD + len(name) + len(row)
             string = key.part(String.kind)
             string.show(WHOLE, row[row[0] :])

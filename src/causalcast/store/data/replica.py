@@ -79,6 +79,14 @@ class Replica:
         self._count += 1
         return self.context or self.begin()
 
+    def put_all(self, puts: list[Put]) -> None:
+        """Apply own puts and add them to the batch. They must be small together, and their names must have no `Key`."""
+        batch, context, apply = self.batch, self.begin(), self.keyspace.put
+        for put in puts:
+            _encode_into(put, batch, -1)
+            apply(put, context)
+        self._count += len(puts)
+
     def write(self, write: Write) -> None:
         """Apply an own write and add it to the batch. Raises `TooLargeError` before anything changes."""
         if key := self.keyspace.keys.get(write.name):

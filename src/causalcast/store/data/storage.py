@@ -1,4 +1,4 @@
-"""The rows of keys that are no compact strings: which have changed, and their writing and reading."""
+"""The rows of the key space: which have changed, and their writing and reading."""
 
 from __future__ import annotations
 
@@ -31,6 +31,8 @@ class Storage:
 
     def __init__(self, state: MutableMapping[str, bytes], keys: dict[Name, Key]) -> None:
         self._state, self._keys = state, keys
+        self.written: dict[str, bytes] = {}
+        """Rows that `save` will pass to the state together."""
         self.changed_keys: set[Name] = set()
         self.changed_fields: set[_Field] = set()
         self._patch_rows: Counter[_Field] = Counter()
@@ -67,7 +69,7 @@ class Storage:
 
     def save(self) -> None:
         """Write the rows of what has changed."""
-        if not self.changed_keys and not self.changed_fields:
+        if not (self.written or self.changed_keys or self.changed_fields):
             return
         keys = self._keys
         for name in self.changed_keys:
@@ -78,11 +80,19 @@ class Storage:
             self._save(rows.field_row(*at), None if part is None else part.row(field))
             for number in range(self._patch_rows.pop(at, 0)):
                 del self._state[rows.patch_row(number, *at)]
+        self._state.update(self.written)
+        self.written.clear()
         self.changed_keys.clear()
         self.changed_fields.clear()
 
     def _save(self, row_name: str, row: bytes | None) -> None:
-        if row is not None:
-            self._state[row_name] = row
-        elif row_name in self._state:
+        if row is None:
+            self.delete(row_name)
+        else:
+            self.written[row_name] = row
+
+    def delete(self, row_name: str) -> None:
+        """Remove a row, if there is one."""
+        self.written.pop(row_name, None)
+        if row_name in self._state:
             del self._state[row_name]
