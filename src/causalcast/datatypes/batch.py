@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 import zlib
 from typing import Annotated, Any
 
@@ -18,6 +19,7 @@ VERSION = 1
 _MARKER = b"\xc1DT"  # neither UTF-8 nor MessagePack begins with 0xC1
 _PREFIX = _MARKER + bytes([VERSION])
 _BODY_AT = len(_PREFIX) + 4
+_header = struct.Struct(f">{len(_PREFIX)}sI").pack
 
 
 class Batch(msgspec.Struct, array_like=True, gc=False):
@@ -32,7 +34,7 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     def payload(self) -> bytes:
         """The message."""
         body = encode(self)
-        return _PREFIX + zlib.crc32(body).to_bytes(4) + body
+        return _header(_PREFIX, zlib.crc32(body)) + body
 
 
 _decode = msgspec.msgpack.Decoder(Batch).decode
@@ -40,13 +42,15 @@ _decode = msgspec.msgpack.Decoder(Batch).decode
 
 def parse(payload: bytes) -> Batch:
     """The batch in a message. Raises `FormatError`."""
-    if not payload.startswith(_PREFIX):
+    body = payload[_BODY_AT:]
+    if payload[:_BODY_AT] != _header(_PREFIX, zlib.crc32(body)):
+        if payload.startswith(_PREFIX):
+            raise FormatError(
+                f"a batch of {len(payload):,} bytes is cut short or damaged; check the member that sent it"
+            )
         if payload.startswith(_MARKER) and len(payload) >= len(_PREFIX):
             raise VersionError("a batch", payload[len(_MARKER)], VERSION)
         raise FormatError(f"the message {payload[:20]!r} is not a batch; only replicas may send in this group")
-    body = payload[_BODY_AT:]
-    if zlib.crc32(body).to_bytes(4) != payload[len(_PREFIX) : _BODY_AT]:
-        raise FormatError(f"a batch of {len(payload):,} bytes is cut short or damaged; check the member that sent it")
     try:
         return _decode(body)
     except (ValueError, RecursionError, msgspec.DecodeError) as error:

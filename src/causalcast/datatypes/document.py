@@ -30,8 +30,6 @@ if TYPE_CHECKING:
 
 SETTLED_AT_ONCE = 2000
 """Values that one call of `tidy` settles."""
-UNPACKED_OPERATIONS = 8192
-"""Values are packed again after so many operations."""
 
 
 class Host(Protocol):
@@ -78,7 +76,6 @@ class Document:
         self._callers_draft: ContextVar[_Draft | None] = ContextVar("batch", default=None)
         self._settled_to: int | None = None
         self._settling: Iterator[str | None] | None = None
-        self._operations = 0
 
     @property
     def in_batch(self) -> bool:
@@ -88,27 +85,34 @@ class Document:
     def read(self, path: Path) -> Any:
         """The state at a path, for reading only."""
         draft = self._callers_draft.get()
-        if draft is None or draft is not self._draft:
+        if draft is not self._draft:
             self._current()
+        elif draft is None:
+            self._host.check_read()
         elif (target := draft.targets.get(path)) is not None:
             return target[0]
-        value = self.root
+        value: Any = self.root
         for key in path:
-            value = value.peek(key)
+            value = value.tagged[key] if key in value.opened else value.peek(key)
         return value
 
     def write(self, path: Path, operation: Any) -> None:
         """Apply an operation in the caller's batch, or in one of its own."""
-        draft = self._callers_draft.get()
-        alone = draft is None or draft is not self._draft
-        if draft is None or alone:
+        draft, host = self._callers_draft.get(), self._host
+        if draft is not self._draft:
             self._current()
-            draft = self._begin()
-        value, operations = draft.targets.get(path) or self._open(draft, path)
-        operations.append(operation)
-        value.apply(operation, draft.context)
-        if alone:
-            self._commit(draft)
+        elif draft is None:
+            host.check_read()
+        else:
+            value, operations = draft.targets.get(path) or self._add_step(draft, path)
+            operations.append(operation)
+            value.apply(operation, draft.context)
+            return
+        host.check_write()
+        context = self.timeline.begin(self.origin, host.now_us())
+        recorder = ChangeRecorder() if self.on_change else None
+        self._open(path, recorder).apply(operation, context)
+        self._send(context, Batch(context.clock, context.epoch, 0, [(path, [operation])]), recorder)
 
     def reset(self, path: Path) -> None:
         """Remove what is at a path, in the caller's batch or in one of its own."""
@@ -164,7 +168,8 @@ class Document:
         Raises `FormatError` with no value changed. A malformed message counts as an empty batch, as it does at every
         member. After a `VersionError` the document must not go on, since other members may have applied the batch.
         """
-        self.interrupt()
+        if self._draft is not None:
+            self.interrupt()
         recorder = ChangeRecorder() if self.on_change else None
         try:
             batch = parse(payload)
@@ -176,7 +181,9 @@ class Document:
             empty = Batch(0, self.timeline.recent.get(tag.origin, 0), 0, [])
             self.storage.append(self.timeline.context(tag, empty.clock, empty.epoch), empty, empty.payload())
             raise
-        self._record(context, batch, payload, recorder)
+        self.storage.append(context, batch, payload)
+        if recorder and batch.steps:
+            self._publish(context, recorder)
 
     def stable(self, dot: RawDot) -> bool:
         """Note that a batch is stable, and return whether `tidy` may have new work."""
@@ -227,42 +234,51 @@ class Document:
         context = self.timeline.begin(self.origin, self._host.now_us())
         return _Draft(context, ChangeRecorder() if self.on_change else None)
 
-    def _open(self, draft: _Draft, path: Path) -> tuple[DataType, list[Any]]:
+    def _open(self, path: Path, recorder: ChangeRecorder | None) -> Any:
+        value: Any = self.root
+        for key in path:
+            if key in value.opened and (value.codes == key[0] or value.tagged[key].exists()):
+                value = value.tagged[key]
+            else:
+                value.require(key)
+                value = value.open(key)
+        if recorder:
+            recorder.writing(path, value)
+        return value
+
+    def _add_step(self, draft: _Draft, path: Path) -> tuple[DataType, list[Any]]:
         if not draft.batch.steps:
             self._host.check_write()
-        value = self.root
-        for key in path:
-            value.require(key)
-            value = value.open(key)
         operations: list[Any] = []
+        target = draft.targets[path] = self._open(path, draft.recorder), operations
         draft.batch.steps.append((path, operations))
-        draft.targets[path] = value, operations
-        if draft.recorder:
-            draft.recorder.writing(path, value)
-        return value, operations
+        return target
 
     def _commit(self, draft: _Draft) -> None:
-        draft.batch.serial = self.storage.serial
+        self._send(draft.context, draft.batch, draft.recorder)
+
+    def _send(self, context: Context, batch: Batch, recorder: ChangeRecorder | None) -> None:
+        batch.serial = self.storage.serial
         try:
-            payload = draft.batch.payload()
+            payload = batch.payload()
             self._host.send(payload)
         except BaseException:
-            self._undo(top_keys(draft.batch))
+            self._undo(top_keys(batch))
             raise
-        self._record(draft.context, draft.batch, payload, draft.recorder)
+        self.storage.append(context, batch, payload)
+        if recorder and batch.steps:
+            self._publish(context, recorder)
 
     def _undo(self, keys: set[str]) -> None:
         self.storage.restore(keys)
         self._settled_to = None
 
     def _apply_whole(self, batch: Batch, context: Context, recorder: ChangeRecorder | None) -> None:
-        keys: set[str] = set()
         try:
-            keys = top_keys(batch)
             for path, operations in batch.steps:
                 self._apply(path, operations, context, recorder)
         except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
-            self._undo({key for key in keys if isinstance(key, str)})
+            self._undo(top_keys(batch))
             raise FormatError(
                 f"batch {context.origin}:{context.counter} has an operation that no replica sends ({error!r:.120}); "
                 "check that member"
@@ -279,14 +295,7 @@ class Document:
         for operation in operations:
             value.apply(operation, context)
 
-    def _record(self, context: Context, batch: Batch, payload: bytes, recorder: ChangeRecorder | None) -> None:
-        self.storage.append(context, batch, payload)
-        for _, operations in batch.steps:
-            self._operations += len(operations)
-        if self._operations >= UNPACKED_OPERATIONS:
-            self._operations = 0
-            self.root.compact()
-        if recorder and batch.steps:
-            change = recorder.finish(Dot(context.origin, context.counter), local=context.origin == self.origin)
-            if self.on_change:
-                self.on_change(change)
+    def _publish(self, context: Context, recorder: ChangeRecorder) -> None:
+        change = recorder.finish(Dot(context.origin, context.counter), local=context.origin == self.origin)
+        if self.on_change:
+            self.on_change(change)

@@ -45,14 +45,14 @@ class Map(Container):
 
     def open(self, key: str) -> Any:
         if self.codes is not None and key[0] not in self.codes:
-            self.codes = None
+            self.codes = "".join(filter((self.codes + key[0]).__contains__, TYPES))
         return Container.open(self, key)
 
     def descend(self, path: Path) -> Any:
         """Open the value at a path below this map."""
         value: Any = self
         for key in path:
-            value = value.open(key)
+            value = value.tagged[key] if key in value.opened else value.open(key)
         return value
 
     def apply(self, operation: Any, context: Context) -> None:

@@ -54,13 +54,14 @@ class Node:
 class Runs:
     """A ring of runs through the empty `head`, under a counted B-tree."""
 
-    __slots__ = ("_finger", "_finger_at", "head", "pages", "root")
+    __slots__ = ("_cursor", "_cursor_at", "_finger", "_finger_at", "head", "pages", "root")
 
     def __init__(self) -> None:
         self.head = Run("", 0, 1, None, 0)
         self.head.next = self.head.previous = self.head
         self.root = Node([self.head], None)
         self._finger, self._finger_at = self.root, 0  # the node used last and its position: edits come in clusters
+        self._cursor, self._cursor_at = self.head, 0  # the same for the run
         self.pages: dict[tuple[str, int], list[Run]] = {("", 0): [self.head]}
 
     def __iter__(self) -> Iterator[Run]:
@@ -71,6 +72,9 @@ class Runs:
 
     def at(self, index: int) -> tuple[Run, int]:
         """The run of the visible element at `index`, which must exist, and its offset there."""
+        offset = index - self._cursor_at
+        if 0 <= offset < self._cursor.size:
+            return self._cursor, offset
         node: Any = self._finger
         offset = index - self._finger_at
         if not 0 <= offset < node.size:
@@ -82,6 +86,7 @@ class Runs:
                     break
                 offset -= node.size
         self._finger, self._finger_at = leaf, index - leaf_offset
+        self._cursor, self._cursor_at = node, index - offset
         return node, offset
 
     def index(self, run: Run) -> int:
@@ -140,6 +145,8 @@ class Runs:
     def resize(self, run: Run, change: int) -> None:
         """Change the number of visible elements of a linked run."""
         run.size += change
+        if run is not self._cursor:
+            self._cursor = self.head
         node: Node | None = run.parent
         if node is not self._finger:
             self._finger, self._finger_at = self.root, 0

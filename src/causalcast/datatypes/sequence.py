@@ -29,6 +29,15 @@ _first = itemgetter(0)
 _decode = msgspec.msgpack.Decoder(tuple[list[tuple[str, int, int, Any]], dict[str, list[Insert]]]).decode
 
 
+class _StoredRun(msgspec.Struct, array_like=True, gc=False):
+    """Encoded like a tuple, but making thousands starts no garbage collection."""
+
+    author: str
+    start: int
+    end: int
+    content: Any
+
+
 class Edit(NamedTuple):
     """A change to a sequence or text: `value[position : position + deleted] = inserted`."""
 
@@ -95,6 +104,9 @@ class Sequence(DataType):
 
     def spans(self, start: int, stop: int) -> list[Span]:
         """The identifiers of the visible elements from `start` to `stop`."""
+        if stop == start + 1:
+            run, offset = self.runs.at(start)
+            return [(run.author, run.start + offset, run.start + offset + 1)]
         return [(run.author, run.start + low, run.start + high) for run, low, high in self.parts(start, stop)]
 
     def apply(self, operation: Any, context: Context) -> None:
@@ -116,6 +128,12 @@ class Sequence(DataType):
             self.edits.append(Edit(self.runs.index(run) + run.size, 0, self.joined([content])))
         # Within a run each element is the right child of the one before it.
         continues = run.end == number == parent + 1 and is_right and run.author == author == context.origin
+        size = len(content)
+        if continues and run.size and 0 < number % PAGE <= PAGE - size:  # typing
+            run.content += content
+            run.end += size
+            self.runs.resize(run, size)
+            return
         done = 0
         while done < len(content):
             part = content[done : done + PAGE - number % PAGE]
@@ -181,7 +199,7 @@ class Sequence(DataType):
         return self.runs.root.size <= PAGE and not any(islice(self.runs, PACKED_ENTRIES, None))
 
     def dump(self) -> bytes:
-        return encode(([(run.author, run.start, run.end, run.content) for run in self.runs], self.inserts))
+        return encode(([_StoredRun(run.author, run.start, run.end, run.content) for run in self.runs], self.inserts))
 
     @classmethod
     def load(cls, data: bytes) -> Self:
@@ -339,7 +357,7 @@ class SharedText(_SharedRuns):
 
     def insert(self, index: int, text: str) -> None:
         """Insert before `index`."""
-        self._insert(index, checked_text(text, "text"))
+        self._insert(index, text if type(text) is str and text.isascii() else checked_text(text, "text"))
 
     def append(self, text: str) -> None:
         """Insert at the end."""
@@ -348,6 +366,8 @@ class SharedText(_SharedRuns):
 
 def _bounds(state: Sequence, index: int | slice) -> tuple[int, int]:
     size = state.runs.root.size
+    if type(index) is int and 0 <= index < size:
+        return index, index + 1
     if isinstance(index, slice):
         start, stop, step = index.indices(size)
         if step != 1:

@@ -17,6 +17,7 @@ undoing of a failed batch.
 from __future__ import annotations
 
 import zlib
+from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
@@ -41,6 +42,10 @@ LOG_RATIO = 4
 """The memory that the log may take for each byte of large values that a checkpoint would rewrite."""
 SHORT_LOG_RATIO = 0.25
 """The same when memory counts for more than CPU: at rest, and while nothing becomes stable."""
+STALLED_BYTES = 1 << 21
+"""So much log within one epoch is taken to mean that nothing becomes stable."""
+UNPACKED_OPERATIONS = 8192
+"""Values are packed again after so many operations."""
 LARGE_ROW_BYTES = 1024
 MAX_ROW_BYTES = 1 << 26
 """Part of the format. The rows of a group's state are bounded, and a value is not."""
@@ -85,10 +90,12 @@ class Storage:
         self._dirty: set[str] = set()
         self._log_bytes = 0
         self._writes = 0
+        self._operations = 0
         self._due_at = MIN_LOG_BYTES
         self.root = Map()
         self.timeline = Timeline.load(self._head.position.timeline)
-        self._epoch_at_checkpoint = self.timeline.epoch
+        self._epoch, self._epoch_began = self.timeline.epoch, 0
+        """The epoch at the last look, and `_log_bytes` when it was first seen; negative before the checkpoint."""
         self.serial = self._head.serial
         if rows:
             self._load()
@@ -97,11 +104,15 @@ class Storage:
 
     def append(self, context: Context, batch: Batch, payload: bytes) -> None:
         """Record a batch that has been applied."""
-        self._rows[f"{_LOG}{self._end}"] = encode((context.origin, context.counter, context.missed, payload))
-        self._end += 1
-        self._rows[_END] = encode(self._end)
+        rows, number = self._rows, self._end
+        rows[f"{_LOG}{number}"] = encode((context.origin, context.counter, context.missed, payload))
+        self._end = number + 1
+        rows[_END] = encode(self._end)
         self._log_bytes += len(payload) + ROW_OVERHEAD_BYTES
         self._count(context, batch)
+        if self._operations >= UNPACKED_OPERATIONS:
+            self._operations = 0
+            self.root.compact()
         if self._log_bytes >= self._due_at:
             self.checkpoint_if_due(at_rest=False)
 
@@ -117,12 +128,14 @@ class Storage:
             return
         sizes = (len(self._stored(key) or b"") for key in self._dirty if self.root.holds(key))
         cost = sum(size for size in sizes if size > LARGE_ROW_BYTES)
-        stalled = self.timeline.epoch == self._epoch_at_checkpoint
+        if self._epoch != self.timeline.epoch:
+            self._epoch, self._epoch_began = self.timeline.epoch, self._log_bytes
+        stalled = self._log_bytes - self._epoch_began >= STALLED_BYTES
         due_at = int(cost * (SHORT_LOG_RATIO if stalled or at_rest else LOG_RATIO))
         if self._log_bytes >= due_at or (at_rest and cost <= MIN_LOG_BYTES):
             self.checkpoint()
         else:
-            self._due_at = max(MIN_LOG_BYTES, due_at)
+            self._due_at = max(MIN_LOG_BYTES, min(due_at, self._log_bytes + STALLED_BYTES))
 
     def checkpoint(self) -> None:
         """Rewrite the changed values, and drop the log that is not kept as history."""
@@ -139,7 +152,7 @@ class Storage:
         head.previous = head.position if self.history else None
         head.position = Position(self._end, self.timeline.dump())
         head.serial = self.serial
-        self._epoch_at_checkpoint = self.timeline.epoch
+        self._epoch_began -= self._log_bytes
         self._write_head()
         self._dirty = set()
         self._log_bytes = self._writes = 0
@@ -207,6 +220,7 @@ class Storage:
         if batch.steps:
             self._writes += 1
             for path, operations in batch.steps:
+                self._operations += len(operations)
                 self._dirty.add(path[0] if path else operations[0][0])
 
     def _log(self, first: int) -> Iterator[tuple[Context, Batch]]:
@@ -245,8 +259,12 @@ class Storage:
 
 
 def top_keys(batch: Batch) -> set[str]:
-    """The keys of the top-level values that a batch changes. A step at the root is one removal."""
-    return {path[0] if path else operations[0][0] for path, operations in batch.steps}
+    """The keys of the top-level values that a batch changes, even a malformed one. A step at the root is one removal."""
+    keys = set()
+    for path, operations in batch.steps:
+        with suppress(LookupError, TypeError):
+            keys.add(path[0] if path else operations[0][0])
+    return {key for key in keys if isinstance(key, str)}
 
 
 def _replay(root: Map, context: Context, batch: Batch, keys: set[str] | None = None, *, skipped: bool = False) -> None:

@@ -165,7 +165,8 @@ class Timeline(msgspec.Struct, array_like=True):
 
     def begin(self, origin: ProcessId, now_us: int) -> Context:
         """The context of this member's next batch. Nothing may be recorded between this call and its sending."""
-        return Context(origin, self.seen.get(origin, 0) + 1, max(self.clock + 1, now_us), self.epoch, {})
+        clock = now_us if now_us > self.clock else self.clock + 1
+        return Context(origin, self.seen.get(origin, 0) + 1, clock, self.epoch, {})
 
     def context(self, tag: Tag, clock: int, epoch: int) -> Context:
         """The context of a delivered batch."""
@@ -178,13 +179,15 @@ class Timeline(msgspec.Struct, array_like=True):
 
     def record(self, context: Context) -> None:
         """Count a batch as applied."""
-        self.clock = max(self.clock, context.clock)
-        self.seen[context.origin] = context.counter
-        self.recent[context.origin] = context.epoch
-        if context.epoch > self.epoch:
-            self._enter(context.epoch)
-        if context.epoch == self.epoch:
-            self.awaited.setdefault(context.origin, context.counter)
+        origin, epoch = context.origin, context.epoch
+        if context.clock > self.clock:  # noqa: PLR1730 - `max` takes five times as long
+            self.clock = context.clock
+        self.seen[origin] = context.counter
+        self.recent[origin] = epoch
+        if epoch > self.epoch:
+            self._enter(epoch)
+        if origin not in self.awaited and epoch == self.epoch:
+            self.awaited[origin] = context.counter
 
     def stable(self, dot: RawDot) -> bool:
         """Note that a batch is stable, and return whether the horizon has moved."""
