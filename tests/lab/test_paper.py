@@ -6,27 +6,42 @@ import asyncio
 import re
 import shlex
 import shutil
+import sys
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
 import causalcast
+from causalcast.cli.app import _run
 from causalcast.lab.export import load
-from tests.cli.command import free_ports, run
+from tests.cli.command import free_ports
 from tests.simulation.own_stacks import HERE, SEQUENCER
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def test_from_an_empty_folder_to_a_figure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    yield
+    for file in tmp_path.glob("*.py"):
+        sys.modules.pop(file.stem, None)
+
+
+@pytest.mark.usefixtures("spark", "empty_folder")
+def test_from_an_empty_folder_to_a_figure(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     text = "".join((ROOT / "docs" / page).read_text(encoding="utf-8") for page in ("paper.md", "layers.md"))
     for file in re.findall(r"<!-- file: ([^ :]+) -->", text):
         shutil.copy(ROOT / file, tmp_path)
     for command, printed in re.findall(r"^\$ causalcast (.*)\n((?:[^$`].*\n)*)", text, re.MULTILINE):
-        done = run(*shlex.split(command, comments=True), timeout=250)
-        assert done.returncode == ("exits with 1" in command), (command, done.stdout, done.stderr)
-        assert set(printed.splitlines()) <= set(done.stdout.splitlines()), done.stdout
+        status, output = _run(shlex.split(command, comments=True)), capsys.readouterr()
+        assert status == ("exits with 1" in command), (command, output)
+        assert set(printed.splitlines()) <= set(output.out.splitlines()), output.out
     figure = Path("paper/figure-reach.pdf").read_bytes()
     assert figure.startswith(b"%PDF")
     assert b"/Type3" not in figure
