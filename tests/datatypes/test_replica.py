@@ -15,6 +15,7 @@ import causalcast
 from causalcast import datatypes
 from causalcast.datatypes import BatchError, FormatError, HistoryError, Replica, TokenError, VersionError, feed
 from causalcast.model import EvictedError, GroupClosedError, NoRoomError, NotAMemberError, PayloadTooLargeError
+from tests.cli.command import free_ports
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -226,3 +227,28 @@ def test_replicas_agree_after_kills_cuts_joins_and_evictions(tmp_path: Path) -> 
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@on_a_loop
+async def test_a_token_outlives_a_restart_but_not_a_new_run_under_the_same_names(tmp_path: Path) -> None:
+    one, other = (f"127.0.0.1:{port}" for port in free_ports(2))
+
+    def founder(name: str, run: int) -> Replica:
+        listen, peers = (one, {"b": other}) if name == "a" else (other, {"a": one})
+        return replica(name, listen=listen, peers=peers, journal=tmp_path / f"{name}{run}", history=10)
+
+    async with founder("b", 1) as b, founder("a", 1) as a:
+        a["x"] = 1
+        token = a.token()
+        await a.replicated(2)
+    async with founder("b", 1) as b, founder("a", 1) as a:
+        await asyncio.gather(a.wait_for(token), b.wait_for(token))
+    async with founder("b", 2) as b, founder("a", 2) as a:
+        waiting = asyncio.create_task(b.wait_for(token))
+        with pytest.raises(TokenError, match="another run"):
+            await a.wait_for(token)
+        a["x"] = 2
+        with pytest.raises(TokenError, match="another run"):
+            await waiting
+        with pytest.raises(TokenError, match="another run"):
+            b.clone(token)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from causalcast.datatypes import document, runs, sequence, storage
+from causalcast.datatypes import cell, document, runs, sequence, storage
 from causalcast.datatypes.errors import InvalidValueError, WrongTypeError
 from tests.datatypes.network import Member, Network
 from tests.datatypes.specification import value_of
@@ -96,6 +96,7 @@ def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Small values cross pages, split nodes and rows, and are settled in several steps, too."""
     monkeypatch.setattr(document, "SETTLED_AT_ONCE", 2)
     monkeypatch.setattr(storage, "MAX_ROW_BYTES", 64)
+    monkeypatch.setattr(cell, "CHECKPOINT_DISTANCES", (8, 2, 1))
     monkeypatch.setattr(runs, "FANOUT", 4)
     monkeypatch.setattr(runs, "PAGE", 8)
     monkeypatch.setattr(sequence, "PAGE", 8)

@@ -125,14 +125,16 @@ class Replica(SharedMap):
         of an evicted member may never come.
         """
         self._require_no_batch("wait_for")
-        cut, timeline = Token.parse(token, self._group_id), self._document.timeline
+        cut, timeline = self._cut(token), self._document.timeline
         try:
             async with asyncio.timeout(timeout):
                 while not timeline.covers(cut):
                     self._host.check_open()
                     self._host.progress.clear()
                     await self._host.progress.wait()
+                    timeline.check(cut, self._document.origin)
         except TimeoutError:
+            timeline.check(cut, self._document.origin)
             if late := [origin for origin, count in cut.counts.items() if timeline.seen.get(origin, 0) < count]:
                 raise TimeoutError(f"after {timeout} s {self.group.name} lacks batches of {', '.join(late)}") from None
 
@@ -191,7 +193,7 @@ class Replica(SharedMap):
         """
         timeline, storage = self._document.timeline, self._document.storage
         self._host.check_thread()
-        cut = timeline.token(self._group_id) if at is None else Token.parse(at, self._group_id)
+        cut = timeline.token(self._group_id) if at is None else self._cut(at)
         if not timeline.covers(cut):
             raise HistoryError(f"{self.group.name} does not have all batches of the token yet; await wait_for(token)")
         origins: set[str] = set()
@@ -202,7 +204,7 @@ class Replica(SharedMap):
             origins |= lives
         if (at is not None or origins) and not storage.history:
             raise HistoryError(f"{self.group.name} keeps no earlier batches; open it with history=, such as 10_000")
-        return storage.clone(cut, origins, None if since is None else Token.parse(since, self._group_id)).read()
+        return storage.clone(cut, origins, None if since is None else self._cut(since)).read()
 
     async def close(self, timeout: float | None = None) -> None:
         """Close as `Group.close` does: with a journal the others expect this member back. Values can still be read."""
@@ -211,6 +213,11 @@ class Replica(SharedMap):
     async def leave(self, timeout: float | None = None) -> None:
         """Leave the group for good, and close."""
         await self._host.stop(timeout, leave=True)
+
+    def _cut(self, token: str) -> Token:
+        cut = Token.parse(token, self._group_id)
+        self._document.timeline.check(cut, self._document.origin)
+        return cut
 
     def _listen(self, method: str) -> None:
         self._require_no_batch(method)

@@ -259,7 +259,7 @@ class Storage:
 
 
 def top_keys(batch: Batch) -> set[str]:
-    """The keys of the top-level values that a batch changes, even a malformed one. A step at the root is one removal."""
+    """The keys of the top-level values that a batch changes, even if malformed. A step at the root is one removal."""
     keys = set()
     for path, operations in batch.steps:
         with suppress(LookupError, TypeError):

@@ -114,6 +114,8 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
     group: str
     horizon: int
     counts: dict[ProcessId, int]
+    began: tuple[int, ...] = ()
+    """`Timeline.began` of the origins in `counts`; 0 or nothing where it is unknown."""
 
     def __str__(self) -> str:
         body = msgspec.msgpack.encode(self)
@@ -152,6 +154,8 @@ class Timeline(msgspec.Struct, array_like=True):
     """The epoch of each origin's last batch, while that is beyond the horizon."""
     awaited: dict[ProcessId, int] = {}
     """Each origin's first batch in the current epoch. The epoch ends when one of them is stable."""
+    began: dict[ProcessId, int] = {}
+    """The clock of each origin's first batch. It tells apart two runs of a group that have the same names."""
 
     @property
     def horizon(self) -> int:
@@ -184,6 +188,8 @@ class Timeline(msgspec.Struct, array_like=True):
             self.clock = context.clock
         self.seen[origin] = context.counter
         self.recent[origin] = epoch
+        if context.counter == 1:
+            self.began[origin] = context.clock
         if epoch > self.epoch:
             self._enter(epoch)
         if origin not in self.awaited and epoch == self.epoch:
@@ -199,7 +205,17 @@ class Timeline(msgspec.Struct, array_like=True):
 
     def token(self, group: str) -> Token:
         """The cut of all that is applied. Origins that have not written lately are implied by the others."""
-        return Token(group, self.horizon, {origin: self.seen[origin] for origin in self.recent})
+        counts = {origin: self.seen[origin] for origin in self.recent}
+        return Token(group, self.horizon, counts, tuple(self.began.get(origin, 0) for origin in counts))
+
+    def check(self, token: Token, me: ProcessId) -> None:
+        """Raise `TokenError` if the batches applied so far at the member `me` show that a token is of another run."""
+        for origin, began in zip(token.counts, token.began, strict=False):
+            if (began and self.began.get(origin, began) != began) or (origin == me and me not in self.seen):
+                raise TokenError(
+                    f"the token stands for writes of {origin} in another run of this group, which this run does not "
+                    "have; discard it and take a new one"
+                )
 
     def covers(self, token: Token) -> bool:
         """Whether all batches of the cut are applied."""
