@@ -7,7 +7,7 @@ of those processes alone that a probe looks at.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from typing import TYPE_CHECKING, Any
 
 from causalcast.protocols import Stack, stack
@@ -43,14 +43,24 @@ _AT_PROCESSES = ("received", "handled", "delivered", "stable")
 class ObservedSimulator(Simulator):
     """A simulator that tells probes what is broadcast, sent and taken."""
 
+    _sent: Sequence[Callable[..., None]] = ()
+    _broadcast = _published = _taken = _sent
+
+    def _sharing(self, stack: Stack) -> Stack:
+        if not isinstance(stack, _ObservedStack):
+            return super()._sharing(stack)
+        # A probe of CPU time must see each process do all of its work.
+        timed = any(not metric.repeats for probe in stack.probes for metric in probe.metrics)
+        return stack if timed else replace(stack, chosen=super()._sharing(stack.chosen))
+
     def observe(self, probes: Sequence[Probe]) -> None:
         """Tell these probes from now on, beginning with the beginning."""
+        for probe in probes:
+            probe.begin(self)
         self._sent = [probe.sent for probe in probes if probe.wants("sent")]
         self._broadcast = [probe.broadcast for probe in probes if probe.wants("broadcast")]
         self._published = [probe.published for probe in probes if probe.wants("published")]
         self._taken = [probe.taken for probe in probes if probe.wants("taken")]
-        for probe in probes:
-            probe.begin(self)
 
     def send(self, sender: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         for tell in self._sent:

@@ -201,6 +201,6 @@ class SimulatedHost:
         event = self.queue.popleft()
         self.process.take(event)
         self._simulator.log_event(self, event)
-        if isinstance(event, MembershipChanged) and self.name in event.joined:
+        if type(event) is MembershipChanged and self.name in event.joined:
             self._application.start(self)
         self._application.receive(self, event)

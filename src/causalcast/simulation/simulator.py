@@ -26,7 +26,8 @@ from causalcast.model import (
     Tag,
     Unsubscribed,
 )
-from causalcast.protocols.stack import StackProcess
+from causalcast.protocols.ordering.tcb_sharing import sharing
+from causalcast.protocols.stack import Stack, StackProcess
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
 from causalcast.simulation.disturbance import Disturbances
 from causalcast.simulation.disturbed_host import DisturbedHost
@@ -44,7 +45,7 @@ from causalcast.trace.schema import TraceEvent
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from causalcast.protocols import Stack, WireMessage
+    from causalcast.protocols import WireMessage
     from causalcast.simulation.faults import Fault
     from causalcast.simulation.host import Application
     from causalcast.simulation.models import Delay
@@ -172,10 +173,15 @@ class Simulator:
         else:
             self.hosts.update((name, SimulatedHost(name, self, application)) for name, application in applications)
         with noting_failures(self), _cyclic_garbage_left_alone():
+            made_of = self._sharing(stack) if self._disturbances is None else stack
             for name in self.members:
-                self.hosts[name].process = stack.process(self.hosts[name], self.members)
+                self.hosts[name].process = made_of.process(self.hosts[name], self.members)
         self._graph = None if overlay is None else graph_for(self, overlay)
         self._arrivals: dict[ProcessId, Callable[[ProcessId, WireMessage], None]] = {}
+
+    def _sharing(self, stack: Stack) -> Stack:
+        """`stack` with processes that share work which is the same at all of them."""
+        return sharing(stack, len(self.members)) if type(stack) is Stack else stack
 
     def run(self, *, until_ns: int | None = None, progress: Callable[[Simulator], None] | None = None) -> Counters:
         """Run until nothing is left to happen, or `until_ns`; `progress` is called now and then. Once a simulator.
@@ -312,7 +318,7 @@ class Simulator:
 
     def log_event(self, host: SimulatedHost, event: Event) -> None:
         """Count and trace what an application took."""
-        if isinstance(event, Delivered):
+        if type(event) is Delivered:
             self.counters.deliveries += 1
             if self._trace is not None:
                 message = event.message
@@ -320,11 +326,14 @@ class Simulator:
                 name = self._scope(message.topic)
                 self.log(host, "deliver", origin=tag.origin, counter=tag.counter, topic=name, payload_bytes=size)
             return
+        if type(event) is Stable:
+            self.counters.stables += 1
+            if self._trace is not None:
+                self.log(
+                    host, "stable", origin=event.tag.origin, counter=event.tag.counter, topic=self._scope(event.topic)
+                )
+            return
         match event:
-            case Stable(tag, topic):
-                self.counters.stables += 1
-                if self._trace is not None:
-                    self.log(host, "stable", origin=tag.origin, counter=tag.counter, topic=self._scope(topic))
             case MembershipChanged(joined, left, evicted):
                 if host.name in joined:
                     self.counters.joins += 1

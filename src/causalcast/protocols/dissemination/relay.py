@@ -9,7 +9,7 @@ Keeps P1, and P2 unless a survivor lacks more of the crashed member than is kept
 
 from __future__ import annotations
 
-from operator import attrgetter
+from collections import defaultdict
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import msgspec
@@ -54,13 +54,53 @@ class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
 
 
 class Window(msgspec.Struct, gc=False):
-    """The kept messages of one origin, by counter."""
+    """The kept messages of one origin."""
 
-    messages: dict[int, Any]
-    dropped: int = 0
-    """The highest counter that is not kept any more."""
+    messages: list[Any] = []
+    """Those up to `last`, in order and without a gap."""
+    ahead: dict[int, Any] = {}
+    """Those behind a gap, by counter."""
+    last: int = 0
     size: int = 0
     """Bytes of the payloads."""
+
+    @property
+    def dropped(self) -> int:
+        """The highest counter that is not kept any more."""
+        return self.last - len(self.messages)
+
+    def add(self, counter: int, message: Any) -> bool:
+        """Keep a message; returns whether it is new."""
+        if counter <= self.last or counter in self.ahead:
+            return False
+        self.ahead[counter] = message
+        self.size += len(message.payload)
+        self._close_up()
+        return True
+
+    def after(self, counter: int) -> list[Any]:
+        """The messages above `counter`, in order."""
+        ahead = [self.ahead[each] for each in sorted(self.ahead) if each > counter]
+        return self.messages[max(counter - self.dropped, 0) :] + ahead
+
+    def trim(self, stable: int, most: int, most_bytes: int) -> None:
+        """Drop the messages up to `stable`, and the oldest of those beyond the bounds."""
+        messages = self.messages
+        while messages or self.ahead:
+            count = max(stable - self.dropped, len(messages) + len(self.ahead) - most, self.size > most_bytes)
+            if not count:
+                return
+            if messages:
+                self.size -= sum([len(message.payload) for message in messages[:count]])
+                del messages[:count]
+            else:
+                self.last = min(self.ahead) - 1
+                self._close_up()
+
+    def _close_up(self) -> None:
+        while self.last + 1 in self.ahead:
+            self.last += 1
+            self.messages.append(self.ahead.pop(self.last))
 
 
 class RelayState(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -76,7 +116,7 @@ class RelayState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Relay(Direct):
     """`Direct` among fixed members, who hand each other the messages of a suspected one."""
 
-    __slots__ = ("_slots", "_to_offer", "_wanted", "_windows", "stable_count", "suspected")
+    __slots__ = ("_counted", "_slots", "_to_offer", "_wanted", "_windows", "stable_count", "suspected")
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Offer, Want)
     timers: ClassVar[tuple[str, ...]] = (OFFER_TIMER,)
@@ -87,7 +127,9 @@ class Relay(Direct):
         """The ordering's, if it has one: how many messages of an origin everybody has."""
         self.suspected: set[ProcessId] = set()
         self._slots = membership.roster.slots
-        self._windows: dict[ProcessId, Window] = {}
+        self._windows: defaultdict[ProcessId, Window] = defaultdict(Window)
+        self._counted: type | None = None
+        """The type of the ordering's messages, if they have a `counter`."""
         self._wanted: set[ProcessId] = set()
         """Origins whose messages were asked of others."""
         self._to_offer: set[ProcessId] = set()
@@ -99,6 +141,16 @@ class Relay(Direct):
     def receive(self, sender: ProcessId, message: Any) -> None:
         """Pass a message up and keep it, or answer an offer or request. Raises `ProtocolViolationError`."""
         kind = type(message)
+        if kind is self._counted and message.origin == sender and sender not in self.suspected:
+            window, counter = self._windows[sender], message.counter
+            if counter == window.last + 1 and not window.ahead:  # nearly always: the same as below, in fewer steps
+                self.upward(message)
+                window.last = counter
+                window.messages.append(message)
+                size = window.size = window.size + len(message.payload)
+                if not counter % TRIM_MESSAGES or size > KEPT_LATEST[1]:
+                    self._trim(sender, window)
+                return
         if kind is Offer or kind is Want:
             self._answer(sender, message)
             return
@@ -106,15 +158,16 @@ class Relay(Direct):
         if origin != sender and origin not in self._wanted:
             raise ProtocolViolationError(f"{sender!r} sent a message in the name of {origin!r}")
         self.upward(message)
-        payload = getattr(message, "payload", None)
-        if payload is None:
+        if getattr(message, "payload", None) is not None:
+            self._keep(sender, message)
+
+    def _keep(self, sender: ProcessId, message: Any) -> None:
+        origin, counter = message.origin, self._counter(message)
+        window = self._windows[origin]
+        if not window.add(counter, message):
             return
-        counter = getattr(message, "counter", 0) or self._counter(message)
-        window = self._windows.get(origin) or self._windows.setdefault(origin, Window({}))
-        if counter <= window.dropped or counter in window.messages:
-            return
-        window.messages[counter] = message
-        window.size += len(payload)
+        if hasattr(message, "counter"):
+            self._counted = type(message)
         if not counter % TRIM_MESSAGES or window.size > KEPT_LATEST[1]:
             self._trim(origin, window)
         if origin != sender or origin in self.suspected:
@@ -128,26 +181,17 @@ class Relay(Direct):
         return int(getattr(message, "counter", 0) or (counts[self._slots[message.origin]] if counts else 0))
 
     def _trim(self, origin: ProcessId, window: Window) -> None:
-        most, most_bytes = KEPT_LATEST if self.stable_count is None else KEPT_UNSTABLE
-        stable = 0 if self.stable_count is None else self.stable_count(origin)
-        messages, dropped, size = window.messages, window.dropped, window.size
-        count = min(len(messages), max(stable - dropped, len(messages) - most, 0))
-        oldest = range(dropped + 1, dropped + 1 + count)
-        if all(map(messages.__contains__, oldest)):
-            # What the loop below would do, in one pass.
-            size -= sum(map(len, map(attrgetter("payload"), map(messages.pop, oldest))))
-            dropped += count
-        while messages and (dropped < stable or len(messages) > most or size > most_bytes):
-            dropped = dropped + 1 if dropped + 1 in messages else min(messages)
-            size -= len(messages.pop(dropped).payload)
-        window.dropped, window.size = dropped, size
+        if self.stable_count is None:
+            window.trim(0, *KEPT_LATEST)
+        else:
+            window.trim(self.stable_count(origin), *KEPT_UNSTABLE)
 
     def offer(self, origin: ProcessId) -> None:
         """Tell the others how far the messages of `origin` are here."""
         window = self._windows.get(origin)
         others = [name for name in self._membership.neighbours if name != origin]
-        if window is not None and window.messages and others:
-            self._port.send(others, Offer(origin, max(window.messages)))
+        if window is not None and (window.messages or window.ahead) and others:
+            self._port.send(others, Offer(origin, max(window.ahead, default=window.last)))
 
     def timer(self, timer: Timer) -> None:
         """Offer what has come meanwhile."""
@@ -159,23 +203,18 @@ class Relay(Direct):
         origin = message.member
         if origin not in self._slots or origin in (sender, self._membership.name):
             raise ProtocolViolationError(f"{sender!r} cannot relay the messages of {origin!r}")
-        window = self._windows.get(origin) or Window({})
+        window = self._windows.get(origin) or Window()
         if isinstance(message, Want):
-            for counter in sorted(window.messages):
-                if counter > message.after:
-                    self._port.send((sender,), window.messages[counter])
-            return
-        have = window.dropped
-        while have + 1 in window.messages:
-            have += 1
-        if have < message.last:
+            for kept in window.after(message.after):
+                self._port.send((sender,), kept)
+        elif window.last < message.last:
             self._wanted.add(origin)
-            self._port.send((sender,), Want(origin, have))
+            self._port.send((sender,), Want(origin, window.last))
 
     def snapshot(self) -> RelayState:
         """The state to write down."""
         windows = [
-            (origin, window.dropped, [_encode(window.messages[counter]) for counter in sorted(window.messages)])
+            (origin, window.dropped, list(map(_encode, window.after(0))))
             for origin, window in sorted(self._windows.items())
         ]
         return RelayState(windows, sorted(self.suspected), sorted(self._wanted), sorted(self._to_offer))
@@ -183,8 +222,9 @@ class Relay(Direct):
     def restore(self, state: RelayState, decode: Callable[[bytes], Any]) -> None:
         """Continue from a snapshot; `decode` reads the ordering's messages."""
         for origin, dropped, bodies in state.windows:
-            messages = {self._counter(message): message for message in map(decode, bodies)}
-            self._windows[origin] = Window(messages, dropped, sum(len(each.payload) for each in messages.values()))
+            window = self._windows[origin] = Window(last=dropped)
+            for message in map(decode, bodies):
+                window.add(self._counter(message), message)
         self.suspected.update(state.suspected)
         self._wanted, self._to_offer = set(state.wanted), set(state.to_offer)
         if self._to_offer:

@@ -117,31 +117,36 @@ class Minima:
 
     def put(self, slot: int, vector: int) -> bool:
         """Change one vector; returns whether that changed the smallest counts."""
-        tree, meet = self._tree, self._lanes.meet
+        tree, lanes = self._tree, self._lanes
+        guard, shift = lanes.guard, lanes.width - 1
         place = self._first + slot
         tree[place] = vector
         while place > 1:
+            self._meter.count += 2 * lanes.words
+            # `Lanes.meet`, which is often one of the two.
+            other = tree[place ^ 1]
             place >>= 1
-            self._meter.count += 2 * self._lanes.words
-            low = meet(tree[2 * place], tree[2 * place + 1])
-            if low == tree[place]:
+            if not other or (larger := ((vector | guard) - other) & guard) == guard:
+                vector = other
+            else:
+                vector ^= (vector ^ other) & (larger - (larger >> shift))
+            if vector == tree[place]:
                 return False
-            tree[place] = low
+            tree[place] = vector
         return True
 
     def rise(self, slot: int, vector: int, column: int, count: int) -> bool:
         """As `put`, where the vector of `slot` is the one before with one more in `column`, which makes it `count`."""
         tree, lanes = self._tree, self._lanes
-        shift, mask, unit = lanes.shifts[column], lanes.mask, lanes.units[column]
         place = self._first + slot
         tree[place] = vector
         while place > 1:
             self._meter.count += 2 * lanes.words
-            if tree[place ^ 1] >> shift & mask < count:
+            if tree[place ^ 1] >> lanes.shifts[column] & lanes.mask < count:
                 return False
             place >>= 1
             # In this lane the smaller of both was that one.
-            tree[place] += unit
+            tree[place] += lanes.units[column]
         return True
 
     def replace(self, slot: int, vector: int) -> None:

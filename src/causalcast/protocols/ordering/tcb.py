@@ -34,7 +34,8 @@ Departures from the print:
 
 from __future__ import annotations
 
-from operator import attrgetter
+from itertools import compress
+from operator import attrgetter, lt
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.model import Delivered, Message, ProtocolViolationError, RawDot, Stable, Tag
@@ -73,6 +74,7 @@ class TCB:
     """Tagged causal delivery with stability, both sides of the queue, for one process."""
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (TaggedMessage, Phantom)
+    sends_phantoms: ClassVar[bool] = True
 
     def __init__(self, port: Port, membership: StaticMembership, dissemination: Direct) -> None:
         roster = membership.roster
@@ -92,8 +94,8 @@ class TCB:
         self._graph: dict[RawDot, Node] = {}
         """Dots that are not stable here, or whose stable event is not taken."""
         self._delivered = [0] * size
-        self._last: list[RawDot | None] = [None] * size
-        """For each slot of another member, its last dot that is delivered here, if that was since the start."""
+        self._last: dict[ProcessId, RawDot | None] = dict.fromkeys(roster.names)
+        """For each other member, its last dot that is delivered here, if that was since the start."""
         self._deliveries = 0
         self._stable: tuple[int, ...] = (0,) * size
         self._heard: list[tuple[int, ...]] = [self._stable] * size
@@ -128,26 +130,24 @@ class TCB:
         self._deliveries += 1
         self._delivered[slot] = counter
         self._dissemination.broadcast(TaggedMessage(self._me, counter, context, payload))
-        if len(self._roster) == 1:
+        if len(self._taken) == 1:
             self._hear(slot, tag.counts, past)
         return tag
 
     def take(self, event: Event) -> None:
         """The application receives `event`: the context moves now, or the stable dot leaves the graph."""
         if type(event) is Delivered:
-            self._take(event.message.tag)
-            if not self._idle.news:
+            tag, context = event.message.tag, self._context
+            for origin, counter in tag.context:
+                if context.get(origin) == counter:
+                    del context[origin]
+            origin = tag.origin
+            context[origin] = self._taken[self._slots[origin]] = tag.counter
+            if not self._idle.news and self.sends_phantoms:
                 self._idle.took()
         elif type(event) is Stable:
-            del self._graph[event.tag.origin, event.tag.counter]
-
-    def _take(self, tag: Tag) -> None:
-        context = self._context
-        for origin, counter in tag.context:
-            if context.get(origin) == counter:
-                del context[origin]
-        context[tag.origin] = tag.counter
-        self._taken[self._slots[tag.origin]] = tag.counter
+            tag = event.tag
+            del self._graph[tag.origin, tag.counter]
 
     def timer(self, timer: Timer) -> None:
         """Speak of what was taken, if no broadcast has done so meanwhile (algorithm 10, stabPhantom)."""
@@ -161,37 +161,33 @@ class TCB:
 
     def receive(self, message: BroadcastMessage) -> None:
         """A message or phantom of another member (algorithm 9 receive, 11 phantom)."""
-        if isinstance(message, TaggedMessage):
-            if not self._follow(message):
-                self._receive_message(message)
-        elif isinstance(message, Phantom):
-            self._receive_phantom(message)
-
-    def _follow(self, message: TaggedMessage) -> bool:
-        """Deliver what follows only its origin's previous message, which is delivered; returns whether that was it.
-
-        Nothing is asked of it that `_receive_message` would not find to be so, and its past differs from what its
-        origin was heard to have in one count. In a burst these are all messages but the first.
-        """
-        counter, context = message.counter, message.context
-        slot = self._slots.get(message.origin)
-        if slot is None or len(context) != 1 or counter >= self._lanes.limit:
-            return False
+        if not isinstance(message, TaggedMessage):
+            if isinstance(message, Phantom):
+                self._receive_phantom(message)
+            return
+        counter, graph, lanes = message.counter, self._graph, self._lanes
         # Names and dots are those that are here already, so that each is held once.
-        last = self._last[slot]
-        if last is None or context[0] != last or counter != last[1] + 1:
-            return False
-        graph = self._graph
+        last = self._last.get(message.origin)
+        if (
+            last is None
+            or (context := (last,)) != message.context
+            or counter != last[1] + 1
+            or counter >= lanes.limit
+            or (dot := (last[0], counter)) in graph
+        ):
+            self._receive_message(message)
+            return
+        # It follows only its origin's previous message, as all but the first of a burst do. So it passes `_check`,
+        # and its past differs in one count from what its origin was heard to have.
         origin = last[0]
-        dot = origin, counter
-        if dot in graph:
-            return False
-        heard = self._heard[slot]
-        counts = (*heard[:slot], counter, *heard[slot + 1 :])
-        past = self._all_have.of(slot) + self._lanes.units[slot]
-        self._meter.count += 1 + (last in graph) * self._lanes.words
-        tag = Tag(origin, counter, (last,), counts, self._roster)
-        self._last[slot] = dot
+        slot = self._slots[origin]
+        heard = [*self._heard[slot]]
+        heard[slot] = counter
+        counts = tuple(heard)
+        past = self._all_have.of(slot) + lanes.units[slot]
+        self._meter.count += 1 + lanes.words if last in graph else 1
+        tag = Tag(origin, counter, context, counts, self._roster)
+        self._last[origin] = dot
         graph[dot] = Node(slot, counter, DELIVERED, 0, self._deliveries, past, tag)
         self._deliveries += 1
         self._delivered[slot] = counter
@@ -199,16 +195,14 @@ class TCB:
         self._heard[slot] = counts
         if self._all_have.rise(slot, past, slot, counter):
             self._settle()
-        awaited = self._awaited.get(slot)
-        if awaited is not None and awaited <= counter:
+        if slot in self._awaited and self._awaited[slot] <= counter:
             self._apply_phantoms()
-        return True
 
     def _receive_message(self, message: TaggedMessage) -> None:
         origin, counter, context = message.origin, message.counter, message.context
         graph = self._graph
         befores = list(map(graph.get, context))
-        slot = self._check(origin, counter, context, known=all(befores))
+        slot = self._check(message, known=all(befores))
         delivered = self._delivered[slot]
         if counter <= delivered:
             return
@@ -256,12 +250,12 @@ class TCB:
         else:
             before.succ.append(node)
 
-    def _check(self, origin: ProcessId, counter: int, context: tuple[RawDot, ...], *, known: bool = False) -> int:
-        """The slot of `origin`. Raises `ProtocolViolationError` on what no correct member sends.
+    def _check(self, message: TaggedMessage | Phantom, *, known: bool = False) -> int:
+        """The slot of its origin. Raises `ProtocolViolationError` on what no correct member sends.
 
         `known`: all dots of the context are in the graph, so there are such dots.
         """
-        slots = self._slots
+        origin, counter, context, slots = message.origin, message.counter, message.context, self._slots
         slot = slots.get(origin)
         if slot is None:
             raise ProtocolViolationError(f"{origin!r} is not a member of this group")
@@ -300,10 +294,10 @@ class TCB:
                 assert node.pasts is not None
                 assert node.missing is not None
                 pasts = node.pasts + self._pasts(node.missing)
-            counts, past = self._past(slot, counter, message.context, pasts)
+            counts, past = self._past(slot, counter, message, pasts)
             tag = Tag(message.origin, counter, message.context, counts, self._roster)
             self._delivered[slot] = counter
-            self._last[slot] = self._roster.names[slot], counter
+            self._last[message.origin] = self._roster.names[slot], counter
             self._pending[slot] -= 1
             node.tag = tag
             node.stage = DELIVERED
@@ -326,7 +320,7 @@ class TCB:
         return [before.past for before in map(self._graph.get, context) if before is not None]
 
     def _past(
-        self, slot: int, counter: int, context: tuple[RawDot, ...], pasts: list[int]
+        self, slot: int, counter: int, message: TaggedMessage | Phantom, pasts: list[int]
     ) -> tuple[tuple[int, ...], int]:
         """The vector of a dot whose past is delivered: itself, its predecessors and their pasts; and the same packed.
 
@@ -335,7 +329,7 @@ class TCB:
         """
         slots = self._slots
         counts = list(self._heard[slot])
-        for origin, before in context:
+        for origin, before in message.context:
             counts[slots[origin]] = before
         counts[slot] = counter
         lanes = self._lanes
@@ -354,10 +348,12 @@ class TCB:
         """What all have has changed: report what is stable now."""
         before, self._stable = self._stable, self._lanes.unpack(self._all_have.lowest)
         self._meter.count += len(before)
-        nodes = []
-        for name, old, new in zip(self._roster.names, before, self._stable, strict=True):
-            if old < new:
-                nodes.extend([self._graph[name, counter] for counter in range(old + 1, new + 1)])
+        graph, names, stable = self._graph, self._roster.names, self._stable
+        nodes = [
+            graph[names[slot], counter]
+            for slot in compress(range(len(names)), map(lt, before, stable))
+            for counter in range(before[slot] + 1, stable[slot] + 1)
+        ]
         if len(nodes) > 1:
             nodes.sort(key=_get_index)
         self._report(nodes)
@@ -372,7 +368,8 @@ class TCB:
     def _minima(self) -> Minima:
         """What all other members have; this one has what is delivered here, which is all that they can have."""
         others = [slot for slot in range(len(self._roster)) if slot != self._my_slot] or [self._my_slot]
-        return Minima(self._lanes, {slot: self._lanes.pack(self._heard[slot]) for slot in others}, self._meter)
+        heard = {slot: self._lanes.pack(self._heard[slot]) if self._deliveries else 0 for slot in others}
+        return Minima(self._lanes, heard, self._meter)
 
     def _widen(self) -> None:
         """Repack all vectors for larger counts."""
@@ -386,7 +383,7 @@ class TCB:
     # ------------------------------------------------------------------ phantoms
 
     def _receive_phantom(self, phantom: Phantom) -> None:
-        slot = self._check(phantom.origin, phantom.counter, phantom.context)
+        slot = self._check(phantom)
         known = self._phantoms.get(slot)
         if known is None or (known.counter, known.number) < (phantom.counter, phantom.number):
             self._phantoms[slot] = phantom
@@ -404,8 +401,8 @@ class TCB:
                 if any(delivered[self._slots[origin]] < counter for origin, counter in phantom.context):
                     continue
                 # An older phantom of the same dot may come again: what was heard since must not be unheard.
-                _, past = self._past(slot, spoken, phantom.context, self._pasts(phantom.context))
-                past = self._lanes.join(past, [self._lanes.pack(self._heard[slot])])
+                _, past = self._past(slot, spoken, phantom, self._pasts(phantom.context))
+                past = self._lanes.join(past, [self._all_have.of(slot)])
                 self._hear(slot, self._lanes.unpack(past), past)
             del self._phantoms[slot]
         self._await()

@@ -12,12 +12,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, ClassVar
 
-from causalcast.model import Delivered, UnsupportedByStackError
+from causalcast.model import UnsupportedByStackError
 from causalcast.protocols.ordering.tcb import TCB
 from causalcast.protocols.ordering.tcb_graph import DELIVERED, TaggedMessage
 
 if TYPE_CHECKING:
-    from causalcast.model import Event
     from causalcast.protocols.ordering.tcb_graph import Node
     from causalcast.protocols.port import BroadcastMessage
 
@@ -26,11 +25,7 @@ class TCBDelivery(TCB):
     """Tagged causal delivery for one process."""
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (TaggedMessage,)
-
-    def take(self, event: Event) -> None:
-        """The application receives `event`: the context moves now."""
-        if isinstance(event, Delivered):
-            self._take(event.message.tag)
+    sends_phantoms: ClassVar[bool] = False
 
     def _report(self, nodes: list[Node]) -> None:
         """No later message names what all are heard to have: its vector is not needed any more."""

@@ -1,0 +1,65 @@
+"""Processes of `tcb` that share the pasts of messages do exactly what they do alone."""
+
+from __future__ import annotations
+
+import os
+import random
+from typing import Any
+
+import pytest
+
+from causalcast.lab.metrics import probe
+from causalcast.lab.observe import prepare
+from causalcast.lab.spec import RunSpec
+from causalcast.model import Delivered
+from causalcast.protocols import STACKS
+from causalcast.protocols.ordering import tcb_sharing
+from causalcast.simulation import Broadcasts, Network, Publications, Simulator, Uniform, process_names
+from causalcast.simulation.models import NS_PER_MS
+
+RUNS = int(os.environ.get("SHARING_RUNS", "30"))
+
+
+def course(seed: int) -> list[object]:
+    """All that is sent and taken in a random run, with the work done until then, and the states at the end."""
+    seen: list[object] = []
+
+    class Watched(Simulator):
+        def send(self, *arguments: Any) -> None:
+            seen.append(arguments)
+            super().send(*arguments)
+
+        def log_event(self, host: Any, event: Any) -> None:
+            tag = event.message.tag if isinstance(event, Delivered) else getattr(event, "tag", None)
+            work = host.process.ordering.operations
+            seen.append((host.name, self.queue.now, event, tag and (tag.context, tag.counts), work))
+
+    draw = random.Random(seed)
+    delay, interval, thinking = (Uniform(0, draw.choice([2, 40, 400]) * NS_PER_MS) for _ in range(3))
+    nodes, messages = draw.choice([(3, 140), (5, 20), (5, 20), (13, 3)])  # lanes widen at 128
+    plain = Broadcasts(messages, interval, senders=draw.choice([2, None]), burst=draw.choice([1, 1, 3]))
+    simulator: Any = Watched(
+        STACKS["tcb"],
+        process_names(nodes),
+        plain if seed % 5 else Publications(2, messages, interval),
+        network=Network(delay, fifo=draw.random() < 0.5),
+        thinking=draw.choice([None, thinking]),
+        seed=seed,
+    )
+    simulator.run()
+    return seen + [host.process.snapshot() for host in simulator.hosts.values()]
+
+
+@pytest.mark.parametrize("seed", range(RUNS))
+def test_sharing_changes_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tcb_sharing, "MOST_PASTS", 64)
+    monkeypatch.setattr(tcb_sharing, "FEWEST_MEMBERS", 1)
+    together = course(seed)
+    monkeypatch.setattr(tcb_sharing, "FEWEST_MEMBERS", 100)
+    assert together == course(seed)
+
+
+@pytest.mark.parametrize(("name", "shares"), [("latency", True), ("operations", True), ("cpu", False)])
+def test_processes_whose_time_is_measured_share_nothing(name: str, shares: bool) -> None:
+    simulator: Any = prepare(RunSpec("tcb", 16, Broadcasts(1)), 1, [probe(name, {})])
+    assert {type(host.process.ordering) is tcb_sharing.SharingTCB for host in simulator.hosts.values()} == {shares}
