@@ -143,6 +143,28 @@ def test_every_probe_leaves_out_the_warm_up_and_says_which_metrics_are_distribut
     assert all(kind.takes_warmup() for kind in PROBES.values())
 
 
+@pytest.mark.parametrize("stack", SCENES)
+def test_all_probes_at_once_measure_what_each_does_alone(stack: str, tmp_path: Path) -> None:
+    workload, names = SCENES[stack]
+
+    def asking(name: str, **options: Any) -> Run:
+        text = f"""{HEAD}probes = {{ {name} = {{}} }}
+        [run]
+        stack = "{stack}"
+        nodes = 8
+        warmup_ns = 25000000
+        network = {{ transmission_ns = 1000000 }}
+        workload = {{ workload = "{workload}", messages = 10, interval = "constant:10" }}"""
+        return runs(parse(text.encode(), "f"), "f", **options)[0]
+
+    everything = asking("latency", all_probes=True)
+    assert execute(everything, tmp_path, None) is None
+    assert not records.holds(tmp_path, everything.key, everything.standard.values())
+    for run in map(asking, set(names.split()) - {"cpu", "links"}):
+        assert records.holds(tmp_path, run.key, run.marks.values())
+        assert records.read(tmp_path, run.key, run.marks.values()).measured == measure(run).measured
+
+
 def test_reach_counts_those_who_were_there_throughout(tmp_path: Path) -> None:
     (tmp_path / "line.txt").write_text("0 1\n1 2\n2 3\n4 5\n")
     (tmp_path / "churn.csv").write_text("time_s,process,event\n1,p3,leave\n2,p3,join\n")

@@ -108,6 +108,9 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     cpu_limit: Annotated[
         int, typer.Option(min=0, max=MOST_CPU_SECONDS, metavar="SECONDS", help="A run fails after so long; 0: never.")
     ] = 3600,
+    all_probes: Annotated[
+        bool, typer.Option("--all-probes", help="New runs keep all probes that fit, so naming one later is free.")
+    ] = False,
 ) -> None:
     """Run an experiment: one Spark task for each combination of its grid and seed.
 
@@ -134,7 +137,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         raise CommandError("--save keeps the summary of a full run: leave out --quick", 2)
     chosen, name = load(experiment), name_of(experiment)
     numbers = _seeds(seeds) if seeds is not None else grid.seeds_of(chosen, quick=quick)
-    tasks = grid.runs(chosen, experiment, quick=quick, seeds=numbers)
+    tasks = grid.runs(chosen, experiment, quick=quick, seeds=numbers, all_probes=all_probes)
     folders = sweep.Folders.under(out, name)
     wants_traces = traces or chosen.traces
     began: dict[str, float] = {}

@@ -22,6 +22,7 @@ from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.experiment import current_names, rooted
 from causalcast.lab.metrics import MetricOptionsError, arguments, probe, probe_class
 from causalcast.lab.observe import prepare
+from causalcast.lab.spare import ALL_PROBES, STANDARD_PROBES
 from causalcast.lab.spec import RunSpec
 from causalcast.model import CausalcastError
 from causalcast.protocols import stack
@@ -38,8 +39,6 @@ if TYPE_CHECKING:
 DELAY_FIELDS: Final = frozenset({"across", "delay", "interval", "wait", "thinking"})
 """Where a text is the short form of a random time."""
 _PROCESS: Final = re.compile(r"@(\d+)")
-STANDARD_PROBES: Final = ("latency", "reach", "traffic", "comings", "tables")
-"""Measured in every run of one's own experiment, so that asking for one of them later repeats no run."""
 
 
 class Run(NamedTuple):
@@ -82,12 +81,25 @@ def seeds_of(experiment: Experiment, *, quick: bool = False) -> tuple[int, ...]:
     return tuple(range(1, (experiment.quick.repetitions if quick else experiment.repetitions) + 1))
 
 
-def runs(experiment: Experiment, file: str, *, quick: bool = False, seeds: Sequence[int] | None = None) -> list[Run]:
+def runs(
+    experiment: Experiment,
+    file: str,
+    *,
+    quick: bool = False,
+    seeds: Sequence[int] | None = None,
+    all_probes: bool = False,
+) -> list[Run]:
     """All tasks of a sweep. Raises `ExperimentInvalidError`, naming `file`, if one of them cannot be run."""
     made = code.library_digest(code.SIMULATING + code.MEASURING * bool(experiment.calculate))
     # Published experiments have the probes they need, and more would disturb the times that `cpu` takes.
     bundled = current_name(file) in current_names()
-    standard = () if bundled or "cpu" in experiment.probes or not experiment.run else STANDARD_PROBES
+    standard: Sequence[str] = () if bundled or "cpu" in experiment.probes or not experiment.run else STANDARD_PROBES
+    if all_probes:
+        if "cpu" in experiment.probes or not experiment.run:
+            raise ExperimentInvalidError(
+                file, "--all-probes needs a [run] without the probe cpu, which it would disturb"
+            )
+        standard = ALL_PROBES
     tasks = []
     for cell in cells(experiment, quick=quick):
         spec, probes = _resolve(experiment, cell, file)

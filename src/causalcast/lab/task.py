@@ -13,9 +13,9 @@ import msgspec
 
 from causalcast.lab import records
 from causalcast.lab.code import importable
-from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import CALCULATIONS, ENDED, arguments, probe
 from causalcast.lab.observe import prepare
+from causalcast.lab.spare import Spare
 from causalcast.model.loading import describe
 from causalcast.simulation.failure import failure_text
 from causalcast.trace import ParquetWriter
@@ -48,14 +48,15 @@ def measure(run: Run, trace: TraceSink | None = None) -> records.Record:
     by_probe = {"": measured}
     if run.spec is not None:
         asked = {run.marks[name]: probe(name, options) for name, options in run.probes.items()}
-        standard = {mark: probe(name, {}) for name, mark in run.standard.items()}
+        standard = {mark: Spare(name) for name, mark in run.standard.items()}
         simulator = prepare(run.spec, run.seed, [*asked.values(), *standard.values()], trace)
         simulator.run(until_ns=run.spec.until_ns)
         measured[ENDED.name] = simulator.ended
         by_probe |= {mark: dict(each.result()) for mark, each in asked.items()}
         for mark, each in standard.items():
-            with contextlib.suppress(MeasurementError):  # nobody has asked for it
-                by_probe[mark] = dict(each.result())
+            found = dict(each.result())
+            if not each.failed:
+                by_probe[mark] = found
     measured = records.chosen(by_probe, run.marks.values())
     return records.Record(run.key, run.parameters, run.seed, measured, time.process_time() - started, by_probe)
 
