@@ -22,7 +22,7 @@ PLAUSIBLE = (
     Mutant(
         "heard-one-too-few",
         "tcb",
-        (("for counter in range(old + 1, new + 1)", "for counter in range(old + 1, new)"),),
+        (("range(before[slot] + 1, stable[slot] + 1)", "range(before[slot] + 1, stable[slot])"),),
         frozenset({"P6"}),
         nodes=2,
         broadcasts=1,
@@ -72,7 +72,7 @@ PLAUSIBLE = (
     Mutant(
         "taken-not-counted",
         "tcb",
-        (("        self._taken[self._slots[tag.origin]] = tag.counter\n", ""),),
+        ((" = self._taken[self._slots[origin]]", ""),),
         frozenset({"P4"}),
     ),
     Mutant(

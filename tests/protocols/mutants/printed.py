@@ -49,8 +49,8 @@ PRINTED = (
         "tcb",
         (
             (
-                "        context = self._context\n        for",
-                "        context = {}\n        for",
+                "event.message.tag, self._context",
+                "event.message.tag, {}",
             ),
             (
                 "            self._port.deliver(Message(message.payload, tag))\n            for after",
@@ -114,7 +114,7 @@ PRINTED = (
                 "        node.bits = bits\n",
                 "        node.bits = bits\n"
                 "        here = [dot for dot in context if dot not in missing]\n"
-                "        self._hear(slot, *self._past(slot, delivered, here, self._pasts(here)))\n",
+                "        self._hear(slot, *self._past(slot, delivered, Phantom(origin, 0, 0, here), self._pasts(here)))\n",
             ),
         ),
         frozenset({"P5"}),
@@ -158,7 +158,7 @@ PRINTED = (
         "tcb",
         (
             (
-                "                past = self._lanes.join(past, [self._lanes.pack(self._heard[slot])])\n",
+                "                past = self._lanes.join(past, [self._all_have.of(slot)])\n",
                 "",
             ),
         ),
