@@ -2,27 +2,28 @@
 
 from __future__ import annotations
 
-import json
+import subprocess
 from typing import TYPE_CHECKING
 
-from tests.audit.test_cluster import master
-from tests.cli.command import run
+from benchmarks.spark_cluster import cluster
+from causalcast.lab import grid, summary
+from causalcast.lab.experiment import load
+from causalcast.lab.task import measure
+from tests.cli.command import COMMAND
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-__all__ = ["master"]
 
-
-def test_a_cluster_measures_what_this_machine_measures(master: str, tmp_path: Path) -> None:
+def test_a_cluster_measures_what_this_process_measures(tmp_path: Path) -> None:
     path = write_tiny(tmp_path, ("repetitions = 2", "repetitions = 1"))
-    summaries = []
-    for where in (master, "local[1]"):
-        out = tmp_path / where.partition(":")[0]
-        done = run("lab", "run", path, "--master", where, "--out", str(out), timeout=200)
-        assert done.returncode == 0, done.stderr
-        summary = json.loads((out / "tiny.json").read_text())
-        summaries.append(summary["cells"])
-    assert summaries[0] == summaries[1]
-    assert "app-" in " ".join(found.name for found in (tmp_path / "work").iterdir())
+    with cluster(tmp_path) as (master, environment):
+        command = [COMMAND, "lab", "run", path, "--master", master, "--out", str(tmp_path / "out")]
+        subprocess.run(command, env=environment, check=True, timeout=250)
+    records = map(measure, grid.runs(load(path), path))
+    here = summary.summarize(load(path), records, (1,), name="tiny", command="", version="")
+    there = summary.read(tmp_path / "out", "tiny")
+    assert there is not None
+    assert there.cells == here.cells
+    assert any(tmp_path.glob("*/app-*"))

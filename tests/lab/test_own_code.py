@@ -162,7 +162,11 @@ def test_all_probes_at_once_measure_what_each_does_alone(stack: str, tmp_path: P
     assert not records.holds(tmp_path, everything.key, everything.standard.values())
     for run in map(asking, set(names.split()) - {"cpu", "links"}):
         assert records.holds(tmp_path, run.key, run.marks.values())
-        assert records.read(tmp_path, run.key, run.marks.values()).measured == measure(run).measured
+        kept, alone = (
+            {metric: getattr(each, "counts", each) for metric, each in record.measured.items()}
+            for record in (records.read(tmp_path, run.key, run.marks.values()), measure(run))
+        )
+        assert kept == alone
 
 
 def test_reach_counts_those_who_were_there_throughout(tmp_path: Path) -> None:

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 import causalcast
-from causalcast.cli.app import _run
 from causalcast.lab.export import load
 from tests.cli.command import free_ports
+from tests.lab.command import run
 from tests.simulation.own_stacks import HERE, SEQUENCER
 
 if TYPE_CHECKING:
@@ -34,14 +34,14 @@ def empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[No
 
 
 @pytest.mark.usefixtures("spark", "empty_folder")
-def test_from_an_empty_folder_to_a_figure(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_from_an_empty_folder_to_a_figure(tmp_path: Path) -> None:
     text = "".join((ROOT / "docs" / page).read_text(encoding="utf-8") for page in ("paper.md", "layers.md"))
     for file in re.findall(r"<!-- file: ([^ :]+) -->", text):
         shutil.copy(ROOT / file, tmp_path)
     for command, printed in re.findall(r"^\$ causalcast (.*)\n((?:[^$`].*\n)*)", text, re.MULTILINE):
-        status, output = _run(shlex.split(command, comments=True)), capsys.readouterr()
-        assert status == ("exits with 1" in command), (command, output)
-        assert set(printed.splitlines()) <= set(output.out.splitlines()), output.out
+        done = run(*shlex.split(command, comments=True))
+        assert done.returncode == ("exits with 1" in command), done
+        assert set(printed.splitlines()) <= set(done.stdout.splitlines()), done.stdout
     figure = Path("paper/figure-reach.pdf").read_bytes()
     assert figure.startswith(b"%PDF")
     assert b"/Type3" not in figure

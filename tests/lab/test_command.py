@@ -11,17 +11,19 @@ import pytest
 
 from causalcast.lab.experiment import names
 from causalcast.lab.references import references
-from tests.cli.command import assert_one_line, run
+from tests.cli.command import assert_one_line
+from tests.lab.command import run
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 
+@pytest.mark.usefixtures("spark")
 def test_run_repeat_and_compare(tmp_path: Path) -> None:
     path, out, kept = write_tiny(tmp_path), str(tmp_path / "out"), str(tmp_path / "kept")
     options = ("--out", out, "--results", kept, "--json")
-    done = run("lab", "run", path, *options, "--save", kept, "--master", "local[1]", timeout=200)
+    done = run("lab", "run", path, *options, "--save", kept, "--master", "local[1]")
     assert done.returncode == 0, done.stderr
     said = json.loads(done.stdout)
     assert (said["ran"], said["skipped"], said["failures"]) == (8, 0, [])
@@ -29,7 +31,7 @@ def test_run_repeat_and_compare(tmp_path: Path) -> None:
     assert summary["command"] == f"causalcast lab run {path}"
     assert (summary["seeds"], len(summary["cells"])) == ([1, 2], 4)
 
-    quick = json.loads(run("lab", "run", path, *options, "--quick", timeout=120).stdout)
+    quick = json.loads(run("lab", "run", path, *options, "--quick").stdout)
     assert quick["ran"] + quick["skipped"] == 2
     assert quick["repetition"]["same"] > 0
     assert quick["repetition"]["different"] == []
