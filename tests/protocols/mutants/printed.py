@@ -114,7 +114,8 @@ PRINTED = (
                 "        node.bits = bits\n",
                 "        node.bits = bits\n"
                 "        here = [dot for dot in context if dot not in missing]\n"
-                "        self._hear(slot, *self._past(slot, delivered, Phantom(origin, 0, 0, here), self._pasts(here)))\n",
+                "        part = Phantom(origin, 0, 0, here)\n"
+                "        self._hear(slot, *self._past(slot, delivered, part, self._pasts(here)))\n",
             ),
         ),
         frozenset({"P5"}),
