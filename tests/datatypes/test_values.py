@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from causalcast.datatypes import InvalidValueError
 from causalcast.datatypes.cell import Cell
 from causalcast.datatypes.errors import WrongTypeError
 from causalcast.datatypes.sequence import Sequence
@@ -282,3 +283,27 @@ def test_merging_after_a_long_cut_takes_linear_work(monkeypatch: pytest.MonkeyPa
         monkeypatch.setattr(kind, name, lambda *given, real=real: next(steps) and real(*given))
     assert agreed(network) == {"scores": [("m", rounds)]}
     assert next(steps) < 20 * rounds
+
+
+@pytest.mark.parametrize("index", [0, -1, slice(1, 3), slice(3, 1), slice(9, None), slice(None)])
+def test_assigning_to_a_text_or_sequence_is_one_batch_and_works_as_on_a_list(index: Any) -> None:
+    network, expected = Network(2), list("abcd")
+    a, b = network.members
+    a.text("t").append("abcd")
+    a.sequence("s").extend("abcd")
+    a.text("t")[index] = a.sequence("s")[index] = expected[index] = "xy"
+    with pytest.raises(InvalidValueError):
+        a.sequence("s")[index] = [object()]
+    network.exchange()
+    assert a.value == b.value == {"s": expected, "t": "".join(expected)}
+    assert network.sent == 4
+
+
+def test_a_map_is_updated_whole_or_not_at_all_and_pops_like_a_dict() -> None:
+    (a,) = Network(1).members
+    a.update({"x": 1, "y": 2})
+    with pytest.raises(InvalidValueError):
+        a.update({"x": 3, "y": object()})
+    assert (a.pop("x"), a.pop("x", None), a.values()) == (1, None, [2])
+    with pytest.raises(KeyError):
+        a.pop("x")

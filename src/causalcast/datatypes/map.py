@@ -17,7 +17,7 @@ from causalcast.datatypes.sorted_set import SharedSortedSet, SortedSet
 from causalcast.datatypes.values import MAX_DEPTH, checked_text, refusal
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from causalcast.datatypes.base import DataType
     from causalcast.datatypes.shared import Path
@@ -169,6 +169,22 @@ class SharedMap(Shared[Map]):
     def items(self) -> list[tuple[str, Any]]:
         """The names with their plain values."""
         return list(self.value.items())
+
+    def values(self) -> list[Any]:
+        """The plain values, in the order of their names."""
+        return list(self.value.values())
+
+    def update(self, values: Mapping[str, object]) -> None:
+        """Assign several registers in one batch."""
+        with self._document.batch():
+            for name, value in dict(values).items():
+                self[name] = value
+
+    def pop(self, name: str, default: Any = ...) -> Any:
+        """Remove a value and return it. Without one it returns `default`, if given, or raises `KeyError`."""
+        value = self[name] if default is ... else self.get(name, default)
+        self.discard(name)
+        return value
 
     def discard(self, name: str) -> None:
         """Remove a value of any type, if there is one. Concurrent operations on it stay."""

@@ -300,6 +300,12 @@ class _SharedRuns(Shared[Sequence]):
         """Delete all elements seen here. Concurrent inserts stay."""
         self._reset()
 
+    def _replace(self, index: int | slice, content: Any) -> None:
+        start, stop = _bounds(self._state(), index)
+        with self._document.batch():
+            del self[start:stop]
+            self._insert(start, content)
+
     def _insert(self, index: int, content: Any) -> None:
         document = self._document
         state = document.read(self._path)
@@ -320,6 +326,10 @@ class SharedSequence(_SharedRuns):
         """A copy of the list."""
         items: list[Any] = self._state().read()
         return items
+
+    def __setitem__(self, index: int | slice, value: Any) -> None:
+        """Delete and insert in one batch. Concurrent replacements of one item are all kept."""
+        self._replace(index, list(map(pack, value)) if isinstance(index, slice) else [pack(value)])
 
     def insert(self, index: int, item: object) -> None:
         """Insert before `index`."""
@@ -355,6 +365,10 @@ class SharedText(_SharedRuns):
     def __str__(self) -> str:
         return self.value
 
+    def __setitem__(self, index: int | slice, text: str) -> None:
+        """Delete and insert in one batch. Concurrent replacements of one range are all kept."""
+        self._replace(index, checked_text(text, "text"))
+
     def insert(self, index: int, text: str) -> None:
         """Insert before `index`."""
         self._insert(index, text if type(text) is str and text.isascii() else checked_text(text, "text"))
@@ -371,7 +385,7 @@ def _bounds(state: Sequence, index: int | slice) -> tuple[int, int]:
     if isinstance(index, slice):
         start, stop, step = index.indices(size)
         if step != 1:
-            raise refusal(index, "deleted", "a slice without a step")
+            raise refusal(index, "deleted or replaced", "a slice without a step")
         return start, stop
     if not -size <= checked_integer(index, "an index") < size:
         raise IndexError(f"index {index} is outside a {state.title} of length {size}")
