@@ -18,7 +18,17 @@ from causalcast.model.errors import (
     UnknownStackError,
     UnsupportedByStackError,
 )
-from causalcast.model.events import Delivered, Event, Lost, MembershipChanged, Message, Stable, Subscribed, Unsubscribed
+from causalcast.model.events import (
+    Delivered,
+    Event,
+    Gap,
+    Lost,
+    MembershipChanged,
+    Message,
+    Stable,
+    Subscribed,
+    Unsubscribed,
+)
 from causalcast.model.roster import Roster
 from causalcast.model.tag import Tag
 from causalcast.model.vector import VersionVector
@@ -30,6 +40,7 @@ __all__ = [
     "Dot",
     "Event",
     "EvictedError",
+    "Gap",
     "GroupClosedError",
     "IncomparableTagsError",
     "InvalidNameError",

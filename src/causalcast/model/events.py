@@ -36,6 +36,14 @@ class Stable(msgspec.Struct, frozen=True, gc=False):
     """With `redeliver`: it was handed over before, and `Group.done` was not called."""
 
 
+class Gap(msgspec.Struct, frozen=True, gc=False):
+    """The messages of `origin` with the counters `first` to `last`, both included."""
+
+    origin: ProcessId
+    first: int
+    last: int
+
+
 class MembershipChanged(msgspec.Struct, frozen=True, gc=False):
     """Who came and who went, in order of name. A member's own join or leave is complete when it is told of itself."""
 
@@ -46,9 +54,15 @@ class MembershipChanged(msgspec.Struct, frozen=True, gc=False):
     silent: tuple[ProcessId, ...] = ()
     """Members that this one has not heard for ten seconds. They are still members."""
     back: tuple[ProcessId, ...] = ()
-    """Members that were silent and are heard again."""
+    """Members that were silent and are heard again; in an overlay also those that no longer lag or are alone."""
     again: bool = False
     """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+    lagging: tuple[ProcessId, ...] = ()
+    """In an overlay: neighbours, or this member, that do not keep up and are not waited for."""
+    alone: bool = False
+    """In an overlay: this member has lost all its neighbours, and looks for others."""
+    missed: tuple[Gap, ...] = ()
+    """In an overlay: messages that this member will never get. It is among the `left`, and joins in the next event."""
 
 
 class Subscribed(msgspec.Struct, frozen=True, gc=False):

@@ -97,6 +97,10 @@ class Dissemination(Layer):
     def neighbour_down(self, peer: ProcessId) -> None:
         """A neighbour is gone (Dias 2020, NEIGHBOUR_DOWN)."""
 
+    def knows(self, origin: ProcessId) -> bool:
+        """Whether messages of `origin` are remembered, so that no joiner of an overlay may take this identity."""
+        return False
+
 
 class BaseProcess:
     """A process that can do nothing of what only some stacks can: the latter half of `Process`."""

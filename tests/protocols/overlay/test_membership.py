@@ -83,7 +83,7 @@ def test_many_short_lived_members_leave_nothing_behind(name: str) -> None:
         return largest
 
     churn = Churn(10 * S, 30 * S, 600 * S)
-    run, _ = judged(STACKS[name], 12, times=[20 * S, 300 * S], faults=[churn], until_ns=4_000 * S)
+    run, judge = judged(STACKS[name], 12, times=[20 * S, 300 * S], faults=[churn], until_ns=4_000 * S)
     assert run.counters.joins > 500
     bounds = {
         "neighbours": 20,
@@ -94,6 +94,8 @@ def test_many_short_lived_members_leave_nothing_behind(name: str) -> None:
         "theirs": 12,
         "linger": 12,
         "heard": 16,
+        # One count for each member that has spoken, up to `Retention.dormant`.
+        "dormant": len({origin for origin, _ in judge.numbers}),
     }
     bounds |= {"safe": 20, "in": 20, "lazy": 20, "opening": 0}
     assert {table: size for table, size in sizes(run).items() if size > bounds.get(table, 0)} == {}
@@ -168,7 +170,7 @@ def test_a_backlog_of_announcements_never_exceeds_a_frame() -> None:
         tree.receive("peer", PathMessage("somebody", number, b""))
     tree.neighbour_up("new")
     parts = [message for message in port.sent if isinstance(message, IHave)]
-    assert len(parts) == 4096 // ANNOUNCED_AT_ONCE
+    assert len(parts) == 8192 // ANNOUNCED_AT_ONCE
     assert max(len(msgspec.msgpack.encode(part)) for part in parts) < 8_192
 
 

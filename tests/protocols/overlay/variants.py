@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from causalcast.protocols.dissemination.cptcast import Announce, CPTCast
+from causalcast.protocols.dissemination.cptcast import Announce, CPTCast, Queue
 from causalcast.protocols.dissemination.pc import PC, Pong
 from causalcast.protocols.dissemination.plumtree import Plumtree
 from causalcast.protocols.dissemination.prc import PRC, Ack
@@ -12,8 +12,6 @@ from causalcast.protocols.dissemination.safelinks import Broken
 from causalcast.protocols.ordering.path import PathMessage
 
 if TYPE_CHECKING:
-    from collections import deque
-
     from causalcast.model import ProcessId
     from causalcast.protocols.dissemination.identity import MessageId
     from causalcast.protocols.port import WireMessage
@@ -100,9 +98,8 @@ class TheHeadIsRemoved(CPTCast):
         queue = self._waiting.get(sender)
         if queue is None:
             return
-        waiting = [(message.origin, message.counter) if isinstance(message, PathMessage) else None for message in queue]
-        if name in waiting[1:]:
-            queue.popleft()
+        if name in list(queue)[1:]:
+            del queue[next(iter(queue))]
             self._port.send((sender,), Ack(*name))
             if not queue:
                 del self._waiting[sender]
@@ -113,9 +110,9 @@ class TheHeadIsRemoved(CPTCast):
 class NothingWaits(CPTCast):
     """Dias 2020, figure 3.4: without `waiting`, messages overtake one that was only announced."""
 
-    def _hold(self, peer: ProcessId, queue: deque[WireMessage]) -> None:
+    def _hold(self, peer: ProcessId, queue: Queue) -> None:
         announced: dict[MessageId, PathMessage] = self.__dict__.setdefault("announced", {})
-        head = queue[0]
+        head = next(iter(queue.values()))
         assert isinstance(head, PathMessage)
         announced[head.origin, head.counter] = head
         self._port.send((peer,), Announce(head.origin, head.counter))
@@ -130,7 +127,7 @@ class AGraftIsAnsweredTwice(CPTCast):
 
     def _wanted(self, sender: ProcessId, name: MessageId) -> None:
         queue = self._waiting.get(sender)
-        head = queue[0] if queue else None
+        head = next(iter(queue.values())) if queue else None
         super()._wanted(sender, name)
         if head is not None:
             self._port.send((sender,), head)

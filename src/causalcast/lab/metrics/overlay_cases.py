@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast.lab.metrics.overlay import relative_redundancy
 from causalcast.model import Roster
 from causalcast.protocols import STACKS
-from causalcast.protocols.dissemination.cptcast import MISSING_TIMER, Announce, CPTCast, Prune
+from causalcast.protocols.dissemination.cptcast import MISSING_TIMER, Announce, CPTCast, Prune, Queue
 from causalcast.protocols.dissemination.pc import Pong
 from causalcast.protocols.dissemination.safelinks import BUFFER, LINK_TIMER, Along
 from causalcast.protocols.layers import Dissemination
@@ -24,7 +24,6 @@ from causalcast.simulation.steps import Fire, Join, Receive, Suspect, Take
 from causalcast.simulation.world import World
 
 if TYPE_CHECKING:
-    from collections import deque
     from collections.abc import Callable
 
     from causalcast.lab.metrics.base import Measured
@@ -106,8 +105,8 @@ class _Naive(Dissemination):
 class _NothingWaits(CPTCast):
     """Dias 2020, figure 3.4: what follows an announcement does not wait for it."""
 
-    def _hold(self, peer: ProcessId, queue: deque[WireMessage]) -> None:
-        head = queue[0]
+    def _hold(self, peer: ProcessId, queue: Queue) -> None:
+        head = next(iter(queue.values()))
         assert isinstance(head, PathMessage)
         self._port.send((peer,), Announce(head.origin, head.counter))
 

@@ -25,8 +25,7 @@ Departures from the print:
 
 from __future__ import annotations
 
-from collections import deque
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
 
 from causalcast.protocols.dissemination.prc import PRC, Ack
 from causalcast.protocols.ordering.path import PathMessage
@@ -48,6 +47,9 @@ NEXT_WAIT_NS: Final = 250_000_000
 
 STUCK_NS: Final = 30_000_000_000
 """An announcement that is not answered for one to two times as long is never going to be."""
+
+Queue: TypeAlias = "dict[MessageId | WireMessage, WireMessage]"
+"""What waits on a link, in order: messages by their names, control messages by themselves."""
 
 MISSING_TIMER: Final = "cptcast.missing"
 STUCK_TIMER: Final = "cptcast.stuck"
@@ -83,7 +85,7 @@ class CPTCast(PRC):
         super().__init__(port, membership, retention)
         self._lazy: dict[ProcessId, None] = {}
         """Neighbours to whom messages are announced."""
-        self._waiting: dict[ProcessId, deque[WireMessage]] = {}
+        self._waiting: dict[ProcessId, Queue] = {}
         """For each link that is held up, the message that was announced and what waits behind it."""
         self._missing: dict[MessageId, list[ProcessId]] = {}
         """What was announced and is not here, with those announcers who were not asked for it yet."""
@@ -109,9 +111,9 @@ class CPTCast(PRC):
             if peer in told:
                 continue
             if peer in self._waiting:
-                self._waiting[peer].append(message)
+                self._waiting[peer][name] = message
             elif peer in self._lazy:
-                self._hold(peer, deque((message,)))
+                self._hold(peer, {name: message})
             else:
                 eager.append(peer)
         if eager:
@@ -123,41 +125,41 @@ class CPTCast(PRC):
 
     def _behind(self, peer: ProcessId, message: WireMessage) -> None:
         if peer in self._waiting:
-            self._waiting[peer].append(message)
+            self._waiting[peer][message] = message
         else:
             self._port.send((peer,), message)
 
-    def _hold(self, peer: ProcessId, queue: deque[WireMessage]) -> None:
+    def _hold(self, peer: ProcessId, queue: Queue) -> None:
         """Announce the head of the queue, a message, which holds up the rest."""
-        head = queue[0]
+        head = _head(queue)
         assert isinstance(head, PathMessage)
         self._waiting[peer] = queue
         self._port.send((peer,), Announce(head.origin, head.counter))
         if self._stuck is None:
             self._watch()
 
-    def _release(self, peer: ProcessId, queue: deque[WireMessage]) -> None:
+    def _release(self, peer: ProcessId, queue: Queue) -> None:
         """Send what waits, up to the next message that is only announced."""
         del self._waiting[peer]
+        if peer not in self._lazy:
+            for message in queue.values():
+                self._port.send((peer,), message)
+            return
         while queue:
-            if peer in self._lazy and isinstance(queue[0], PathMessage):
+            if type(head := _head(queue)) is PathMessage:
                 self._hold(peer, queue)
                 return
-            self._port.send((peer,), queue.popleft())
+            self._port.send((peer,), queue.pop(head))
 
     def _has(self, sender: ProcessId, name: MessageId) -> None:
         """`sender` has that message: it need not wait on the link there any more (checkWaiting)."""
         queue = self._waiting.get(sender)
-        if queue is None:
+        if queue is None or name not in queue:
             return
-        for place, waiting in enumerate(queue):
-            if isinstance(waiting, PathMessage) and (waiting.origin, waiting.counter) == name:
-                del queue[place]
-                if place:
-                    self._port.send((sender,), Ack(*name))
-                else:
-                    self._release(sender, queue)
-                return
+        if _head(queue) is queue.pop(name):
+            self._release(sender, queue)
+        else:
+            self._port.send((sender,), Ack(*name))
 
     # ------------------------------------------------------------------ incoming
 
@@ -180,27 +182,31 @@ class CPTCast(PRC):
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """What neighbours say about messages, or what PRC receives."""
-        match message:
-            case Announce(origin, counter):
-                if sender in self._in:
-                    self._announced(sender, (origin, counter))
-            case Ack(origin, counter):
-                self._has(sender, (origin, counter))
-                super().receive(sender, message)
-            case Graft(origin, counter):
-                self._wanted(sender, (origin, counter))
-            case Prune():
-                if sender in self._safe:
-                    self._lazy[sender] = None
-            case _:
-                super().receive(sender, message)
+        if type(message) is Ack:
+            self._has(sender, (message.origin, message.counter))
+            super().receive(sender, message)
+        elif type(message) is Announce:
+            if sender in self._in:
+                self._announced(sender, (message.origin, message.counter))
+        elif type(message) is Graft:
+            self._wanted(sender, (message.origin, message.counter))
+        elif type(message) is Prune:
+            if sender in self._safe:
+                self._lazy[sender] = None
+        else:
+            super().receive(sender, message)
+
+    def _skipped(self, sender: ProcessId, ends: dict[ProcessId, int]) -> None:
+        super()._skipped(sender, ends)
+        for name in [name for name in self._missing if name[1] <= ends.get(name[0], 0)]:
+            self._port.cancel_timer((MISSING_TIMER, name))
+            self._port.send((*self._missing.pop(name), *self._grafted.pop(name, ())), Ack(*name))
 
     def _announced(self, sender: ProcessId, name: MessageId) -> None:
-        if name in self._expected:
+        if name in self._expected or name[1] <= self._ledger.skipped.get(name[0], 0):
             self._came(sender, name)
             queue = self._waiting.get(sender)
-            head = queue[0] if queue else None
-            crossing = isinstance(head, PathMessage) and (head.origin, head.counter) == name
+            crossing = queue and next(iter(queue)) == name
             self._has(sender, name)
             if not crossing:
                 self._port.send((sender,), Ack(*name))
@@ -218,7 +224,7 @@ class CPTCast(PRC):
     def _wanted(self, sender: ProcessId, name: MessageId) -> None:
         self._lazy.pop(sender, None)
         queue = self._waiting.get(sender)
-        if queue is not None and isinstance(queue[0], PathMessage) and (queue[0].origin, queue[0].counter) == name:
+        if queue and next(iter(queue)) == name:
             self._release(sender, queue)
 
     # ------------------------------------------------------------------ links and time
@@ -268,14 +274,14 @@ class CPTCast(PRC):
         self._port.set_timer(NEXT_WAIT_NS, (MISSING_TIMER, name))
 
     def _watch(self) -> None:
-        self._stuck = {peer: queue[0] for peer, queue in self._waiting.items()}
+        self._stuck = {peer: _head(queue) for peer, queue in self._waiting.items()}
         self._port.set_timer(STUCK_NS, STUCK_TIMER)
 
     def _unstick(self) -> None:
         before, self._stuck = self._stuck or {}, None
         for peer, head in before.items():
             queue = self._waiting.get(peer)
-            if queue is not None and queue[0] is head:
+            if queue is not None and _head(queue) is head:
                 self._membership.switch_neighbour(peer)
         if self._waiting and self._stuck is None:
             self._watch()
@@ -294,3 +300,7 @@ class CPTCast(PRC):
             "missing": len(self._missing),
             "grafted": len(self._grafted),
         }
+
+
+def _head(queue: Queue) -> WireMessage:
+    return next(iter(queue.values()))

@@ -77,6 +77,9 @@ class Flood(Dissemination):
         if peer in self._neighbours:
             self._neighbours.remove(peer)
 
+    def knows(self, origin: ProcessId) -> bool:
+        return self._seen.knows(origin)
+
     def tables(self) -> dict[str, int]:
         """Sizes of its tables."""
         return {"origins": len(self._seen)}

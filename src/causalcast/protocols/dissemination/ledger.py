@@ -2,99 +2,132 @@
 
 from __future__ import annotations
 
+from collections import deque
+from itertools import islice
 from typing import TYPE_CHECKING
-
-from causalcast.protocols.dissemination.retention import Kept, Retention
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from causalcast.model import ProcessId
     from causalcast.protocols.dissemination.identity import MessageId
+    from causalcast.protocols.dissemination.retention import Retention
     from causalcast.protocols.ordering.path import PathMessage
 
 
 class Ledger:
     """Deliveries of one process, of each origin in order of number.
 
-    A count is enough where messages of an origin come in order (Nédelec 2018, section 3.4). Origins silent for long are
-    forgotten, later than the messages that are kept: what may be sent again is always known to whoever has had it.
+    A count is enough where messages of an origin come in order (Nédelec 2018, section 3.4). Origins silent for long
+    become dormant, later than their messages are dropped: what may be sent again is always known to whoever has had
+    it. The messages kept of one origin are consecutive and end at its count.
     """
 
-    __slots__ = ("_kept", "_old", "_periods", "_retention", "_young")
+    __slots__ = ("_aged", "_bytes", "_dormant", "_kept", "_old", "_periods", "_retention", "recent", "skipped")
 
     def __init__(self, retention: Retention) -> None:
         self._retention = retention
-        self._kept: Kept[PathMessage] = Kept(retention)
-        self._young: dict[ProcessId, int] = {}
+        self._kept: deque[PathMessage] = deque()
+        self._bytes = 0
+        self._aged = 0
+        """So many of the first messages came before this period."""
+        self.recent: dict[ProcessId, int] = {}
+        """Counts of the origins heard of most recently, for reading only."""
         self._old: dict[ProcessId, int] = {}
+        self._dormant: dict[ProcessId, int] = {}
+        self.skipped: dict[ProcessId, int] = {}
+        """By origin, the end of its last gap, for reading only. A late copy from inside a gap is not new."""
         self._periods = 0
 
     def count(self, origin: ProcessId) -> int:
         """The number of the latest message of `origin`; 0 if none is known."""
-        return self._young.get(origin) or self._old.get(origin, 0)
+        return self.recent.get(origin) or self._old.get(origin) or self._dormant.get(origin, 0)
 
     def add(self, message: PathMessage) -> None:
         """One more was delivered."""
-        self.jump(message.origin, message.counter)
+        if message.origin in self.recent:
+            self.recent[message.origin] = message.counter
+        else:
+            self.jump(message.origin, message.counter)
         self.keep(message)
 
     def keep(self, message: PathMessage) -> None:
         """Keep a message, to be sent again."""
-        self._kept.add((message.origin, message.counter), message)
+        kept, most = self._kept, self._retention
+        kept.append(message)
+        self._bytes += len(message.payload)
+        while len(kept) > 2 * most.messages or (self._bytes > most.payload_bytes and len(kept) > 1):
+            self._drop()
+
+    def _drop(self) -> None:
+        self._bytes -= len(self._kept.popleft().payload)
+        if self._aged:
+            self._aged -= 1
 
     def jump(self, origin: ProcessId, counter: int) -> None:
         """Everything of `origin` up to `counter` counts as delivered."""
         self._old.pop(origin, None)
-        self._young[origin] = counter
+        self._dormant.pop(origin, None)
+        self.recent[origin] = counter
 
     @property
     def origins(self) -> int:
-        """How many origins are known."""
-        return len(self._old) + len(self._young)
+        """How many origins are known and not dormant."""
+        return len(self._old) + len(self.recent)
 
     def counts(self) -> tuple[MessageId, ...]:
-        """The count of every origin that is known."""
-        return (*self._old.items(), *self._young.items())
+        """The count of every origin that is not dormant."""
+        return (*self._old.items(), *self.recent.items())
 
-    def take_over(self, counts: Iterable[MessageId]) -> None:
+    def dormant(self) -> tuple[MessageId, ...]:
+        """The counts of the others, the longest silent first."""
+        return tuple(self._dormant.items())
+
+    def take_over(self, counts: Iterable[MessageId], dormant: Iterable[MessageId] = ()) -> None:
         """Begin with the counts of another process."""
+        self._dormant.update((origin, counter) for origin, counter in dormant if not self.count(origin))
         for origin, counter in counts:
             if counter > self.count(origin):
                 self.jump(origin, counter)
 
+    def skip(self, ends: dict[ProcessId, int]) -> None:
+        """Messages up to these counts never come. O(messages kept)."""
+        self.take_over(ends.items())
+        self.skipped.update(ends)
+        self._aged = sum(message.origin not in ends for message in islice(self._kept, self._aged))
+        self._kept = deque(message for message in self._kept if message.origin not in ends)
+        self._bytes = sum(len(message.payload) for message in self._kept)
+
     def lacking(self, counts: Iterable[MessageId]) -> tuple[list[PathMessage], list[MessageId]]:
-        """What a process with those counts has not got, in order of delivery, and the counts up to which more is
-        missing than is kept here.
+        """What a process with those counts, dormant ones included, has not got, in order of delivery; and the counts up
+        to which more is missing than is kept here.
         """
         theirs = dict(counts)
-        messages: list[PathMessage] = []
-        first: dict[ProcessId, int] = {}
-        for (origin, counter), message in self._kept.messages():
-            if counter > theirs.get(origin, 0):
-                messages.append(message)
-                first.setdefault(origin, counter)
-        gaps: list[MessageId] = []
-        for origin, counter in self.counts():
-            known = theirs.get(origin, 0)
-            available = first.get(origin, counter + 1)
-            if counter > known and available != known + 1:
-                # Of an origin that it does not know at all, nobody knows whether anything is lost.
-                gaps.append((origin, available - 1 if known else 0))
-        return messages, gaps
+        messages = [message for message in self._kept if message.counter > theirs.get(message.origin, 0)]
+        before = {message.origin: message.counter - 1 for message in reversed(messages)}
+        # A process that knows so many origins may have forgotten a dormant one.
+        complete = len(theirs) < self._retention.dormant
+        dormant = (each for each in self._dormant.items() if complete or each[0] in theirs)
+        ends = ((origin, before.get(origin, counter)) for origin, counter in (*self.counts(), *dormant))
+        return messages, [(origin, end) for origin, end in ends if end > theirs.get(origin, 0)]
 
     def age(self) -> bool:
-        """A period is over; whether anything is left."""
+        """A period is over; whether anything is left that ages."""
         self._periods += 1
-        left = self._kept.age()
+        while self._aged:
+            self._drop()
+        self._aged = len(self._kept)
         if self._periods % self._retention.forget_after == 0:
-            self._old, self._young = self._young, {}
-        return left or bool(self._old) or bool(self._young)
+            silent = [*self._dormant.items(), *self._old.items()]
+            self._dormant = dict(silent[max(len(silent) - self._retention.dormant, 0) :])
+            self._old, self.recent = self.recent, {}
+            self.skipped = {origin: end for origin, end in self.skipped.items() if origin in self._old}
+        return bool(self._kept or self._old or self.recent)
 
     def messages(self) -> Iterator[PathMessage]:
         """The messages kept, oldest first."""
-        return (message for _, message in self._kept.messages())
+        return iter(self._kept)
 
     def tables(self) -> dict[str, int]:
         """Sizes of its tables."""
-        return {"origins": self.origins, "kept": len(self._kept)}
+        return {"origins": self.origins, "kept": len(self._kept), "dormant": len(self._dormant)}

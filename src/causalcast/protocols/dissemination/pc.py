@@ -23,12 +23,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, ClassVar
 
 from causalcast.protocols.dissemination.safelinks import Along, SafeLinks
+from causalcast.protocols.ordering.path import PathMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.protocols.dissemination.safelinks import Opening
-    from causalcast.protocols.ordering.path import PathMessage
 
 
 class Pong(WireMessage, frozen=True, array_like=True, gc=False, tag=130):
@@ -49,7 +49,7 @@ class PC(SafeLinks):
             self._deliver(message, sender)
 
     def _pass_on(self, message: PathMessage, sender: ProcessId | None) -> None:
-        others = [peer for peer in self._safe if peer != sender]
+        others = self._safe_but(sender)
         if others:
             self._port.send(others, message)
 
@@ -62,6 +62,11 @@ class PC(SafeLinks):
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """A pong, or what all protocols over safe links share."""
+        if type(message) is PathMessage and message.counter > 0:
+            # Most arrivals are duplicates.
+            if message.counter > self._ledger.recent.get(message.origin, 0):
+                self._arrived(sender, message)
+            return
         if not isinstance(message, Pong):
             super().receive(sender, message)
             return

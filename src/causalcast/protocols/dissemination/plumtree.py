@@ -190,6 +190,9 @@ class Plumtree(Dissemination):
         """Whether `peer` is sent payloads, not announcements."""
         return peer in self._eager
 
+    def knows(self, origin: ProcessId) -> bool:
+        return self._seen.knows(origin)
+
     def tables(self) -> dict[str, int]:
         """Sizes of its tables."""
         return {"origins": len(self._seen), "kept": len(self._kept), "missing": len(self._missing)}

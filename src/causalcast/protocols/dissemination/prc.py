@@ -30,6 +30,7 @@ import msgspec
 
 from causalcast.protocols.dissemination.safelinks import Along
 from causalcast.protocols.dissemination.search import Search
+from causalcast.protocols.ordering.path import PathMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
     from causalcast.protocols.dissemination.retention import Retention
     from causalcast.protocols.dissemination.safelinks import Opening
     from causalcast.protocols.membership.overlay import Overlay
-    from causalcast.protocols.ordering.path import PathMessage
     from causalcast.protocols.port import Port
 
 
@@ -107,10 +107,15 @@ class PRC(Search):
             if name in burst.known:
                 self._has(sender, name)
                 return
-        if name in self._expected:
-            self._came(sender, name)
+        links = self._expected.get(name)
+        if links is not None:
+            # `_came`, without a second look-up: most arrivals are duplicates.
+            if sender in links:
+                links.remove(sender)
+                if not links:
+                    del self._expected[name]
             self._again(sender, name)
-        else:
+        elif message.counter > self._ledger.skipped.get(message.origin, 0):
             self._expect(name, sender)
             self._deliver(message, sender)
 
@@ -130,7 +135,9 @@ class PRC(Search):
 
     def _expect(self, name: MessageId, sender: ProcessId | None) -> None:
         """A new message, from `sender`, will come over the other links too."""
-        links = [peer for peer in self._in if peer != sender]
+        links = [*self._in]
+        if sender in self._in:
+            links.remove(sender)
         if links:
             self._expected[name] = links
         for incoming in self._incoming.values():
@@ -149,7 +156,9 @@ class PRC(Search):
 
     def _lacking(self, message: PathMessage, sender: ProcessId | None) -> list[ProcessId]:
         """To whom a new message is sent: all but its sender, and those who had it before their link was safe."""
-        others = [peer for peer in self._safe if peer != sender]
+        others = self._safe_but(sender)
+        if not self._ahead:
+            return others
         for peer, ahead in list(self._ahead.items()):
             last = ahead.get(message.origin, 0)
             if message.counter <= last and peer in others:
@@ -162,14 +171,27 @@ class PRC(Search):
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """An acknowledgement, the beginning of a link, or what all protocols over safe links share."""
-        match message:
-            case Ack(origin, counter):
-                if sender in self._in:
-                    self._came(sender, (origin, counter))
-            case Begin(number, burst):
-                self._begins(sender, number, burst)
-            case _:
-                super().receive(sender, message)
+        # Not `match`: its class patterns would cost more than the handling of a duplicate.
+        if type(message) is PathMessage and message.counter > 0:
+            self._arrived(sender, message)
+        elif type(message) is Ack:
+            if sender in self._in:
+                self._came(sender, (message.origin, message.counter))
+        elif type(message) is Begin:
+            self._begins(sender, message.number, message.burst)
+        else:
+            super().receive(sender, message)
+
+    def _skipped(self, sender: ProcessId, ends: dict[ProcessId, int]) -> None:
+        for name in [name for name in self._expected if name[1] <= ends.get(name[0], 0)]:
+            self._came(sender, name)
+        incoming = self._incoming.get(sender)
+        if incoming is not None and incoming.since:
+            incoming.since = {name: None for name in incoming.since if name[1] > ends.get(name[0], 0)}
+        for peer, ahead in list(self._ahead.items()):
+            self._ahead[peer] = {origin: last for origin, last in ahead.items() if last > self._ledger.count(origin)}
+            if not self._ahead[peer]:
+                del self._ahead[peer]
 
     # ------------------------------------------------------------------ links
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
@@ -18,13 +19,18 @@ class Retention:
     """Bounds of what is remembered."""
 
     period_ns: int | None = 150_000_000_000
-    """Messages are kept for this long, and at most twice as long; `None`: until `messages` newer ones have come."""
+    """Messages are kept for this long, and at most twice as long; `None`: until newer ones displace them."""
     messages: int = 4096
-    """At most so many messages are kept of either half of that time."""
+    """Twice so many messages are kept at most, for the two periods together."""
     forget_after: int = 4
     """An origin is forgotten once it was silent for so many periods, and at most for twice as many: its next message
-    counts as new whatever its number. No copy of a message may be under way for longer.
+    counts as new whatever its number. No copy of a message may be under way for longer. Over safe links it
+    becomes dormant first.
     """
+    payload_bytes: int = 32 * 2**20
+    """Over safe links, payloads that are kept at most. A new link gets them at once, so they must fit its buffer."""
+    dormant: int = 1024
+    """Over safe links, silent origins whose counts are kept, the latest. They tell a gap from a forgotten origin."""
 
 
 DEFAULT_RETENTION: Final = Retention()
@@ -35,36 +41,43 @@ BY_NUMBER: Final = Retention(period_ns=None)
 class Kept(Generic[T]):
     """The latest messages in the order in which they came, by identity."""
 
-    __slots__ = ("_limit", "_old", "_young")
+    __slots__ = ("_limit", "_messages", "_old", "_order")
 
     def __init__(self, retention: Retention) -> None:
-        self._limit = retention.messages
-        self._young: dict[MessageId, T] = {}
-        self._old: dict[MessageId, T] = {}
+        self._limit = 2 * retention.messages
+        self._messages: dict[MessageId, T] = {}
+        self._order: deque[MessageId] = deque()
+        self._old = 0
+        """So many of the first came before this period."""
 
     def add(self, name: MessageId, message: T) -> None:
-        """Keep one more."""
-        self._young[name] = message
-        if len(self._young) > self._limit:
-            del self._young[next(iter(self._young))]
+        """Keep one more, which is new."""
+        self._messages[name] = message
+        self._order.append(name)
+        if len(self._order) > self._limit:
+            self._drop()
+
+    def _drop(self) -> None:
+        self._messages.pop(self._order.popleft(), None)
+        self._old = max(self._old - 1, 0)
 
     def get(self, name: MessageId) -> T | None:
         """The message of that name, if it is kept."""
-        return self._young.get(name) or self._old.get(name)
+        return self._messages.get(name)
 
     def age(self) -> bool:
         """A period is over; whether any message is left."""
-        self._old, self._young = self._young, {}
+        while self._old:
+            self._drop()
+        self._old = len(self._order)
         return bool(self._old)
 
     def __iter__(self) -> Iterator[MessageId]:
-        yield from self._old
-        yield from self._young
+        return iter(self._messages)
 
     def messages(self) -> Iterator[tuple[MessageId, T]]:
         """Every message with its name, oldest first."""
-        yield from self._old.items()
-        yield from self._young.items()
+        return iter(self._messages.items())
 
     def __len__(self) -> int:
-        return len(self._old) + len(self._young)
+        return len(self._messages)

@@ -19,7 +19,8 @@ makes it safe in one of three ways:
   the rule.
 
 What is missing and nobody keeps any more (apart for longer than messages are kept) is skipped openly: the process tells
-its application that it has left the group and is back, so nothing before that is owed to it.
+its application that it has left the group, with the gaps, and is back, so nothing before that is owed to it. A link
+skips only when its other side has stopped closing the gaps: another neighbour may still keep what this one does not.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 import msgspec
 
-from causalcast.model import MembershipChanged, ProcessId, ProtocolViolationError
+from causalcast.model import Gap, MembershipChanged, ProcessId, ProtocolViolationError
 from causalcast.protocols.dissemination.ledger import Ledger
 from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION, Retention
 from causalcast.protocols.layers import Dissemination
@@ -48,14 +49,16 @@ SEARCH_NS: Final = 3_000_000_000
 """How long a search for a way may take; then the next attempt begins."""
 ASK_NS: Final = 5_000_000_000
 """How long the first attempt by asking may take; each further one twice as long."""
+GAP_NS: Final = 1_000_000_000
+"""The pause before a neighbour that lacks more than is kept here is asked again."""
+GAP_ASKS: Final = 2
+"""After so many answers in a row that show no progress, the gaps are skipped."""
 
 MAX_WAYS: Final = 3
 """Attempts over ways of safe links (MAX_DISCOVERIES, maxRetry), before the other side is asked what it has."""
 
 MAX_ATTEMPTS: Final = 8
-"""Attempts of both kinds before the link is given up for another neighbour (SWITCH_NEIGHBOUR); the last one skips what
-nobody keeps any more.
-"""
+"""Attempts of both kinds before the link is given up for another neighbour (SWITCH_NEIGHBOUR)."""
 
 BUFFER: Final = 1024
 """Messages that may gather while one attempt lasts (maxSize); one more, and the next attempt begins."""
@@ -65,6 +68,7 @@ class State(WireMessage, frozen=True, array_like=True, gc=False, tag=120):
     """To a joiner: what counts as delivered before it came."""
 
     counts: tuple[tuple[str, int], ...]
+    dormant: tuple[tuple[str, int], ...] = ()
 
 
 class Past(WireMessage, frozen=True, array_like=True, gc=False, tag=129):
@@ -120,6 +124,10 @@ class Opening(msgspec.Struct, eq=False, gc=False):
     """Whether this attempt has a way, and its control messages are on it."""
     buffer: list[PathMessage] | None = None
     """What was delivered since the protocol began to gather."""
+    gaps: tuple[tuple[str, int], ...] = ()
+    """The other side's counts at its last answer, of the origins of which it lacked more than is kept here."""
+    stalls: int = 0
+    """Answers in a row in which none of these had grown."""
 
 
 class SafeLinks(Dissemination):
@@ -174,6 +182,9 @@ class SafeLinks(Dissemination):
     def _will_receive(self, peer: ProcessId, number: int) -> None:
         """From now on `peer` is told of nothing that is here already."""
 
+    def _skipped(self, sender: ProcessId, ends: dict[ProcessId, int]) -> None:
+        """No message up to these counts is new from now on, and none comes from `sender`."""
+
     def _at_once(self, peer: ProcessId) -> None:
         """The links to and from `peer` are safe without further ado, since one of the two has nothing."""
 
@@ -194,15 +205,24 @@ class SafeLinks(Dissemination):
     def _deliver(self, message: PathMessage, sender: ProcessId) -> None:
         """A new message: to the application, and on."""
         known = self._ledger.count(message.origin)
-        if known and message.counter != known + 1:
-            self._lapse()
+        if known and message.counter > known + 1:
+            self._lapse({message.origin: message.counter - 1})
         self.upward(message)
         self._remember(message)
         self._pass_on(message, sender)
 
+    def _safe_but(self, sender: ProcessId | None) -> list[ProcessId]:
+        others = [*self._safe]
+        if sender in self._safe:
+            others.remove(sender)
+        return others
+
     def _remember(self, message: PathMessage) -> None:
         self._ledger.add(message)
-        self._age_later()
+        if not self._aging:
+            self._age_later()
+        if not self._opening:
+            return
         full = None
         for peer, opening in self._opening.items():
             if opening.buffer is not None:
@@ -227,7 +247,7 @@ class SafeLinks(Dissemination):
             case Ask(number):
                 if sender in self._membership.neighbours and self._membership.member:
                     self._will_receive(sender, number)
-                    self._port.send((sender,), Have(number, self._ledger.counts()))
+                    self._port.send((sender,), Have(number, self._ledger.counts() + self._ledger.dormant()))
             case Have(number, counts):
                 self._answered(sender, number, counts)
             case Broken(number):
@@ -238,13 +258,15 @@ class SafeLinks(Dissemination):
     def _take_over(self, sender: ProcessId, message: WireMessage) -> None:
         """What others have and this process has not, and will not deliver."""
         match message:
-            case State(counts):
+            case State(counts, dormant):
+                if not self._membership.member:
+                    self._ledger.take_over((), dormant)
                 self._enter(sender, counts)
             case Past(past):
                 self._ledger.keep(past)
                 self._age_later()
             case Skip(counts):
-                self._skip(counts)
+                self._skip(sender, counts)
             case _:
                 super().receive(sender, message)
 
@@ -279,7 +301,7 @@ class SafeLinks(Dissemination):
         self._forget(peer)
         if membership.joining == peer:
             if membership.member:
-                self._port.send((peer,), State(self._ledger.counts()))
+                self._port.send((peer,), State(self._ledger.counts(), self._ledger.dormant()))
                 for message in self._ledger.messages():
                     self._port.send((peer,), Past(message))
             self._at_once(peer)
@@ -339,8 +361,14 @@ class SafeLinks(Dissemination):
             return
         messages, gaps = self._ledger.lacking(counts)
         if gaps:
-            if opening.attempts < MAX_ATTEMPTS:
-                # What it lacks may be on its way to it: it is asked again later.
+            theirs = dict(counts)
+            stalled = opening.gaps and all(theirs.get(origin, 0) == then for origin, then in opening.gaps)
+            opening.stalls = opening.stalls + 1 if stalled else 0
+            opening.gaps = tuple((origin, theirs.get(origin, 0)) for origin, _ in gaps)
+            if opening.stalls < GAP_ASKS:
+                # An attempt that was answered has not failed.
+                opening.attempts -= 1
+                self._port.set_timer(GAP_NS, (LINK_TIMER, sender))
                 return
             self._port.send((sender,), Skip(tuple(gaps)))
         self._opened(sender)
@@ -357,18 +385,25 @@ class SafeLinks(Dissemination):
 
     # ------------------------------------------------------------------ loss
 
-    def _skip(self, counts: tuple[tuple[str, int], ...]) -> None:
-        lost = [(origin, counter) for origin, counter in counts if counter > self._ledger.count(origin)]
-        if lost:
-            self._lapse()
-            self._ledger.take_over(lost)
-            for peer in self._safe:
-                self._behind(peer, Skip(tuple(lost)))
-
-    def _lapse(self) -> None:
-        """Messages are lost to this process: its application must know."""
-        self._port.announce(MembershipChanged(left=(self._port.name,)))
+    def _lapse(self, ends: dict[ProcessId, int]) -> None:
+        """Tell the application that it has missed the messages up to these counts."""
+        gaps = tuple(Gap(origin, self._ledger.count(origin) + 1, end) for origin, end in ends.items())
+        self._port.announce(MembershipChanged(left=(self._port.name,), missed=gaps))
         self._port.announce(MembershipChanged(joined=(self._port.name,)))
+
+    def _skip(self, sender: ProcessId, counts: tuple[tuple[str, int], ...]) -> None:
+        """Messages are lost to this process, and to those that depend on it."""
+        lost = {origin: end for origin, end in sorted(counts) if end > self._ledger.count(origin)}
+        if lost:
+            self._lapse(lost)
+            self._ledger.skip(lost)
+            self._age_later()
+            for peer in self._safe:
+                self._behind(peer, Skip(tuple(lost.items())))
+        self._skipped(sender, dict(counts))
+        # A buffer cannot tell of the gap inside it.
+        for peer in [peer for peer, opening in self._opening.items() if lost and opening.buffer is not None]:
+            self._attempt(peer)
 
     # ------------------------------------------------------------------ time
 
@@ -386,7 +421,7 @@ class SafeLinks(Dissemination):
         elif isinstance(timer, tuple) and timer[1] in self._opening:
             self._attempt(timer[1])
 
-    standing: ClassVar[frozenset[str]] = frozenset({"safe"})
+    standing: ClassVar[frozenset[str]] = frozenset({"safe", "dormant"})
 
     def tables(self) -> dict[str, int]:
         """Sizes of its tables; `safe` and `opening` are links, `buffered` the messages that wait for the latter."""
@@ -397,6 +432,9 @@ class SafeLinks(Dissemination):
             "buffered": buffered,
             **self._ledger.tables(),
         }
+
+    def knows(self, origin: ProcessId) -> bool:
+        return self._ledger.count(origin) > 0
 
     def is_safe(self, peer: ProcessId) -> bool:
         """Whether the link to `peer` carries messages."""

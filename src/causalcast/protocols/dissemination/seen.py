@@ -46,6 +46,10 @@ class Seen:
         self._young = {}
         return bool(self._old)
 
+    def knows(self, origin: ProcessId) -> bool:
+        """Whether any message of `origin` is remembered."""
+        return origin in self._young or origin in self._old
+
     def __len__(self) -> int:
         return len(self._young) + len(self._old)
 

@@ -7,7 +7,7 @@ for the control messages of new links go over it: whoever gave an arc away is th
 goes over the introducer).
 
 A peer whose link failed is remembered, as many as `LOST`, and one is asked now and then whether it is there again. So
-are the latest names that were heard of: a process that has no neighbour left asks them all, and every `mix_every`-th
+are the latest names that were heard of: a process that has lost its last arc asks them all, and every `mix_every`-th
 round one of them gets an arc in place of an older one, or parts that crashes have cut apart would not meet again.
 """
 
@@ -31,6 +31,8 @@ JOIN_TIMER: Final = "arcs.join"
 
 JOIN_AGAIN_NS: Final = 500_000_000
 LOST: Final = 16
+RESCUERS: Final = 3
+"""Arcs that a process takes after it has lost all; with one each, such processes would form islands."""
 LONGEST_WAIT: Final = 16
 """At most so many rounds between two attempts to reach a lost peer; they double from one."""
 
@@ -56,6 +58,8 @@ class Answer(WireMessage, frozen=True, array_like=True, gc=False, tag=141):
     """To a join."""
 
     accepted: bool
+    reserve: tuple[str, ...] = ()
+    """Other members, should the joiner's neighbours go."""
 
 
 class Arc(WireMessage, frozen=True, array_like=True, gc=False, tag=142):
@@ -64,6 +68,8 @@ class Arc(WireMessage, frozen=True, array_like=True, gc=False, tag=142):
     up: bool
     route: tuple[str, ...] = ()
     """A way from the receiver to the sender over others, if one is known."""
+    reserve: tuple[str, ...] = ()
+    """To a joiner: members that came through other contacts."""
 
 
 class Introduce(WireMessage, frozen=True, array_like=True, gc=False, tag=143):
@@ -102,6 +108,7 @@ class Arcs(Overlay):
         "_mixed",
         "_offered",
         "_quiet",
+        "_rescuers",
         "_theirs",
         "of",
     )
@@ -125,6 +132,8 @@ class Arcs(Overlay):
         self._contact: ProcessId | None = None
         self._mixed: ProcessId | None = None
         """Who is to get an arc in place of an older one, if it is there."""
+        self._rescuers = 0
+        """So many more that answer in this round get an arc."""
         self._quiet = 0
         self._awake = True
 
@@ -228,10 +237,21 @@ class Arcs(Overlay):
         if self._linger.pop(peer, peer) is None:
             self._port.cancel_timer((LINGER_TIMER, peer))
         self._down(peer)
+        stranded = set(self._arcs()) <= {peer}
         self._failed(peer)
         self._stir()
-        if not self._neighbours and self.member:
-            self._port.send((*self._lost, *self._heard), Meet(False))
+        if stranded and self.member:
+            self._call_all()
+
+    def _call_all(self) -> None:
+        self._rescuers = RESCUERS
+        known = dict.fromkeys((*self._lost, *self._heard, *self._reserve))
+        self._port.send([name for name in known if name not in self._neighbours], Meet(False))
+
+    def meet(self, peer: ProcessId) -> None:
+        if self.member and peer not in self._neighbours:
+            self._stir()
+            self._take(peer, ())
 
     # ------------------------------------------------------------------ messages
 
@@ -240,16 +260,19 @@ class Arcs(Overlay):
         match message:
             case Join():
                 self._join(sender)
-            case Answer(accepted):
+            case Answer(accepted, reserve):
+                self._keep_in_reserve(reserve)
                 self._answered(sender, accepted=accepted)
-            case Arc(up, route):
+            case Arc(up, route, reserve):
+                self._keep_in_reserve(reserve)
                 self._arc(sender, up=up, route=route)
             case Introduce(joiner):
                 if joiner != self.name:
-                    self._take(joiner, (self.name, sender, joiner))
+                    self._take(joiner, (self.name, sender, joiner), self._introductions(joiner))
             case Exchange(reply, names):
                 self._exchanged(sender, names, reply=reply)
             case Leave():
+                self._reserve = tuple(name for name in self._reserve if name != sender)
                 self._lost.pop(sender, None)
                 self._heard.pop(sender, None)
                 if sender in self._neighbours:
@@ -267,7 +290,7 @@ class Arcs(Overlay):
             self._gone(joiner)
         arcs = list(self._arcs())
         self._port.connect(joiner)
-        self._port.send((joiner,), Answer(True))
+        self._port.send((joiner,), Answer(True, self._introductions(joiner)))
         self._theirs[joiner] = None
         self._up(joiner, joining=True)
         self._stir()
@@ -303,8 +326,10 @@ class Arcs(Overlay):
     def _met(self, sender: ProcessId, *, reply: bool) -> None:
         if not reply:
             self._port.send((sender,), Meet(True))
-        elif sender in self._lost or not self._neighbours:
+        elif sender in self._lost or not self._neighbours or self._rescuers:
+            self._rescuers = max(self._rescuers - 1, 0)
             self._lost.pop(sender, None)
+            self._stir()
             self._take(sender, ())
         elif sender == self._mixed and sender not in self._neighbours:
             oldest = next((name for name in self._arcs() if name not in self._on_offer), None)
@@ -321,7 +346,7 @@ class Arcs(Overlay):
 
     # ------------------------------------------------------------------ arcs and their links
 
-    def _take(self, peer: ProcessId, route: tuple[ProcessId, ...]) -> None:
+    def _take(self, peer: ProcessId, route: tuple[ProcessId, ...], reserve: tuple[ProcessId, ...] = ()) -> None:
         """One more arc to `peer`, and the link under it."""
         if peer == self.name:
             return
@@ -337,7 +362,7 @@ class Arcs(Overlay):
         new = peer not in self._neighbours
         if new:
             self._port.connect(peer)
-        self._port.send((peer,), Arc(True, route[::-1]))
+        self._port.send((peer,), Arc(True, route[::-1], reserve))
         if new:
             self._up(peer, route=route)
 
@@ -395,6 +420,7 @@ class Arcs(Overlay):
 
     def _round(self) -> None:
         self._quiet += 1
+        self._rescuers = 0
         alone = not self._neighbours and bool(self._heard)
         self._awake = alone or bool(self._lost) or self._quiet < self.of.quiet_rounds
         if self._awake:
@@ -402,6 +428,8 @@ class Arcs(Overlay):
         if not self.member:
             return
         self._seek_lost()
+        if self._quiet > self.of.quiet_rounds:
+            return
         strangers = [name for name in self._heard if name not in self._neighbours]
         if strangers and self._quiet % self.of.mix_every == 0:
             self._mixed = self._one_of(strangers)
@@ -417,7 +445,7 @@ class Arcs(Overlay):
     def _seek_lost(self) -> None:
         left, wait = self._lost_wait
         if not self._neighbours:
-            self._port.send((*self._lost, *self._heard), Meet(False))
+            self._call_all()
             return
         if left > 1 or not self._lost:
             self._lost_wait = (max(left - 1, 1), wait)

@@ -15,8 +15,9 @@ Departures from the paper, each for an overlay that stays or becomes one:
   So making room does not cut the overlay apart.
 * Every `mix_every`-th round asks a passive peer with high priority: where all joined at once through one contact,
   views can be full and closed, and nothing else would open them.
-* A process around which nothing changes for `quiet_rounds` stops shuffling until something does, unless it lost
-  somebody: an idle overlay costs nothing.
+* A process around which nothing changes for `quiet_rounds` stops shuffling until something does, and only looks for
+  lost peers: an idle overlay costs next to nothing.
+* A process without neighbours and passive peers asks its lost peers at once, and those that its contact named.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from causalcast.protocols.membership.hyparview_messages import (
     Shuffle,
     ShuffleReply,
 )
-from causalcast.protocols.membership.overlay import DEFAULT_SIZE, Overlay
+from causalcast.protocols.membership.overlay import DEFAULT_SIZE, SEEKING_ROUNDS, Overlay
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -116,7 +117,7 @@ class HyParView(Overlay):
         passive: int = 0,
     ) -> None:
         """`active` and `passive` are the sizes of the views; 0 leaves one to the size of the group."""
-        super().__init__(port)
+        super().__init__(port, roster.group)
         self.of = parameters or HyParViewParameters.of(len(roster) if len(roster) > 1 else DEFAULT_SIZE)
         if active or passive:
             self.of = replace(self.of, active=active or self.of.active, passive=passive or self.of.passive)
@@ -187,6 +188,11 @@ class HyParView(Overlay):
             self._refused[peer] = None
             self._fill()
 
+    def meet(self, peer: ProcessId) -> None:
+        if self.member and peer not in self._neighbours and peer not in self._asked:
+            self._stir()
+            self._swap(peer)
+
     # ------------------------------------------------------------------ messages
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
@@ -201,7 +207,8 @@ class HyParView(Overlay):
                 self._walk(sender, message)
             case Neighbour():
                 self._neighbour(sender, message)
-            case Answer(accepted):
+            case Answer(accepted, reserve):
+                self._keep_in_reserve(reserve)
                 self._answer(sender, accepted=accepted)
             case Disconnect():
                 self._parted(sender, message)
@@ -220,7 +227,7 @@ class HyParView(Overlay):
             # It has lost its state, or comes back before the end of its old link is known here.
             self._down(joiner)
         self._port.connect(joiner)
-        self._port.send((joiner,), Answer(True))
+        self._port.send((joiner,), Answer(True, self._introductions(joiner)))
         others = [peer for peer in self._neighbours if peer != joiner]
         self._stir()
         self._add(joiner, joining=True)
@@ -273,6 +280,7 @@ class HyParView(Overlay):
 
     def _parted(self, sender: ProcessId, message: Disconnect) -> None:
         if message.gone:
+            self._reserve = tuple(name for name in self._reserve if name != sender)
             self._passive.pop(sender, None)
             self._lost.pop(sender, None)
         if sender not in self._neighbours:
@@ -311,12 +319,14 @@ class HyParView(Overlay):
         self._asked.pop(peer, None)
         self._passive.pop(peer, None)
         if known:
+            if peer not in self._lost:
+                self._stir()
             self._lost.pop(peer, None)
             if len(self._lost) >= self.of.passive:
                 del self._lost[next(iter(self._lost))]
             self._lost[peer] = None
-            self._lost_wait = (1, 1)
-            self._stir()
+            if self._quiet < SEEKING_ROUNDS:
+                self._lost_wait = (1, 1)
         if peer in self._neighbours:
             self._down(peer)
             # Should it be there, and have taken this process for a neighbour meanwhile: it is none.
@@ -332,6 +342,7 @@ class HyParView(Overlay):
         self._refused.clear()
         if self.member:
             self._seek_lost()
+        if self.member and (self._quiet < self.of.quiet_rounds or not self._neighbours):
             self._fill()
             self._shuffle()
             if self._round % self.of.mix_every == 0:
@@ -396,7 +407,10 @@ class HyParView(Overlay):
     ) -> None:
         """Make `peer` a neighbour, and room for it; its link stands. `instead` has room for who makes it."""
         self._passive.pop(peer, None)
-        self._lost.pop(peer, None)
+        if peer in self._lost:
+            # Parts that were cut apart have met, and must mix.
+            del self._lost[peer]
+            self._stir()
         if peer in self._neighbours:
             return
         if len(self._neighbours) >= self.of.active:
@@ -421,8 +435,13 @@ class HyParView(Overlay):
         while len(self._neighbours) + len(self._asked) < self.of.active:
             candidates = [peer for peer in self._passive if peer not in self._refused and peer not in self._asked]
             if not candidates:
-                return
+                break
             self._ask(self._one_of(candidates), high=not self._neighbours)
+        if not self._neighbours and not self._asked:
+            untried = [peer for peer in dict.fromkeys((*self._reserve, *self._lost)) if peer not in self._refused]
+            for peer in untried[: self.of.active]:
+                self._refused[peer] = None
+                self._ask(peer, high=True)
 
     def _ask(self, peer: ProcessId, *, high: bool, route: tuple[ProcessId, ...] = (), instead: ProcessId = "") -> None:
         self._asked[peer] = None

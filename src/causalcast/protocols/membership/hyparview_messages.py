@@ -32,6 +32,8 @@ class Answer(WireMessage, frozen=True, array_like=True, gc=False, tag=103):
     """To a JOIN or NEIGHBOR."""
 
     accepted: bool
+    reserve: tuple[str, ...] = ()
+    """To a joiner: other members, should its neighbours go."""
 
 
 class Disconnect(WireMessage, frozen=True, array_like=True, gc=False, tag=104):

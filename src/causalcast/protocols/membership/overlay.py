@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.model import MembershipChanged, NotAMemberError
 from causalcast.protocols.layers import Membership
@@ -16,6 +16,12 @@ if TYPE_CHECKING:
 DEFAULT_SIZE = 10_000
 """How many members to expect where nothing is said: the size that Dias 2020 and Nédelec 2018 are made for."""
 
+RESERVE: Final = 8
+"""A contact names so many of its latest joiners to the next, which turns to them if it loses all its neighbours."""
+
+SEEKING_ROUNDS: Final = 30
+"""For so many rounds after a loss, lost peers are tried in every round; then ever more rarely."""
+
 
 class Overlay(Membership):
     """Neighbourhood is mutual: whoever has a neighbour is one of its neighbours, but for what is under way.
@@ -23,13 +29,15 @@ class Overlay(Membership):
     A join is complete when its contact has answered or, if the dissemination above transfers state, with that state.
     """
 
-    __slots__ = ("_neighbours", "_port", "group", "joining", "member", "name", "route")
+    __slots__ = ("_neighbours", "_port", "_reserve", "group", "joining", "member", "name", "route")
 
     def __init__(self, port: Port, group: str = "") -> None:
         self.group = group
         self.name = port.name
         self._port = port
         self._neighbours: dict[ProcessId, None] = {}
+        self._reserve: tuple[ProcessId, ...] = ()
+        """Those that joined just before this process, or through it; see `RESERVE`."""
         self.member = True
         """Whether this process is a member now: one that knows nobody and joins nobody is the first."""
         self.joining: ProcessId | None = None
@@ -71,6 +79,19 @@ class Overlay(Membership):
 
     def switch_neighbour(self, peer: ProcessId) -> None:
         """Replace `peer` by another neighbour (Dias 2020, SWITCH_NEIGHBOUR); where there is no other, keep it."""
+
+    def meet(self, peer: ProcessId) -> None:
+        """Make a neighbour of `peer`, a member that the host has found for a process with too few."""
+
+    def _introductions(self, joiner: ProcessId) -> tuple[ProcessId, ...]:
+        """The reserve for a joiner, which becomes part of that of the next."""
+        names = tuple(name for name in self._reserve if name != joiner)
+        self._keep_in_reserve((joiner,))
+        return names[-RESERVE:]
+
+    def _keep_in_reserve(self, names: tuple[ProcessId, ...]) -> None:
+        if names:
+            self._reserve = tuple(dict.fromkeys((*self._reserve, *names)))[-2 * RESERVE :]
 
     standing: ClassVar[frozenset[str]] = frozenset({"neighbours", "lost"})
 

@@ -1,0 +1,166 @@
+"""Members that are away, stuck or deserted, in the simulator: they catch up, or are told exactly what they missed."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+from functools import partial
+from itertools import pairwise
+
+import pytest
+
+from causalcast.model import Delivered, Gap, MembershipChanged
+from causalcast.protocols import STACKS
+from causalcast.protocols.dissemination.ledger import Ledger
+from causalcast.protocols.dissemination.retention import Kept, Retention
+from causalcast.protocols.ordering.path import PathMessage
+from causalcast.simulation import Crash, Join, Leave, Partition, Pause, Simulator, Suspicion, process_names
+from causalcast.simulation.properties import own_tables
+
+S = 1_000_000_000
+each_stack = pytest.mark.parametrize("stack", ["pc", "prc", "cptcast"])
+
+
+class Member:
+    """Broadcasts at given seconds, and checks that each origin's deliveries and gaps are consecutive and causal."""
+
+    def __init__(self, seconds, pasts):
+        self.seconds, self.pasts = seconds, pasts
+        self.counts, self.gaps, self.heard = {}, [], []
+
+    def start(self, host):
+        seconds, self.seconds = self.seconds, ()
+        for second in seconds:
+            host.call_after(int(second * S) - host.now_ns(), partial(self.say, host))
+
+    def say(self, host):
+        tag = host.broadcast(b"x")
+        self.pasts[tag.origin, tag.counter] = dict(self.counts)
+        self.counts[tag.origin] = tag.counter
+
+    def receive(self, host, event):
+        if isinstance(event, Delivered):
+            tag = event.message.tag
+            assert all(self.counts.get(name, 0) >= count for name, count in self.pasts[tag.origin, tag.counter].items())
+            self.advance(tag.origin, tag.counter, tag.counter)
+            self.heard.append(host.now_ns() / S)
+        elif isinstance(event, MembershipChanged):
+            self.gaps += event.missed
+            for gap in event.missed:
+                self.advance(gap.origin, gap.first, gap.last)
+
+    def advance(self, origin, first, last):
+        assert self.counts.get(origin, 0) + 1 == first <= last
+        self.counts[origin] = last
+
+
+class Run(dict):
+    """The members of a finished run by name. `keeps` tells how many messages a member keeps."""
+
+    def __init__(self, stack, nodes, talk, faults, *, until, keeps=lambda _: 8192, seed=0):
+        self.talk, self.pasts = talk, {}
+        kind = STACKS[stack].dissemination
+        made = replace(
+            STACKS[stack], dissemination=lambda port, view: kind(port, view, Retention(messages=keeps(port.name) // 2))
+        )
+        self.simulator = Simulator(made, process_names(nodes), self, seed=seed, faults=faults)
+        self.simulator.run(until_ns=until * S)
+
+    def application(self, name, roster, seed):
+        return self.setdefault(name, Member(self.talk.get(name, ()), self.pasts))
+
+    def incomplete(self):
+        sent = {name: len(seconds) for name, seconds in self.talk.items()}
+        return sorted(name for name, member in self.items() if member.counts != sent)
+
+
+def sleep(name, nodes, begin, end):
+    """As on sockets: its neighbours close their links to a process that stands still."""
+    others = [other for other in process_names(nodes) if other != name]
+    return [Pause(name, begin * S, (end - begin) * S), *(Suspicion(by, name, (begin + 1) * S) for by in others)]
+
+
+@each_stack
+def test_a_sleeper_gets_5000_messages_within_seconds(stack):
+    run = Run(stack, 3, {"p0": [35 + each / 500 for each in range(5000)]}, sleep("p2", 3, 30, 50), until=53)
+    assert (run.incomplete(), run["p2"].gaps) == ([], [])
+
+
+@each_stack
+@pytest.mark.parametrize("before", [0, 3])
+def test_what_nobody_keeps_is_a_gap_with_its_extent_within_seconds(stack, before):
+    talk = {"p0": [20] * before + [35] * (100 - before)}
+    run = Run(stack, 6, talk, sleep("p2", 6, 30, 50), until=55, keeps=lambda _: 20)
+    assert run.incomplete() == []
+    assert {name: member.gaps for name, member in run.items() if member.gaps} == {"p2": [Gap("p0", before + 1, 80)]}
+
+
+@each_stack
+def test_what_one_neighbour_still_keeps_is_no_gap(stack):
+    keeps = {"p0": 20, "p1": 200, "p2": 20}
+    run = Run(stack, 3, {"p0": [35] * 100}, sleep("p2", 3, 30, 50), until=55, keeps=keeps.get)
+    assert (run.incomplete(), run["p2"].gaps) == ([], [])
+
+
+@each_stack
+def test_after_half_an_hour_apart_only_what_was_missed_is_a_gap(stack):
+    talk = {"p0": [20, 100, 100], "p1": [20], "p3": [100]}
+    run = Run(stack, 4, talk, [Partition((("p2",),), 30 * S, 1800 * S)], until=1850)
+    assert (run.incomplete(), run["p2"].gaps) == ([], [Gap("p0", 2, 3), Gap("p3", 1, 1)])
+
+
+@each_stack
+@pytest.mark.parametrize("seed", range(4))
+def test_under_random_cuts_each_message_is_delivered_or_in_a_gap_and_nothing_is_left(stack, seed):
+    draw, names = random.Random(seed), list(process_names(9))
+    talk = {name: [draw.uniform(20, 160) for _ in range(60)] for name in draw.sample(names, 4)}
+    cuts = [Partition((tuple(draw.sample(names, draw.randint(1, 4))),), at * S, 30 * S) for at in (30, 70, 95)]
+    run = Run(stack, 9, talk, cuts, until=2000, keeps=lambda _: draw.choice((4, 10, 30)), seed=seed)
+    assert run.incomplete() == []
+    assert any(member.gaps for member in run.values())
+    for host in run.simulator.hosts.values():
+        assert {table: size for table, size in own_tables(host.process).items() if size} == {}
+
+
+@each_stack
+@pytest.mark.parametrize(("end", "seed"), [(Crash, 0), (Leave, 1)])
+def test_members_that_joined_at_once_stay_one_group_when_both_contacts_go(stack, end, seed):
+    joins = [Join(f"n{each}", S, f"p{each % 2}") for each in range(40)]
+    run = Run(stack, 2, {"n0": [4], "n39": [4]}, [*joins, end("p0", 2 * S), end("p1", 2 * S)], until=9, seed=seed)
+    assert run.incomplete() == ["p0", "p1"]
+
+
+@each_stack
+def test_a_stuck_member_delays_nobody_else(stack):
+    run = Run(stack, 9, {"p0": list(range(20, 60))}, [Pause("p4", 25 * S, 30 * S)], until=65)
+    assert run.incomplete() == []
+    assert all(b - a < 3 for name, member in run.items() if name != "p4" for a, b in pairwise(member.heard))
+
+
+@each_stack
+def test_an_overlay_comes_to_rest_after_a_crash(stack):
+    first, second = (Run(stack, 9, {}, [Crash("p4", 25 * S)], until=until).simulator for until in (1000, 2000))
+    # 800 are the timers of the rounds.
+    assert second.counters.events - first.counters.events < 800 + 200
+
+
+def test_the_latest_messages_are_kept_without_a_hole_whatever_their_period():
+    ledger, kept = Ledger(Retention(messages=3)), Kept(Retention(messages=3))
+    for counter in range(1, 9):
+        ledger.add(PathMessage("a", counter, b""))
+        kept.add(("a", counter), None)
+        if counter == 3:
+            ledger.age()
+            kept.age()
+    assert [each.counter for each in ledger.messages()] == [counter for _, counter in kept] == [3, 4, 5, 6, 7, 8]
+
+
+def test_kept_bytes_and_dormant_origins_are_bounded():
+    ledger = Ledger(Retention(payload_bytes=25, dormant=2))
+    for origin in "abcd":
+        ledger.add(PathMessage(origin, 1, bytes(10)))
+    assert ledger.lacking(())[1] == [("a", 1), ("b", 1)]
+    while ledger.age():
+        pass
+    assert ledger.dormant() == (("c", 1), ("d", 1))
+    assert ledger.lacking((("d", 1), ("e", 1))) == ([], [])
