@@ -8,10 +8,11 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING
 
 import pytest
+from msgspec.structs import replace
 
 from causalcast.protocols.membership.hyparview_messages import Shuffle
 from causalcast.runtime.address import Address
-from causalcast.runtime.book import Book, Entry, names_in
+from causalcast.runtime.book import Book, Entry, name_reader
 from causalcast.runtime.frames import LEAVING, LinkError, ack_frame, book_frame, close_frame, data_frame, read_hello
 from causalcast.runtime.session import Session
 from causalcast.runtime.sessions import Sessions
@@ -114,6 +115,16 @@ def test_a_full_session_says_when_it_has_room(monkeypatch: pytest.MonkeyPatch) -
     assert (a.full, told) == (False, [a])
 
 
+@pytest.mark.parametrize("rests", [False, True])
+def test_an_idle_session_has_heartbeats_only_with_a_peer_of_the_first_release(rests: bool) -> None:
+    _, b = pair()
+    b.hello = replace(b.hello, rests=rests)
+    assert b.tick(0, reading=True) == b.awaits_answer == (not rests)
+    assert everything(b) == (b"" if rests else ack_frame(0))
+    b.probe()
+    assert bool(everything(b)) == rests
+
+
 # ---------------------------------------------------------------- the book
 
 
@@ -154,7 +165,7 @@ def test_a_book_is_bounded_and_forgets_what_was_not_used(monkeypatch: pytest.Mon
 
 
 def test_names_in_a_message() -> None:
-    assert names_in(Shuffle("a", 3, ("b", "c"))) == ["a", "b", "c"]
+    assert name_reader(Shuffle)(Shuffle("a", 3, ("b", "c"))) == ["a", "b", "c"]
 
 
 # ---------------------------------------------------------------- over sockets
@@ -190,7 +201,7 @@ class Node:
         return self.reads
 
     def send(self, peer: str, body: bytes, *mentions: str) -> None:
-        self.sessions.send(peer, data_frame(0, body), mentions)
+        self.sessions.send(peer, [data_frame(0, body)], mentions)
         self.sessions.flush_soon()
 
     def knows(self, other: Node) -> None:
@@ -347,19 +358,27 @@ def test_a_violation_ends_that_session_only() -> None:
     run(main())
 
 
-def test_a_silent_peer_counts_as_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("idle", [False, True])
+def test_a_silent_peer_counts_as_gone(idle: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("causalcast.runtime.endpoint.HEARTBEAT_S", 0.05)
-    monkeypatch.setattr("causalcast.runtime.endpoint.SILENCE_S", 0.3)
+    monkeypatch.setattr("causalcast.runtime.session_watch.HEARTBEAT_S", 0.05)
+    monkeypatch.setattr("causalcast.runtime.session_watch.SILENCE_S", 0.3)
+    monkeypatch.setattr("causalcast.runtime.session_watch.PROBE_S", 0.2 if idle else 1_000)
 
     async def main() -> None:
         async with nodes("ab") as (a, b):
             a.sessions.connect("b")
             b.sessions.connect("a")
             await until(lambda: a.connected == ["b"] and b.connected == ["a"])
+            a.send("b", b"answered by a heartbeat")
             await asyncio.sleep(0.6)
             assert (a.downs, b.downs) == ([], [])
             assert b.sessions._ticking is not None
             b.sessions._ticking.cancel()
+            for connection in b.sessions._connections.values():
+                connection.pause_reading()
+            if not idle:
+                a.send("b", b"never answered")
             await until(lambda: a.downs == ["b"])
 
     run(main())

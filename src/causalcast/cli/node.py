@@ -320,10 +320,10 @@ def event_line(event: Event) -> bytes:
             return _message_line("delivered", message.tag, message.payload, message.topic)
         case Stable(tag, topic):
             return msgspec.json.encode(_fields("stable", tag, topic))
-        case MembershipChanged(joined, left, evicted, silent, back):
+        case MembershipChanged(joined, left, evicted):
             changes = {"event": "membership", "joined": joined, "left": left, "evicted": evicted}
-            heard = {key: names for key, names in (("silent", silent), ("back", back)) if names}
-            return msgspec.json.encode(changes | heard)
+            more = {key: getattr(event, key) for key in ("silent", "back", "lagging", "alone", "missed")}
+            return msgspec.json.encode(changes | {key: value for key, value in more.items() if value})
         case Lost(dot, payload, topic, certain):
             return msgspec.json.encode(_fields("lost", dot, topic) | _payload(payload) | {"certain": certain})
         case Subscribed(topic):

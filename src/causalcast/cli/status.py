@@ -70,6 +70,10 @@ def _show(found: Status) -> None:
         say("waits for", found.obstacle)
     if found.conflict:
         say("conflict", found.conflict)
+    if found.alone:
+        say("alone", "it has no neighbour, and looks for others")
+    if found.lagging:
+        say("lagging", ", ".join(found.lagging))
     for name, seconds in found.silent.items():
         say("silent", f"{name} for {seconds:,.0f} s")
     for table, size in found.tables.items():

@@ -11,6 +11,8 @@ process is gone. Another one of the same name is refused, for its messages would
 
 from __future__ import annotations
 
+from functools import cache
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -22,7 +24,7 @@ from causalcast.runtime.frames import REFUSED, LinkError
 from causalcast.runtime.limits import BOOK_ENTRIES
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from causalcast.protocols import WireMessage
     from causalcast.runtime.frames import Hello
@@ -121,21 +123,16 @@ class Book:
         return found
 
 
-_fields: Final[dict[type[WireMessage], tuple[tuple[str, ...], tuple[str, ...]]]] = {}
-
-
-def names_in(message: WireMessage) -> list[str]:
-    """All that can be a name in the fields of `message`: its strings, and those of its tuples of strings."""
-    kind = type(message)
-    fields = _fields.get(kind)
-    if fields is None:
-        types = {field.name: field.type for field in msgspec.structs.fields(kind)}
-        fields = _fields[kind] = (
-            tuple(name for name, type_ in types.items() if type_ is str),
-            tuple(name for name, type_ in types.items() if type_ == tuple[str, ...]),
-        )
-    single, several = fields
-    names = [getattr(message, field) for field in single]
-    for field in several:
-        names.extend(getattr(message, field))
-    return names
+@cache
+def name_reader(kind: type[WireMessage]) -> Callable[[WireMessage], Iterable[str]]:
+    """A function that gives all that can be a name in such a message: its strings, also in tuples of strings."""
+    fields = msgspec.structs.fields(kind)
+    single = [field.name for field in fields if field.type is str]
+    several = [field.name for field in fields if field.type == tuple[str, ...]]
+    if single and not several:
+        # With two names or more it returns a tuple.
+        return attrgetter(single[0], *single)
+    return lambda message: [
+        *(getattr(message, field) for field in single),
+        *(name for field in several for name in getattr(message, field)),
+    ]

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections import deque
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar, cast
 
 from causalcast.runtime.frames import LinkError, close_frame, read_hello
@@ -18,6 +20,9 @@ if TYPE_CHECKING:
 
 HELD_BYTES: Final = 4 * 2**20
 """Output of one connection that waits for the disk; more stays in the link."""
+
+KEEP_ALIVE: Final = {"TCP_KEEPIDLE": 4, "TCP_KEEPALIVE": 4, "TCP_KEEPINTVL": 2, "TCP_KEEPCNT": 3}
+"""Socket options that give a peer's machine ten seconds to answer. The second is macOS's name for the first."""
 
 
 class Line(Protocol):
@@ -211,6 +216,15 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
         while self._writable and self._held_bytes < HELD_BYTES and (data := link.output(WRITE_CHUNK)):
             write(data)
             self.wrote = True
+
+    def keep_alive(self) -> None:
+        """Have the kernel end an idle connection whose other machine does not answer, as far as it can."""
+        if self._transport is not None and not self._over and (raw := self._transport.get_extra_info("socket")):
+            with suppress(OSError):
+                raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+                for option, value in KEEP_ALIVE.items():
+                    if hasattr(socket, option):
+                        raw.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
     def pause_reading(self) -> None:
         """Take nothing from the network until `resume_reading`."""

@@ -56,7 +56,7 @@ class Dynamics(NamedTuple):
         given = [name for name, value in self._asdict().items() if value != self._field_defaults[name]]
         for name in given:
             value = getattr(self, name)
-            of_use = name == "advertise" if isinstance(stack, TreeStack) else stack.dynamic and not stack.session_links
+            of_use = name == "advertise" if isinstance(stack, TreeStack) or stack.session_links else stack.dynamic
             if name not in _FOR_ALL_STACKS and not of_use:
                 raise UnsupportedByStackError(f"{name} is for `tcb-dynamic`: {stack.name!r} has no use for it")
             if name in _CALLBACKS and (not callable(value) or inspect.iscoroutinefunction(value)):

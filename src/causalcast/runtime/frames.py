@@ -9,6 +9,7 @@ A frame is a header of `FRAME_HEADER_BYTES` (body length, kind, number) and a bo
 | ACK | the next DATA number that is expected | empty |
 | CLOSE | why: `LEAVING`, `REFUSED`, `VIOLATION`, or `AWAY`: to come back with a journal | the reason as text, UTF-8 |
 | BOOK | 0 | entries of an address book, MessagePack; on sessions only |
+| NOTE | the bits `STUCK` (the sender does not read) and `BEHIND` (the receiver lags) | empty; on sessions |
 
 On a session, which is one connection, DATA and ACK have the number 0 (an ACK is the heartbeat), and there are more
 reasons to CLOSE: `PARTED`, its end behind all that was sent, `CROSSED`, for one in the other direction goes on, and
@@ -33,7 +34,8 @@ from causalcast.runtime.limits import HELLO_LIMIT, REASON_LIMIT
 VERSION: Final = 1
 MAGIC: Final = int.from_bytes(b"causal", "big")
 
-HELLO, DATA, ACK, CLOSE, BOOK = 1, 2, 3, 4, 5
+HELLO, DATA, ACK, CLOSE, BOOK, NOTE = 1, 2, 3, 4, 5, 6
+STUCK, BEHIND = 1, 2
 KINDS: Final = frozenset({HELLO, DATA, ACK, CLOSE})
 
 LEAVING, REFUSED, VIOLATION, AWAY, PARTED, CROSSED, EARLY, EVICTED, OUTDATED = 1, 2, 3, 4, 5, 6, 7, 8, 9
@@ -69,7 +71,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False):
     sender: str
     addressee: str
     roster: str
-    """Digest of the names of all members; on `tcb-dynamic`, the id of the group."""
+    """Digest of the names of all members; on `tcb-dynamic` and overlays, the id of the group."""
     stack: str
     frame_limit: int
     incarnation: int
@@ -87,6 +89,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False):
     port: int = 0
     once: bool = False
     """Whether the session is for what its dialler sends now and no more; on `tcb-dynamic`, a visit."""
+    rests: bool = False
+    """Whether the sender of a session answers notes, and needs no heartbeats while nothing is sent."""
 
 
 _encode_hello: Final = msgspec.msgpack.Encoder().encode

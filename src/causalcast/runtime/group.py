@@ -37,6 +37,7 @@ from causalcast.runtime.limits import (
     TRACE_FLUSH_S,
 )
 from causalcast.runtime.receiver import Receiver
+from causalcast.runtime.session_host import SessionHost
 from causalcast.runtime.state import State
 from causalcast.runtime.status import Phase, Status
 from causalcast.runtime.topic import Topic
@@ -55,7 +56,6 @@ if TYPE_CHECKING:
     from causalcast.runtime.endpoint import LinkState
     from causalcast.runtime.journal import Durability
     from causalcast.runtime.recovery import Past
-    from causalcast.runtime.session_host import SessionHost
     from causalcast.runtime.tls import Tls
     from causalcast.trace import TraceSink
 
@@ -116,8 +116,7 @@ class Group(Receiver):
     @property
     def id(self) -> str:
         """The same text at all members of this group: random, or a digest of the names where `peers` founded it."""
-        host = self._running
-        return host.mesh.me.roster if isinstance(host, Host) else ""
+        return self._running.mesh.me.roster
 
     @property
     def state(self) -> State:
@@ -161,7 +160,7 @@ class Group(Receiver):
         Call it at one member, and only if the missing ones belong to no group. Raises `RuntimeError` at other times.
         """
         host = self._host
-        if self._entering is None or not isinstance(host, DynamicHost):
+        if self._entering is None or not isinstance(host, DynamicHost | SessionHost):
             raise RuntimeError(f"{self.name} is not waiting for a group: there is nothing to found")
         host.entrance.forced = True
 
@@ -223,9 +222,9 @@ class Group(Receiver):
                 phase="joining", waiting="its journal is being read",
             )  # fmt: skip
         host = self._running
-        dynamic = host if isinstance(host, DynamicHost) else None
+        dynamic = host if isinstance(host, DynamicHost | SessionHost) else None
         links = self.links()
-        members = dynamic.members if dynamic else {*launch.roster, *(link.peer for link in links)}
+        members = host.members if isinstance(host, DynamicHost) else {*launch.roster, *(link.peer for link in links)}
         return Status(
             name=self.name,
             group=host.group,
@@ -248,6 +247,8 @@ class Group(Receiver):
             waiting=dynamic.entrance.waiting if dynamic else "",
             silent=dict(dynamic.presence.silent) if dynamic else host.silent if isinstance(host, TreeHost) else {},
             conflict=dynamic.presence.conflict if dynamic else "",
+            lagging=tuple(sorted(host.presence.lagging)) if isinstance(host, SessionHost) else (),
+            alone=isinstance(host, SessionHost) and host.presence.alone,
         )
 
     def _phase(self, host: Host | SessionHost) -> Phase:
@@ -465,7 +466,8 @@ class Group(Receiver):
             self._redelivery = Redelivery(host, first)
             self._take, self._first = self._redelivery.take, None
         folds = not dynamics.redeliver and dynamics.give_state is None
-        self._idleness = Idleness(host, self._counts, self._leave_fast_path if folds else None)
+        if isinstance(host, Host):
+            self._idleness = Idleness(host, self._counts, self._leave_fast_path if folds else None)
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, where: TracebackType | None

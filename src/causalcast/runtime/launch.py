@@ -186,7 +186,7 @@ class Launch:
         me = replace(self.me, incarnation=incarnation)
         try:
             if stack.session_links:
-                return SessionHost(me, stack, self.listen, self.contacts, self._tls)
+                return SessionHost(me, stack, self.listen, self.contacts, self._tls, self.dynamics.advertise)
             if stack.dynamic and isinstance(stack, TreeStack):
                 return TreeHost(me, stack, self.listen, self.contacts, self._tls, self.dynamics.advertise, journal)
             if stack.dynamic:

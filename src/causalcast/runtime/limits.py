@@ -88,6 +88,36 @@ SESSION_ROOM: Final = 8 * 2**20
 SESSION_BYTES: Final = 64 * 2**20
 """Bytes that wait to be written to one session; beyond, the peer is taken for dead and the session ends."""
 
+LAG_S: Final = 3.0
+"""How long broadcasts wait for one neighbour in an overlay while another keeps up."""
+
+LAGGING_S: Final = 30.0
+"""A neighbour that is not waited for has so long to catch up, or its session ends."""
+
+PROBE_S: Final = 20.0
+"""How often a member of an idle overlay asks one of its neighbours for a sign of life."""
+
+REVIEW_S: Final = 1.0
+"""How long a member of an overlay has to mend a link before its application is told."""
+
+FEW_NEIGHBOURS: Final = 3
+"""With fewer healthy neighbours after a loss, a member tries its contacts and its address book."""
+
+SEEK_ADDRESSES: Final = 8
+"""Contacts, and entries of the address book, that it tries at once."""
+
+SEEK_S: Final = 2.0
+"""Longest pause between these attempts for the first `MISSED_S`."""
+
+SEEK_RARELY_S: Final = 30.0
+"""The pause after that."""
+
+MISSED_S: Final = 300.0
+"""How long a neighbour that went without a word is called, and listed as silent."""
+
+FOUNDING_S: Final = 3.0
+"""How long replicas with one `join` list wait for a call from a running overlay before they found one."""
+
 CONNECT_TRIES: Final = 3
 """Attempts to reach a peer before its session link counts as down."""
 

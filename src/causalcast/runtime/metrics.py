@@ -51,6 +51,7 @@ _LABELLED: Final[tuple[tuple[str, str, str, Callable[[Status], Mapping[str, floa
         lambda status: {link.peer: link.connected for link in status.links},
     ),
     ("silent_seconds", "How long a silent member has not been heard.", "peer", lambda status: status.silent),
+    ("lagging", "1 for a member of an overlay that lags.", "peer", lambda status: dict.fromkeys(status.lagging, 1)),
     (
         "phase",
         "Always 1; the label says whether it is joining, a member, or gone.",

@@ -23,6 +23,7 @@ from causalcast.runtime.frames import (
     CLOSE,
     DATA,
     HEADER,
+    NOTE,
     PARTED,
     REFUSED,
     Hello,
@@ -38,14 +39,14 @@ from causalcast.runtime.frames import (
 from causalcast.runtime.limits import BOOK_CHUNK, HELLO_LIMIT, REASON_LIMIT, SESSION_ROOM, TOLD_NAMES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Collection, Sequence
 
     from causalcast.model import ProcessId
     from causalcast.runtime.link import Identity
 
 IDLE, GREETING, OPEN, PARTING = range(4)
 _HEADER_SIZE: Final = HEADER.size
-_LIMITS: Final = {ACK: 0, BOOK: HELLO_LIMIT, CLOSE: REASON_LIMIT}
+_LIMITS: Final = {ACK: 0, NOTE: 0, BOOK: HELLO_LIMIT, CLOSE: REASON_LIMIT}
 
 _decode_entries: Final = msgspec.msgpack.Decoder(list[Entry]).decode
 
@@ -54,26 +55,33 @@ class Session:
     """The state of one session, at one of its two sides."""
 
     __slots__ = (
+        "_asked",
         "_buffer",
         "_check",
         "_control",
         "_me",
         "_needed",
+        "_note",
         "_relieved",
         "_rest",
         "_state",
         "_told",
         "_unsent",
+        "acknowledgement_due",
         "address",
         "attempt",
         "ended",
         "entries",
         "fills",
         "full",
+        "goodbye",
+        "has_news",
         "held",
         "hello",
+        "noted",
         "number",
         "once",
+        "owes_answer",
         "parting",
         "peer",
         "unsent_bytes",
@@ -111,6 +119,19 @@ class Session:
         """So much is unsent that `broadcast` waits."""
         self.fills = 0
         """How often it has become full."""
+        self.goodbye = PARTED
+        """The code with which this side ends it."""
+        self.owes_answer = False
+        """Data has come, and nothing was written since."""
+        self.acknowledgement_due = False
+        """The same of a note, which is answered at once."""
+        self.noted = 0
+        """The peer's last note: `STUCK` and `BEHIND`."""
+        self.has_news = False
+        """It has changed since this was last reset."""
+        self._note = 0
+        self._asked = False
+        """Data or a note was written, and nothing has come since."""
         self._me = me
         self._check = check
         self._relieved = relieved
@@ -156,9 +177,13 @@ class Session:
         return self._rest is not None
 
     @property
-    def acknowledgement_due(self) -> bool:
-        """Nothing is acknowledged here."""
-        return False
+    def awaits_answer(self) -> bool:
+        """Whether silence means that the peer has failed."""
+        return self._asked or bool(self.unsent and not self.held) or not self._rests
+
+    @property
+    def _rests(self) -> bool:
+        return self._state == OPEN and self.hello is not None and self.hello.rests
 
     # ------------------------------------------------------------------ beginning and end
 
@@ -184,8 +209,7 @@ class Session:
 
     def adopt(self, other: Session) -> None:
         """Send what waits on `other`, which will not come about."""
-        for frame in other._unsent:
-            self.push(frame)
+        self.push(*other._unsent)
 
     def farewell(self, code: int, reason: str) -> bytes:
         """The last bytes to write on a connection that this side ends."""
@@ -208,19 +232,20 @@ class Session:
             host=host,
             port=port,
             once=self.once,
+            rests=True,
         )
 
     # ------------------------------------------------------------------ sending
 
-    def push(self, frame: bytes) -> None:
-        """Send a data frame, whose number is 0."""
-        self._unsent.append(frame)
-        self.unsent_bytes += len(frame)
+    def push(self, *frames: bytes) -> None:
+        """Send data frames, whose number is 0."""
+        self._unsent.extend(frames)
+        self.unsent_bytes += sum(map(len, frames))
         if self.unsent_bytes >= SESSION_ROOM and not self.full:
             self.full = True
             self.fills += 1
 
-    def untold(self, names: Sequence[ProcessId]) -> list[ProcessId]:
+    def untold(self, names: Collection[ProcessId]) -> list[ProcessId]:
         """Those of `names` of which the peer was told nothing on this session."""
         told = self._told
         return [name for name in names if name not in told and name != self.peer]
@@ -238,16 +263,40 @@ class Session:
         if self._state == OPEN:
             self._control.append(ack_frame(0))
 
+    def probe(self) -> None:
+        """Send this side's note, which the peer must answer."""
+        if self._rests:
+            self._control.append(HEADER.pack(0, NOTE, self._note))
+            self._asked = True
+
+    def tick(self, note: int, *, reading: bool) -> bool:
+        """Say what is due once a heartbeat; returns whether the session is in use."""
+        if note != self._note and self._rests:
+            self._note = note
+            self.probe()
+        # A side that does not read cannot know whether it owes an answer.
+        if (self.owes_answer or not reading or not self._rests) and not self._control:
+            self.keep_alive()
+        return bool(self._control) or self.awaits_answer or self.parting
+
     def output(self, limit: int) -> bytes | memoryview:
         """The next bytes to write, `limit` at most or control frames more; empty if there are none now."""
         if self._rest is not None:
             rest = self._rest
             self._rest = rest[limit:] if len(rest) > limit else None
+            self._asked = True
             return rest[:limit]
+        if not (self._unsent or self._control or self.parting):
+            return b""
         parts, self._control = self._control, []
         if self._state == OPEN and not self.held:
             room = limit
             unsent = self._unsent
+            self._asked |= bool(unsent)
+            if self.unsent_bytes <= limit:
+                parts += unsent
+                unsent.clear()
+                self.unsent_bytes = 0
             while unsent and len(unsent[0]) <= room:
                 frame = unsent.popleft()
                 room -= len(frame)
@@ -263,7 +312,9 @@ class Session:
                 self._relieved(self)
             if not unsent and self.parting and self._rest is None:
                 self._state = PARTING
-                parts.append(close_frame(PARTED, f"{self._me.name} ends the session"))
+                parts.append(close_frame(self.goodbye, f"{self._me.name} ends the session"))
+        if parts:
+            self.owes_answer = self.acknowledgement_due = False
         return b"".join(parts)
 
     # ------------------------------------------------------------------ receiving
@@ -273,7 +324,9 @@ class Session:
 
         After a close frame `ended` is set. Raises `LinkError` on what cannot be right.
         """
+        self._asked = False
         if self._buffer or self._state == GREETING:
+            self.owes_answer = True
             self._buffer += data
             if self._state == GREETING and not self._greet():
                 return []
@@ -284,26 +337,44 @@ class Session:
         bodies: list[bytes] = []
         position = 0
         size = len(data)
+        unpack, limit = HEADER.unpack_from, self._me.frame_limit
         while (start := position + _HEADER_SIZE) <= size and self.ended is None:
-            length, kind, number = HEADER.unpack_from(data, position)
-            if length > _LIMITS.get(kind, self._me.frame_limit) or kind not in (DATA, *_LIMITS):
-                raise LinkError(f"a frame of kind {kind} and {length:,} bytes cannot come here")
-            if kind != CLOSE and number:
-                raise LinkError(f"a frame of kind {kind} has no number on a session, and one came with {number}")
+            length, kind, number = unpack(data, position)
+            if kind != DATA or number or length > limit:
+                self._check_header(length, kind, number)
             end = start + length
             if end > size:
                 break
             if kind == DATA:
                 bodies.append(data[start:end])
-            elif kind == BOOK:
-                self._read_book(data[start:end])
-            elif kind == CLOSE:
-                self.ended = read_close(number, data[start:end])
+            else:
+                self._read_control(kind, number, data[start:end])
             position = end
         left = size - position
         self._needed = _HEADER_SIZE if left < _HEADER_SIZE else _HEADER_SIZE + length
         self._buffer += data[position:]
+        if bodies or left:
+            self.owes_answer = True
         return [] if self.parting else bodies
+
+    def _check_header(self, length: int, kind: int, number: int) -> None:
+        if length > _LIMITS.get(kind, self._me.frame_limit) or kind not in (DATA, *_LIMITS):
+            raise LinkError(f"a frame of kind {kind} and {length:,} bytes cannot come here")
+        if kind not in (CLOSE, NOTE) and number:
+            raise LinkError(f"a frame of kind {kind} has no number on a session, and one came with {number}")
+
+    def _read_control(self, kind: int, number: int, body: bytes) -> None:
+        if kind == BOOK:
+            self.owes_answer = True
+            self._read_book(body)
+        elif kind == CLOSE:
+            self.ended = read_close(number, body)
+        elif kind == NOTE:
+            self.has_news |= number != self.noted
+            self.noted = number
+            if not self.acknowledgement_due:
+                self.acknowledgement_due = True
+                self.keep_alive()
 
     def _read_book(self, body: bytes) -> None:
         try:

@@ -10,56 +10,35 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from typing import TYPE_CHECKING, Final, Protocol
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
-from causalcast.model import InvalidNameError, Roster
 from causalcast.runtime.book import Book
-from causalcast.runtime.endpoint import Endpoint, LinkState
-from causalcast.runtime.frames import CROSSED, EARLY, LEAVING, OUTDATED, REFUSED, LinkError, PeerClosedError
+from causalcast.runtime.endpoint import LinkState
+from causalcast.runtime.frames import CROSSED, EARLY, LEAVING, PARTED, REFUSED, LinkError, PeerClosedError
 from causalcast.runtime.limits import (
     CONNECT_TRIES,
-    HEARTBEAT_S,
-    PARTING_S,
     REDIAL_FIRST_S,
     REDIAL_MOST_S,
     SESSION_BYTES,
     SESSIONS,
 )
 from causalcast.runtime.session import Session
+from causalcast.runtime.session_door import ITSELF, REPLACED, TWO_GROUPS, Door
+from causalcast.runtime.session_watch import LagError, SessionWatch
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Coroutine, Sequence
 
     from causalcast.model import ProcessId
     from causalcast.runtime.address import Address
     from causalcast.runtime.connection import Connection
     from causalcast.runtime.frames import Hello
     from causalcast.runtime.link import Identity
+    from causalcast.runtime.session_watch import SessionOwner
     from causalcast.runtime.tls import Tls
 
 logger = logging.getLogger("causalcast")
-
-LAG_S: Final = 3.0
-"""How long broadcasts wait for one neighbour while another keeps up."""
-
-
-class SessionOwner(Protocol):
-    """Who takes what the sessions bring."""
-
-    def received(self, session: Session, bodies: Sequence[bytes]) -> None:
-        """Process the bodies in order; raises `LinkError` to end the session."""
-
-    def link_down(self, peer: ProcessId) -> None:
-        """A session that was wanted is over, or did not come about."""
-
-    def links_changed(self) -> None:
-        """A session has ended, or one that was full has room again."""
-
-    def may_write(self) -> bool:
-        """Whether anything may leave now: what led to it is written down."""
-
-    def may_read(self) -> bool:
-        """Whether anything may be read now."""
 
 
 class Peer:
@@ -83,20 +62,18 @@ class Peer:
         return any(older.number < session.number for older in self.older)
 
 
-class Sessions(Endpoint[Session]):
+class Sessions(SessionWatch):
     """Listens, dials, and keeps a session for each peer that wants or is wanted."""
 
     def __init__(self, host: SessionOwner, me: Identity, listen: Address, tls: Tls | None = None) -> None:
-        super().__init__(me, listen, tls)
+        super().__init__(host, me, listen, tls)
         self.book = Book(me.name)
-        self.door: LinkError | None = None
-        """Why nobody is let in now."""
-        self.full: set[Session] = set()
-        """Sessions with so much to write that `broadcast` waits."""
-        self._lagging: set[Session] = set()
-        """Full sessions that are not waited for; they catch up, or are cut at `SESSION_BYTES`."""
-        self._host = host
-        self._me = me
+        self.door = Door()
+        self.me = me
+        self.advertised: Address | None = None
+        """Where others reach this process, if not where it listens."""
+        self.lost: dict[ProcessId, LinkError] = {}
+        """Neighbours that have left or failed since the host last emptied this, and how."""
         self._has_twin = False
         self._begun = 0
         self._attempts = 0
@@ -104,7 +81,6 @@ class Sessions(Endpoint[Session]):
         self._dials: dict[Session, asyncio.Task[None]] = {}
         self._greetings: dict[Session, asyncio.Future[LinkError | None]] = {}
         """Of attempts to open a session, how they ended: `None` is well."""
-        self._parting_ticks: dict[Session, int] = {}
 
     # ------------------------------------------------------------------ what the host does
 
@@ -128,6 +104,32 @@ class Sessions(Endpoint[Session]):
         if error is not None:
             raise error
         return session.peer
+
+    def adopt_id(self, contact: ProcessId) -> None:
+        """Belong to the group of `contact`, with which a session is open."""
+        for session in self._connections:
+            if session.peer == contact and session.hello is not None:
+                self.me = replace(self.me, roster=session.hello.roster)
+
+    async def visit(self, address: Address, name: ProcessId = "") -> ProcessId:
+        """The member that listens there, which must be `name` if that is given; raises `LinkError`."""
+        session = self._new(name)
+        session.once = session.parting = True
+        error = await self._attempt(session, address)
+        if error is not None and error.reason != self._name + ITSELF:
+            raise error
+        return self._name if error else session.peer
+
+    def neighbours(self) -> set[ProcessId]:
+        """The peers to which the process keeps a session that is open."""
+        return {name for name, peer in self._peers.items() if peer.wanted and peer.session and peer.session.connected}
+
+    def spawn(self, work: Coroutine[None, None, None], name: str) -> asyncio.Task[None]:
+        """A task that `close` ends."""
+        task = asyncio.create_task(work, name=name)
+        self._dialling.add(task)
+        task.add_done_callback(self._dialling.discard)
+        return task
 
     def connect(self, name: ProcessId) -> None:
         """See `Port.connect`."""
@@ -164,12 +166,14 @@ class Sessions(Endpoint[Session]):
 
     def part(self) -> None:
         """End every session, behind what was sent on it, and take no more."""
-        self.door = LinkError(f"{self._name} leaves the group", LEAVING)
+        self.door.closed = LinkError(f"{self._name} leaves the group", LEAVING)
+        for session in (*self._connections, *self._dials):
+            session.goodbye = LEAVING
         for name in list(self._peers):
             self.disconnect(name)
 
-    def send(self, name: ProcessId, frame: bytes, names: Sequence[ProcessId]) -> None:
-        """Send a frame that mentions `names`."""
+    def send(self, name: ProcessId, frames: Sequence[bytes], names: Collection[ProcessId]) -> None:
+        """Send frames that mention `names`."""
         peer = self._peer(name)
         session = peer.session
         if session is not None and session.said_all:
@@ -180,11 +184,9 @@ class Sessions(Endpoint[Session]):
         unknown = session.untold(names)
         if unknown:
             session.tell(self.book.entries(unknown))
-        session.push(frame)
+        session.push(*frames)
         if session.full:
-            if session not in self.full and session not in self._lagging:
-                self.full.add(session)
-                self._watch(session)
+            self._filled(session)
             if session.unsent_bytes > SESSION_BYTES:
                 asyncio.get_running_loop().call_soon(self._cut, session)
 
@@ -193,8 +195,10 @@ class Sessions(Endpoint[Session]):
     def introduced(self, connection: Connection[Session], hello: Hello) -> Session:
         name = hello.sender
         self._check(hello)
-        if self.door is not None:
-            raise self.door
+        if self.door.closed is not None:
+            if hello.roster:
+                self.door.caller = self.book.hear(hello, connection.remote_host)
+            raise self.door.closed.with_traceback(None)
         if len(self._connections) >= SESSIONS:
             raise LinkError(f"{self._name} has {SESSIONS} sessions and takes no more", REFUSED)
         session = self._new(name)
@@ -217,6 +221,10 @@ class Sessions(Endpoint[Session]):
         connection.flush()
         if not self._may_read(link):
             connection.pause_reading()
+        self._wake()
+        if not link.once:
+            connection.keep_alive()
+            self._host.links_changed()
 
     def received(self, link: Session, bodies: Sequence[bytes]) -> None:
         greeting = self._greetings.get(link)
@@ -226,24 +234,34 @@ class Sessions(Endpoint[Session]):
             self._met(link, connection)
             del self._greetings[link]
             peer = self._peer(link.peer)
-            if peer.session is None and link not in peer.older:
+            if peer.session is None and link not in peer.older and not link.once:
                 peer.session = link
-            greeting.set_result(None)
+            self._tidy(peer)
+            if not greeting.done():
+                greeting.set_result(None)
         for entry in link.entries:
-            if entry.name == self._name and entry.incarnation != self._me.incarnation and not self._has_twin:
+            if entry.name == self._name and entry.incarnation != self.me.incarnation and not self._has_twin:
                 self._has_twin = True
                 logger.warning(
                     "%s: %s tells of another member of this name: close one of the two", self._name, link.peer
                 )
             self.book.write(entry)
         link.entries.clear()
+        if self._resting and link.owes_answer:
+            self._wake()
+        if link.has_news:
+            link.has_news = False
+            self._host.links_changed()
         if bodies:
             self._host.received(link, bodies)
 
     def ended(self, connection: Connection[Session], error: LinkError) -> None:
         session = connection.link
+        if error.reason.endswith(TWO_GROUPS) and not self.door.conflict:
+            self.door.conflict = error.reason
+            logger.error("%s: %s (group %s)", self._name, error.reason, self._group)
         if session is None:
-            if error.code == REFUSED:
+            if error.code == REFUSED and REPLACED not in error.reason:
                 self._stranger_ended(connection, error)
             else:
                 # Such is life: it was given up there, or is not wanted here.
@@ -262,40 +280,15 @@ class Sessions(Endpoint[Session]):
     def may_write(self) -> bool:
         return self._host.may_write()
 
-    def _may_read(self, link: Session) -> bool:
-        return link.parting or self._host.may_read()
-
     # ------------------------------------------------------------------ peers
 
     def _check(self, hello: Hello) -> None:
         """Raise `LinkError` unless a session can be had with who says `hello`."""
-        me = self._me
-        name = hello.sender
-        try:
-            Roster((name,))
-        except InvalidNameError as error:
-            raise LinkError(str(error), REFUSED) from None
-        if hello.group != me.group:
-            raise LinkError(f"{name} is in group {hello.group!r}, {me.name} in {me.group!r}", REFUSED)
-        if hello.stack != me.stack:
-            raise LinkError(f"{name} runs the stack {hello.stack!r}, {me.name} {me.stack!r}", REFUSED)
-        if name == me.name:
-            if hello.incarnation == me.incarnation:
-                raise LinkError(f"{name} listens there itself", REFUSED)
-            raise LinkError(f"the name {name!r} is another member's: take one that is new to the group", REFUSED)
-        if hello.addressee not in ("", me.name):
-            raise LinkError(f"{name} looks for {hello.addressee!r}, but here is {me.name!r}", REFUSED)
-        if hello.frame_limit != me.frame_limit:
-            raise LinkError(
-                f"the frame limit is {hello.frame_limit} at {name} and {me.frame_limit} at {me.name}", REFUSED
-            )
-        try:
-            self.book.meet(name, hello.incarnation)
-        except LinkError as error:
-            if hello.addressee or any(each.peer == name and each.connected for each in self._connections):
-                raise
-            # A joiner, whose namesake is not connected here: a restart.
-            raise LinkError(error.reason, OUTDATED) from None
+        self.door.check_settings(self.me, hello)
+        known = self.book.incarnation(hello.sender)
+        if known != hello.incarnation:
+            is_connected = any(each.peer == hello.sender and each.connected for each in self._connections)
+            self.door.check_name(hello, known, is_connected=is_connected)
 
     def _met(self, session: Session, connection: Connection[Session]) -> None:
         """The hello of the peer has come: it says where it listens."""
@@ -343,17 +336,14 @@ class Sessions(Endpoint[Session]):
 
     def _new(self, name: ProcessId) -> Session:
         self._begun += 1
-        session = Session(self._me, name, self._begun, self._check, self._relieved)
-        session.address = self.address
+        session = Session(self.me, name, self._begun, self._check, self._relieved)
+        session.address = self.advertised or self.address
         return session
 
     def _begin(self, peer: Peer, *, once: bool = False) -> Session:
         session = peer.session = self._new(peer.name)
         session.once = session.parting = once
-        task = asyncio.create_task(self._dial(peer, session), name=f"causalcast dials {peer.name}")
-        self._dials[session] = task
-        self._dialling.add(task)
-        task.add_done_callback(self._dialling.discard)
+        self._dials[session] = self.spawn(self._dial(peer, session), f"causalcast dials {peer.name}")
         return session
 
     async def _dial(self, peer: Peer, session: Session) -> None:
@@ -382,8 +372,10 @@ class Sessions(Endpoint[Session]):
                 return None
             error = result
             if isinstance(error, PeerClosedError) and error.code not in (CROSSED, EARLY):
-                if error.code == REFUSED:
-                    logger.warning("%s: %s refuses a session: %s", self._name, peer.name, error.reason)
+                if error.code == REFUSED and REPLACED not in error.reason:
+                    logger.warning(
+                        "%s: %s refuses a session: %s (group %s)", self._name, peer.name, error.reason, self._group
+                    )
                 break
             await asyncio.sleep(wait * random.uniform(0.5, 1.5))
             wait = min(2 * wait, REDIAL_MOST_S)
@@ -414,33 +406,10 @@ class Sessions(Endpoint[Session]):
         connection = self._connections.pop(session, None)
         if connection is not None:
             connection.drop(LinkError("it is not wanted any more"))
-        self.full.discard(session)
-        self._lagging.discard(session)
-
-    def _watch(self, session: Session) -> None:
-        """Stop waiting for a full session that alone holds broadcasts up; if all are slow, the sender is too fast."""
-        fills = session.fills
-        others = {each: each.fills for each in self._connections if not each.full and not each.once}
-
-        def look() -> None:
-            if self._closed or session not in self.full or session.fills != fills:
-                return
-            if not any(
-                each in self._connections and each.connected and each.fills == then for each, then in others.items()
-            ):
-                self._watch(session)
-                return
-            logger.warning(
-                "%s: %s does not keep up, and is not waited for (group %s)", self._name, session.peer, self._group
-            )
-            self.full.remove(session)
-            self._lagging.add(session)
-            self._host.links_changed()
-
-        asyncio.get_running_loop().call_later(LAG_S, look)
+        self._unwatch(session)
 
     def _cut(self, session: Session) -> None:
-        error = LinkError(f"{session.peer} does not read: {SESSION_BYTES:,} bytes wait for it")
+        error = LagError(f"{session.peer} does not read: {SESSION_BYTES:,} bytes wait for it")
         connection = self._connections.get(session)
         if connection is not None and session.connected:
             connection.drop(error)
@@ -448,16 +417,9 @@ class Sessions(Endpoint[Session]):
             self._abandon(session)
             self._over(session, error)
 
-    def _relieved(self, session: Session) -> None:
-        self.full.discard(session)
-        self._lagging.discard(session)
-        self._host.links_changed()
-
     def _over(self, session: Session, error: LinkError) -> None:
         """A session has ended, or did not come about."""
-        self.full.discard(session)
-        self._lagging.discard(session)
-        self._parting_ticks.pop(session, None)
+        self._unwatch(session)
         peer = self._peers.get(session.peer)
         if peer is not None:
             if session in peer.older:
@@ -470,15 +432,9 @@ class Sessions(Endpoint[Session]):
                 peer.session = None
                 if peer.wanted:
                     peer.wanted = False
+                    if session.connected and error.code != PARTED:
+                        self.lost[peer.name] = error
                     logger.info("%s: session link to %s is down: %s", self._name, peer.name, error.reason)
                     self._host.link_down(peer.name)
             self._tidy(peer)
         self._host.links_changed()
-
-    def _tick(self) -> None:
-        super()._tick()
-        for session, connection in list(self._connections.items()):
-            if session.parting and session.connected:
-                ticks = self._parting_ticks[session] = self._parting_ticks.get(session, 0) + 1
-                if ticks * HEARTBEAT_S > PARTING_S + HEARTBEAT_S:
-                    connection.end(LinkError(f"{session.peer} has not read it to its end", LEAVING))

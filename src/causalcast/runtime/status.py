@@ -51,6 +51,10 @@ class Status(msgspec.Struct, frozen=True):
     """Not empty once it has met another group of the same name."""
     backlog_bytes: int = 0
     """Bytes on disk for absent members; `backlog_limit` bounds them."""
+    lagging: tuple[ProcessId, ...] = ()
+    """In an overlay: the neighbours that do not keep up, and itself if it does not."""
+    alone: bool = False
+    """In an overlay: it has lost all its neighbours."""
 
     @property
     def connected(self) -> int:
