@@ -100,7 +100,13 @@ class Member:
     @property
     def opened(self) -> bool:
         """Whether its group is open: whoever joins is a member by then."""
-        return (self._folder / "trace" / f"{self.name}.jsonl").exists()
+        return any((self._folder / "trace").glob(f"{self.name}[.+]*jsonl"))
+
+    @property
+    def orphaned(self) -> bool:
+        """Whether it has ended because the group evicted its contact and never got its join."""
+        log = self._folder / f"{self.name}.log"
+        return self.status == EXIT_EVICTED and "before the group knew" in log.read_text(errors="replace")
 
     @property
     def status(self) -> int | None:

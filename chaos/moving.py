@@ -11,6 +11,7 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast import member_name
 from causalcast.cli.control import ask_status, ask_to_evict, ask_to_leave
 from causalcast.cli.errors import CommandError
 from causalcast.cli.node import EXIT_EVICTED
@@ -55,6 +56,11 @@ async def run_moving(setting: Setting, count: int, durability: str) -> Report:
     return Report(crowd.faults, crowd.joined, crowd.lives)
 
 
+def _names(status: dict[str, Any]) -> list[str]:
+    """The members by name; one that had to begin its join again has a longer identity."""
+    return sorted(map(member_name, status["members"]))
+
+
 class Crowd:
     """The members of a run, those of now and those of before."""
 
@@ -75,6 +81,10 @@ class Crowd:
 
     def present(self) -> Sequence[Member]:
         """Who is a member, as far as nobody has done anything to it."""
+        for member in [each for each in self._present.values() if each.orphaned and each.name not in self._down]:
+            self._note(f"{member.name} has lost its join")
+            self.faults["lost join"] += 1
+            del self._present[member.name]
         return list(self._present.values())
 
     @property
@@ -142,7 +152,7 @@ class Crowd:
             with contextlib.suppress(CommandError):
                 await asyncio.to_thread(ask_to_leave, self._socket(member.name))
             await asyncio.sleep(POLL_SECONDS)
-        if member.status:
+        if member.status and not member.orphaned:
             raise ChaosError(f"{member.name} left and ended with {member.status}: {member.last_word}")
 
     def _possible(self, kind: Kind) -> Kind:
@@ -206,7 +216,7 @@ class Crowd:
                     await asyncio.to_thread(ask_to_evict, self._socket(member.name), name)
                     return
             await asyncio.sleep(POLL_SECONDS)
-            if not any(name in status["members"] for status in (await self._statuses()).values()):
+            if not any(name in _names(status) for status in (await self._statuses()).values()):
                 return
         raise ChaosError(f"nobody could evict {name} within {EVICT_SECONDS:.0f} s")
 
@@ -227,13 +237,13 @@ class Crowd:
             settled = len(found) == len(self._present) and all(map(self._is_at_rest, found.values()))
             rest = rest + 1 if settled else 0
             for name, status in found.items():
-                for gone in set(status["members"]) - self._present.keys():
+                for gone in set(_names(status)) - self._present.keys():
                     self._note(f"{name} evicts {gone}, which is gone")
                     with contextlib.suppress(CommandError):
                         await asyncio.to_thread(ask_to_evict, self._socket(name), gone)
 
     def _is_at_rest(self, status: dict[str, Any]) -> bool:
-        return status["members"] == sorted(self._present) and is_idle(status)
+        return _names(status) == sorted(self._present) and is_idle(status)
 
     async def _statuses(self) -> dict[str, dict[str, Any]]:
         found = {}

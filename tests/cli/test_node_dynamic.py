@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import signal
+import socket
 import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -176,6 +177,26 @@ def test_a_node_evicts_who_is_silent_if_it_is_told_to(tmp_path: Path) -> None:
         nodes.nodes.pop("b").kill()
         nodes.say(1)
         nodes.nodes["a"].wait_for(lambda events: any(event["event"] == "stable" for event in events))
+
+
+def test_a_node_that_is_starting_does_not_pretend_to_leave(tmp_path: Path) -> None:
+    with group(tmp_path, "") as nodes:
+        replicas = ",".join(f"127.0.0.1:{nodes.ports[name]}" for name in "ab")
+        node = nodes.start("a", "--join", replicas)
+        while not Path(nodes.control("a")).exists():
+            time.sleep(0.05)
+        assert_one_line(run("leave", "--control", nodes.control("a")), 2, "still starting")
+        assert node.process.poll() is None
+
+
+def test_a_node_that_ends_while_it_is_asked_prints_no_traceback(tmp_path: Path) -> None:
+    with group(tmp_path, "a") as nodes, socket.socket(socket.AF_UNIX) as asking:
+        node = nodes.nodes["a"]
+        node.say(b"x")
+        node.wait_for(bool)
+        asking.connect(nodes.control("a"))
+        nodes.ask("a")
+        assert node.end(signal.SIGTERM) == ""
 
 
 def test_what_cannot_be(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 import shutil
 from typing import TYPE_CHECKING, Any
@@ -12,6 +13,7 @@ import pytest
 import causalcast
 from causalcast import EvictedError, GroupClosedError, JoinError, MembershipChanged, member_name
 from causalcast.runtime.dynamic_mesh import DynamicMesh
+from causalcast.runtime.entrance import Entrance
 from causalcast.runtime.frames import LinkError
 from tests.runtime.cluster import run
 from tests.runtime.crowd import Crowd, audited, crowd, host_of, port
@@ -180,6 +182,75 @@ def test_without_a_majority_or_with_a_journal_the_silent_stay_members(
             await until(lambda: d.group.status().silent.get("a", 0) > 1.5)
             apart.clear()
             await d.until(lambda _: any("a" in news.back for news in d.news))
+            await one_group(members)
+
+    run(main())
+
+
+async def admitted_unheard(members: Crowd, monkeypatch: pytest.MonkeyPatch, joiners: str) -> set[str]:
+    """`a` is cut off, admits the first joiner, which admits the next, and crashes; returns what `cut_off` does."""
+    await one_group(members)
+    apart = cut_off(members, monkeypatch, "a")
+    apart.update(joiners)
+    for contact, joiner in itertools.pairwise("a" + joiners):
+        await members.join(joiner, through=contact)
+    await members.kill("a")
+    return apart
+
+
+@pytest.mark.usefixtures("quick")
+@pytest.mark.parametrize("joiners", ["j", "jk"])
+def test_joiners_that_only_a_crashed_contact_knew_make_themselves_known(monkeypatch, joiners) -> None:
+    async def main() -> None:
+        async with crowd("abc", grace_period=None) as members:
+            (await admitted_unheard(members, monkeypatch, joiners)).clear()
+            last = members.apps[joiners[-1]].group
+            await asyncio.wait_for(last.replicated(last.send(b"x"), len(members.apps)), 15)
+            await members.at_rest()
+
+    run(main())
+
+
+@pytest.mark.usefixtures("quick")
+@pytest.mark.parametrize("joiners", ["j", "jk"])
+def test_joiners_are_told_if_the_group_has_evicted_their_contact_without_their_join(monkeypatch, joiners) -> None:
+    async def main() -> None:
+        async with crowd("abc", grace_period=None) as members:
+            apart = await admitted_unheard(members, monkeypatch, joiners)
+            orphans = [members.apps.pop(name) for name in joiners]
+            await members.at_rest()
+            apart.clear()
+            await until(lambda: all(each.eviction for each in orphans), 15)
+            assert all("before the group knew" in str(each.eviction) for each in orphans)
+            for each in orphans:
+                await each.group.close()
+            await members.join("j")
+            await one_group(members)
+
+    run(main())
+
+
+@pytest.mark.usefixtures("quick")
+def test_a_join_that_was_given_up_leaves_no_member_when_its_contact_returns(tmp_path, monkeypatch) -> None:
+    async def main() -> None:
+        async with crowd("abc", journals=tmp_path) as members:
+            await one_group(members)
+            addresses = [members.apps[name].group.address for name in "ab"]
+            apart = cut_off(members, monkeypatch, "a")
+            apart.add("j")
+
+            async def contact_crashes(*_: object) -> None:
+                await until(lambda: "j" in members.apps["a"].group.members)
+                await members.apps["a"].group.commit()
+                await members.kill("a")
+                apart.clear()
+                once.undo()
+                raise LinkError("killed")
+
+            with monkeypatch.context() as once:
+                once.setattr(Entrance, "_be_admitted", contact_crashes)
+                await members.join("j", join=addresses)
+            await members.join("a")
             await one_group(members)
 
     run(main())

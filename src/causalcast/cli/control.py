@@ -101,6 +101,8 @@ def _handler(group: Group, leave: asyncio.Event) -> Any:
                 await writer.drain()
         except (OSError, TimeoutError, ValueError):
             return  # who asks nothing, too much, or does not read the answer gets none
+        except asyncio.CancelledError:
+            return  # the node ends; Python 3.11 prints a traceback for a handler that ends cancelled
         finally:
             if writer.transport.get_write_buffer_size():
                 writer.transport.abort()
@@ -128,6 +130,8 @@ async def _answer(group: Group, leave: asyncio.Event, question: str) -> Answer:
         kind = group.status().stack
         if not stack(kind).dynamic:
             return Answer(error=f"the members of {kind!r} are fixed: {group.name} cannot leave")
+        if group.status().phase == "joining":
+            return Answer(error=f"{group.name} is still starting: ask again when `status --check` says ready")
         leave.set()
         return Answer(leaves=True)
     return Answer(error=f"{question[:80]!r} is no question; ask for status, to found, to evict NAME, or to leave")

@@ -185,6 +185,7 @@ class Admission:
         else:
             mesh.visited_by(visit)
         known = (me.name, *membership.others, *mesh.gone, *(entry.name for entry in mesh.book.all()))
+        stranger = question.member and visit.peer not in (me.name, *present)
         return Answer(
             me.name,
             me.incarnation,
@@ -201,7 +202,8 @@ class Admission:
             holder=mesh.book.incarnation(visit.peer),
             untaken=len(host.queue),
             progress=self._taken,
-            gone=host.former_members() if question.claim else {},
+            gone=host.former_members() if question.claim or stranger else {},
+            members=host.members if stranger else (),
         )
 
 

@@ -52,6 +52,8 @@ class Entrance:
     def __init__(self, host: DynamicHost) -> None:
         self.forced = False
         """The operator has said to found the group without those who do not answer."""
+        self.asked_before = False
+        """An earlier attempt may have been admitted by a contact that has told nobody yet."""
         self.waiting = ""
         """What it waits for now."""
         self._host = host
@@ -170,7 +172,7 @@ class Entrance:
     async def _join(self, members: dict[Address, Answer]) -> None:
         host = self._host
         address = self._choose(members)
-        known = any(answer.knows for answer in members.values()) or host.life.will.contacts
+        known = any(answer.knows for answer in members.values()) or host.life.will.contacts or self.asked_before
         identity = new_identity(self._name) if known else self._name
         if not is_name(identity):
             raise self._error("its name was used before and leaves no room for a suffix of 9 bytes; shorten it")

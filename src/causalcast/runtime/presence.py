@@ -7,7 +7,8 @@ import logging
 from typing import TYPE_CHECKING
 
 from causalcast.model import MembershipChanged
-from causalcast.runtime.identity import is_expected_back
+from causalcast.protocols.ordering.tcb_dynamic_messages import JoinDot
+from causalcast.runtime.identity import is_expected_back, member_name
 from causalcast.runtime.inputs import Noticed, Ousted, Suspected, Voted, Withdrawn
 from causalcast.runtime.limits import DETECTIONS, SEARCH_S, SILENCE_S
 from causalcast.runtime.visits import Answer, Question
@@ -51,7 +52,7 @@ class Presence:
     def search(self) -> list[asyncio.Task[None]]:
         """Ask the seeds and the last addresses of the missing: they may have moved, or have evicted this member."""
         host, mesh = self._host, self._host.mesh
-        missing = (mesh.address_of(name) for name in host.membership.present() if not mesh.is_connected(name))
+        missing = (mesh.address_of(name) for name in host.membership.present() if not self._is_reached(name))
         self._searches = {address: task for address, task in self._searches.items() if not task.done()}
         for address in {*host.seeds, *filter(None, missing)}.difference(self._searches):
             self._searches[address] = mesh.spawn(self._ask(address))
@@ -66,6 +67,17 @@ class Presence:
             )
             self._host.log(logging.ERROR, self.conflict)
 
+    def _is_reached(self, name: ProcessId) -> bool:
+        return self._host.mesh.is_connected(name) and name not in self._host.joins.awaited
+
+    def _discarded_join(self, answer: Answer) -> JoinDot | None:
+        """A join that is delivered here and never will be where `answer` comes from, since its origin is gone there."""
+        ended = answer.gone.keys() - answer.members
+        known = {*answer.gone, *answer.members}
+        changes = self._host.membership.ordering.unstable_changes() if answer.members else ()
+        joins = (dot for dot in changes if isinstance(dot, JoinDot))
+        return next((join for join in joins if join.origin in ended and join.member not in known), None)
+
     async def _ask(self, address: Address) -> None:
         host = self._host
         answer = await host.mesh.ask(address, Question(host.name, member=True))
@@ -74,6 +86,8 @@ class Presence:
         name = answer.identity
         if answer.group_id != host.mesh.me.roster:
             self.met_rival(name)
+        elif join := self._discarded_join(answer):
+            host.perform(Ousted(f"{join.origin} was evicted before the group knew that it had admitted {join.member}"))
         elif not answer.excluded:
             if address in host.seeds:
                 self._at_seeds.add(name)
@@ -107,7 +121,7 @@ class Presence:
         self._judge(present)
         self._at_seeds &= {host.name, *present}
         # With no member at any seed, whoever starts there founds a second group.
-        if (host.peers or self._at_seeds) and all(map(host.mesh.is_connected, present)):
+        if (host.peers or self._at_seeds) and all(map(self._is_reached, present)):
             self._searched = now
         elif now - self._searched > SEARCH_S:
             self._searched = now
@@ -135,12 +149,20 @@ class Presence:
         if silent or back:
             host.perform(Noticed(MembershipChanged(silent=tuple(silent), back=tuple(back))))
 
+    def _never_spoke(self, name: ProcessId) -> bool:
+        membership = self._host.membership
+        return membership.listens_to(name) and not membership.ordering.delivered[name]
+
     def _judge(self, present: list[ProcessId]) -> None:
         host = self._host
         grace, patience = host.dynamics.grace_period, host.dynamics.evict_after
         for name in present:
             if patience is not None and self._silence[name] > patience and host.membership.accepts(name):
                 host.log(logging.WARNING, f"nothing was heard of {name} for {self._silence[name]:.1f} s: it is evicted")
+                host.perform(Suspected(name))
+        for name in self.silent:
+            # A contact that comes back may bring a join that this member has given up.
+            if member_name(name) == member_name(host.name) and self._never_spoke(name):
                 host.perform(Suspected(name))
         votes = host.membership.votes
         wanted = {

@@ -71,7 +71,9 @@ class Answer(msgspec.Struct, frozen=True):
     progress: int = 0
     """Grows while its application works off the events that a joiner waits for."""
     gone: dict[str, int] = {}
-    """After a claim: `DynamicMesh.gone`, so that a joiner knows which identities are used up."""
+    """`DynamicMesh.gone`, the identities that are used up: after a claim, and with `members`."""
+    members: tuple[str, ...] = ()
+    """Its members, for a visitor that takes itself for one and is not among them."""
 
 
 class Rows(msgspec.Struct, frozen=True):

@@ -431,13 +431,13 @@ class DotMembership(Membership):
             self.is_calm = not self.gone and not self.evictions.open and not self.joins.requests
 
     def enter(self) -> None:
-        """Complete the join of this process."""
+        """Complete the join of this process, and introduce it if those that know of it may not be heard."""
         self.state = MEMBER
         self.port.announce(MembershipChanged(joined=(self.name,)))
         self.news.release()
         self.ordering.may_speak()
         self.ordering.release()
-        if self.gone or self.evictions.open:
+        if self.gone or self.evictions.open or not self.joins.is_welcome:
             self.joins.introduce()
 
     def holding(self) -> list[ProcessId]:
