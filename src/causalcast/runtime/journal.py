@@ -35,7 +35,8 @@ SYNC_INTERVAL_S: Final = 1.0
 """With `interval`, a sync begins so long after output that did not wait for one."""
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_ONE_DONE: Final = msgspec.msgpack.encode([Done(1)])
+_ONE_DONE: Final = 2**63 - 1
+"""In place of the time of a take: one more event is done. Such a record needs no checksum of its own."""
 _decode_inputs: Final = msgspec.msgpack.Decoder(list[AnyInput]).decode
 
 
@@ -114,7 +115,7 @@ class Journal:
         self._bytes += len(data)
         for entry in entries:
             if isinstance(entry, int):
-                self.log.append(Taken(entry))
+                self.log.append(Done(1) if entry == _ONE_DONE else Taken(entry))
             else:
                 self.log += _decode_inputs(entry)
 
@@ -162,7 +163,7 @@ class Journal:
     def done(self, count: int) -> bool:
         """Append that events are done, and `commit`. Like takes, these bring the next snapshot closer only by size."""
         volume = self._volume
-        if count == 1 and not self._batch and volume is not None and volume.put(_ONE_DONE):
+        if count == 1 and not self._batch and volume is not None and volume.take(_ONE_DONE):
             self._unsynced = self._untallied = True
             return True
         self._batch.append(Done(count))
