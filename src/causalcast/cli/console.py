@@ -47,7 +47,7 @@ def open_standard_streams() -> None:
                 os.dup2(descriptor, number)
                 os.close(descriptor)
             setattr(sys, name, open(number, mode, encoding="utf-8", closefd=False))  # noqa: SIM115
-    if (plain := sys.stdout) is sys.__stdout__:
+    if isinstance(plain := sys.stdout, io.TextIOWrapper) and plain is sys.__stdout__:
         plain.flush()
         results = io.BufferedWriter(_Results(plain.fileno(), "w", closefd=False))
         at_once = plain.line_buffering or plain.write_through

@@ -118,15 +118,16 @@ class Launch:
     async def start(self, made: Callable[[Host | SessionHost], object]) -> Past | None:
         """Start a host; `made` gets each that is tried, and the caller closes the last. Raises as entering a group."""
         will: Will | None = None
-        attempts = 1
+        attempts, asked = 1, False
         before = await self._take_over()
         while True:
-            host = await self._make_host()
+            host = await self._make_host(asked_before=asked)
             made(host)
             if isinstance(host, JournaledHost):
                 await host.read_rows()
             past = host.recover()
             if isinstance(host, JournaledHost) and host.is_spent:
+                asked = asked or host.life.begun
                 will = await self._set_aside(host)
                 continue
             if isinstance(host, Host):
@@ -146,6 +147,7 @@ class Launch:
                 if attempts == JOIN_ATTEMPTS:
                     raise
                 attempts += 1
+                asked = asked or (isinstance(host, DynamicHost) and host.life.begun)
                 host.log(logging.WARNING, f"tries again: {error}")
             else:
                 # With `apply` the group's state makes up for all that it has missed; other applications must be told.
@@ -177,7 +179,7 @@ class Launch:
         )
         return past
 
-    async def _make_host(self) -> Host | SessionHost:
+    async def _make_host(self, *, asked_before: bool) -> Host | SessionHost:
         path, stack = self.journal, self.stack
         journal = None
         if path is not None:
@@ -192,7 +194,7 @@ class Launch:
             if stack.dynamic:
                 kind = DynamicHost if journal is None else JournaledHost
                 host = kind(me, stack, self.listen, self.contacts, self._tls, self.dynamics, journal, self.peers)
-                host.founders = self.founders
+                host.founders, host.entrance.asked_before = self.founders, asked_before
                 return host
             return Host(me, self.roster, stack, self.listen, self.peers, self._tls, journal)
         except BaseException:
