@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import decimal
+import functools
 import math
 import re
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from causalcast.store.errors import ReplyError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 INT_MIN: Final = -(2**63)
 INT_MAX: Final = 2**63 - 1
@@ -55,6 +59,19 @@ def integer_sum(text: bytes, amount: int) -> bytes:
     if len(text) < 100:
         return b"%d" % (int(text) + amount)
     return format(_EXACT.add(decimal.Decimal(text.decode()), amount), "f").encode()
+
+
+def decimal_sum(text: bytes, amounts: Iterable[bytes]) -> bytes:
+    """The exact sum, which no order of the amounts changes. Text that is no number stays as it is."""
+    if not _DECIMAL(text):
+        return text
+    total = functools.reduce(_EXACT.add, map(decimal.Decimal, map(bytes.decode, (text, *amounts))))
+    return format(_EXACT.normalize(total), "f").encode()
+
+
+def difference(new: bytes, old: bytes | None) -> bytes:
+    """The amount by which `decimal_sum` turns `old` into `new`. So only the author of an increment rounds it."""
+    return str(_EXACT.subtract(decimal.Decimal(new.decode()), decimal.Decimal((old or b"0").decode()))).encode()
 
 
 def extended(text: bytes, error: str = NOT_FLOAT) -> tuple[int, int] | None:

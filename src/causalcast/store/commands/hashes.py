@@ -8,7 +8,7 @@ from causalcast.store.commands.common import checked_sum, pairs, random_fields, 
 from causalcast.store.data.cells import ADD_FLOAT
 from causalcast.store.data.values import Hash
 from causalcast.store.errors import ReplyError, shown, wrong_arity
-from causalcast.store.numbers import extended, float_sum, integer
+from causalcast.store.numbers import difference, extended, float_sum, integer
 from causalcast.store.resp import Arguments, Reply, flat
 from causalcast.store.table import command
 
@@ -102,8 +102,9 @@ def _hincrby(client: Client, args: Arguments) -> Reply:
 def _hincrbyfloat(client: Client, args: Arguments) -> Reply:
     if extended(args[3]) is None:
         raise ReplyError("ERR value is NaN or Infinity")
-    total = float_sum(_items(client, args).get(args[2], b"0"), args[3], "ERR hash value is not a float")
-    client.db.patch(args[1], Hash, args[2], (ADD_FLOAT, args[3]))
+    old = _items(client, args).get(args[2], b"0")
+    total = float_sum(old, args[3], "ERR hash value is not a float")
+    client.db.patch(args[1], Hash, args[2], (ADD_FLOAT, difference(total, old)))
     client.db.notify("h", "hincrbyfloat", args[1])
     return total
 

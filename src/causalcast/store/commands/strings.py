@@ -12,7 +12,7 @@ from causalcast.store.data.operations import NEVER
 from causalcast.store.data.replica import BATCH_BYTES
 from causalcast.store.data.values import WHOLE, String
 from causalcast.store.errors import SYNTAX, ReplyError, shown, wrong_arity
-from causalcast.store.numbers import INT_MAX, float_sum, integer, span
+from causalcast.store.numbers import INT_MAX, difference, float_sum, integer, span
 from causalcast.store.table import ALL_KEYS, TWO_KEYS, command
 
 if TYPE_CHECKING:
@@ -168,7 +168,7 @@ def _incr(client: Client, args: Arguments, sign: int = 1) -> Reply:
 def _incrbyfloat(client: Client, args: Arguments) -> Reply:
     old = client.db.string(args[1])
     total = float_sum(b"0" if old is None else old, args[2])
-    client.db.patch(args[1], String, WHOLE, (ADD_FLOAT, args[2]))
+    client.db.patch(args[1], String, WHOLE, (ADD_FLOAT, difference(total, old)))
     client.db.notify("$", "incrbyfloat", args[1])
     return total
 

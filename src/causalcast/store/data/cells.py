@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import math
-from functools import reduce
 from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
 from causalcast.datatypes.cell import Cell
-from causalcast.store.errors import ReplyError
-from causalcast.store.numbers import float_sum, integer_sum
+from causalcast.store.numbers import decimal_sum, integer_sum
 
 APPEND, SET_RANGE, SET_BITS, ADD_FLOAT = range(4)
 
@@ -25,10 +23,7 @@ class BytesCell(Cell):
     @staticmethod
     def patched(value: Any, patch: Any) -> Any:
         if patch[0] == ADD_FLOAT:
-            try:
-                return float_sum(b"0" if value is None else value, patch[1])
-            except ReplyError:
-                return value
+            return decimal_sum(b"0" if value is None else value, patch[1:])
         value = value or b""
         if patch[0] == APPEND:
             return value + patch[1]
@@ -38,9 +33,12 @@ class BytesCell(Cell):
 
     def replayed(self, value: Any, patches: list[tuple[bytes, Any]]) -> Any:
         """The value after several patches. A run of edits of its bytes works in one buffer."""
-        for numeric, run in groupby(map(itemgetter(1), patches), lambda p: type(p) is int or p[0] == ADD_FLOAT):
-            if numeric:
-                value = reduce(self._edited, run, value)
+        for kind, run in groupby(map(itemgetter(1), patches), _family):
+            if kind is None:
+                value = self.plus(value, sum(run))
+                continue
+            if kind == ADD_FLOAT:
+                value = decimal_sum(b"0" if value is None else value, map(itemgetter(1), run))
                 continue
             buffer = bytearray(value or b"")
             for patch in run:
@@ -77,6 +75,12 @@ def _window(value: bytes | bytearray, offset: int, width: int) -> tuple[int, int
     start, stop = offset // 8, (offset + width + 7) // 8
     window = int.from_bytes(value[start:stop].ljust(stop - start, b"\0"))
     return start, stop - start, stop * 8 - offset - width, window
+
+
+def _family(patch: Any) -> int | None:
+    if type(patch) is int:
+        return None
+    return ADD_FLOAT if patch[0] == ADD_FLOAT else SET_RANGE
 
 
 def _range(value: bytes | bytearray, patch: Any) -> tuple[int, bytes]:
