@@ -14,7 +14,7 @@ from causalcast.simulation import NS_PER_MS, Crash, process_names
 from causalcast.simulation.explorer import Case, Outcome, explore
 from causalcast.simulation.local import Promptness
 from causalcast.simulation.steps import Broadcast, Restart, Suspect
-from causalcast.simulation.world import World
+from causalcast.simulation.world import Take, World
 from tests.protocols.overlay.judged import hash_of, judged
 from tests.protocols.test_tcb_dynamic import crash_having_told, through
 
@@ -86,3 +86,24 @@ def test_in_the_simulator_all_survivors_get_it_or_none(name: str) -> None:
         run, _ = judged(STACKS[name], 5, times=[sent_ns], speakers={"p0"}, faults=[crash], until_ns=6 * sent_ns)
         outcomes.add(run.counters.deliveries)
     assert outcomes - {0} == {len(survivors)}
+
+
+def test_a_burst_is_relayed_as_it_was_sent() -> None:
+    run = World(STACKS["tcb"], "abc")
+    run.broadcast("a", b"1")
+    run.broadcast("a", b"2")
+    run.broadcast("b", b"between")
+    through(run, "b", "a")
+    run.do(Take("a"))
+    run.broadcast("a", b"3")
+    run.broadcast("a", b"4")
+    through(run, "a", "b")
+    process: Any = run.processes["b"]
+    ((_, _, kept),) = process.dissemination.snapshot().windows
+    messages: Any = map(STACKS["tcb"].decoder().decode, kept)
+    assert [(each.counter, dict(each.context), each.payload) for each in messages] == [
+        (1, {}, b"1"),
+        (2, {"a": 1}, b"2"),
+        (3, {"a": 2, "b": 1}, b"3"),
+        (4, {"a": 3}, b"4"),
+    ]

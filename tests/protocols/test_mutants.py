@@ -24,7 +24,7 @@ STEPS = {
     ("tcb", "bits-move-at-reception"): 9,
     ("tcb", "waits-for-the-stable"): 9,
     ("tcb", "stable-in-order-of-slot"): 7,
-    ("tcb", "old-phantom-takes-back"): 25,
+    ("tcb", "old-phantom-takes-back"): 26,
     ("tcb", "repeated-message-is-new"): 9,
     ("tcb", "heard-one-too-few"): 1,
     ("tcb", "waits-for-itself-to-agree"): 5,

@@ -22,7 +22,7 @@ PLAUSIBLE = (
     Mutant(
         "heard-one-too-few",
         "tcb",
-        (("range(before[slot] + 1, stable[slot] + 1)", "range(before[slot] + 1, stable[slot])"),),
+        (("nodes += unstable[:count]", "nodes += unstable[: count - 1]"),),
         frozenset({"P6"}),
         nodes=2,
         broadcasts=1,

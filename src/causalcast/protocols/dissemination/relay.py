@@ -10,12 +10,14 @@ Keeps P1, and P2 unless a survivor lacks more of the crashed member than is kept
 from __future__ import annotations
 
 from collections import defaultdict
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import msgspec
 
 from causalcast.model import ProtocolViolationError
 from causalcast.protocols.dissemination.direct import Direct
+from causalcast.protocols.ordering.tcb_graph import TaggedMessage
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
@@ -53,12 +55,17 @@ class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
     after: int
 
 
-class Window(msgspec.Struct, gc=False):
+@dataclass(slots=True)
+class Window:
     """The kept messages of one origin."""
 
-    messages: list[Any] = []
-    """Those up to `last`, in order and without a gap."""
-    ahead: dict[int, Any] = {}
+    messages: list[Any] = field(default_factory=list)
+    """Those up to `last`, in order and without a gap.
+
+    Of a `TaggedMessage` that follows only the one before it the payload may stand alone. A burst leaves thousands
+    of them, and keeping their other objects alive slows every delivery.
+    """
+    ahead: dict[int, Any] = field(default_factory=dict)
     """Those behind a gap, by counter."""
     last: int = 0
     size: int = 0
@@ -78,10 +85,14 @@ class Window(msgspec.Struct, gc=False):
         self._close_up()
         return True
 
-    def after(self, counter: int) -> list[Any]:
+    def after(self, origin: ProcessId, counter: int) -> list[Any]:
         """The messages above `counter`, in order."""
         ahead = [self.ahead[each] for each in sorted(self.ahead) if each > counter]
-        return self.messages[max(counter - self.dropped, 0) :] + ahead
+        return [
+            TaggedMessage(origin, before + 1, ((origin, before),), kept) if type(kept) is bytes else kept
+            for before, kept in enumerate(self.messages, self.dropped)
+            if before >= counter
+        ] + ahead
 
     def trim(self, stable: int, most: int, most_bytes: int) -> None:
         """Drop the messages up to `stable`, and the oldest of those beyond the bounds."""
@@ -91,7 +102,7 @@ class Window(msgspec.Struct, gc=False):
             if not count:
                 return
             if messages:
-                self.size -= sum([len(message.payload) for message in messages[:count]])
+                self.size -= sum([len(kept if type(kept) is bytes else kept.payload) for kept in messages[:count]])
                 del messages[:count]
             else:
                 self.last = min(self.ahead) - 1
@@ -145,9 +156,11 @@ class Relay(Direct):
             window, counter = self._windows[sender], message.counter
             if counter == window.last + 1 and not window.ahead:  # nearly always: the same as below, in fewer steps
                 self.upward(message)
+                payload = message.payload
+                bare = kind is TaggedMessage and message.context == ((sender, window.last),) and type(payload) is bytes
+                window.messages.append(payload if bare else message)
                 window.last = counter
-                window.messages.append(message)
-                size = window.size = window.size + len(message.payload)
+                size = window.size = window.size + len(payload)
                 if not counter % TRIM_MESSAGES or size > KEPT_LATEST[1]:
                     self._trim(sender, window)
                 return
@@ -205,7 +218,7 @@ class Relay(Direct):
             raise ProtocolViolationError(f"{sender!r} cannot relay the messages of {origin!r}")
         window = self._windows.get(origin) or Window()
         if isinstance(message, Want):
-            for kept in window.after(message.after):
+            for kept in window.after(origin, message.after):
                 self._port.send((sender,), kept)
         elif window.last < message.last:
             self._wanted.add(origin)
@@ -214,7 +227,7 @@ class Relay(Direct):
     def snapshot(self) -> RelayState:
         """The state to write down."""
         windows = [
-            (origin, window.dropped, list(map(_encode, window.after(0))))
+            (origin, window.dropped, list(map(_encode, window.after(origin, 0))))
             for origin, window in sorted(self._windows.items())
         ]
         return RelayState(windows, sorted(self.suspected), sorted(self._wanted), sorted(self._to_offer))

@@ -97,6 +97,8 @@ class TCB:
         self._last: dict[ProcessId, RawDot | None] = dict.fromkeys(roster.names)
         """For each other member, its last dot that is delivered here, if that was since the start."""
         self._deliveries = 0
+        self._unstable: list[list[Node]] = [[] for _ in range(size)]
+        """For each slot, its nodes in the stage *delivered*, in order."""
         self._stable: tuple[int, ...] = (0,) * size
         self._heard: list[tuple[int, ...]] = [self._stable] * size
         """For each slot, the past of the latest message or phantom of that member that counts here."""
@@ -126,7 +128,8 @@ class TCB:
         if counter >= self._lanes.limit:
             self._widen()
         past = self._lanes.pack(tag.counts)
-        self._graph[self._me, counter] = Node(slot, counter, DELIVERED, 0, self._deliveries, past, tag)
+        node = self._graph[self._me, counter] = Node(slot, counter, DELIVERED, 0, self._deliveries, past, tag)
+        self._unstable[slot].append(node)
         self._deliveries += 1
         self._delivered[slot] = counter
         self._dissemination.broadcast(TaggedMessage(self._me, counter, context, payload))
@@ -161,7 +164,7 @@ class TCB:
 
     def receive(self, message: BroadcastMessage) -> None:
         """A message or phantom of another member (algorithm 9 receive, 11 phantom)."""
-        if not isinstance(message, TaggedMessage):
+        if type(message) is not TaggedMessage:
             if isinstance(message, Phantom):
                 self._receive_phantom(message)
             return
@@ -185,10 +188,11 @@ class TCB:
         heard[slot] = counter
         counts = tuple(heard)
         past = self._all_have.of(slot) + lanes.units[slot]
-        self._meter.count += 1 + lanes.words if last in graph else 1
+        self._meter.count += 1 + lanes.words if last[1] > self._stable[slot] or last in graph else 1
         tag = Tag(origin, counter, context, counts, self._roster)
         self._last[origin] = dot
-        graph[dot] = Node(slot, counter, DELIVERED, 0, self._deliveries, past, tag)
+        node = graph[dot] = Node(slot, counter, DELIVERED, 0, self._deliveries, past, tag)
+        self._unstable[slot].append(node)
         self._deliveries += 1
         self._delivered[slot] = counter
         self._port.deliver(Message(message.payload, tag))
@@ -202,7 +206,8 @@ class TCB:
         origin, counter, context = message.origin, message.counter, message.context
         graph = self._graph
         befores = list(map(graph.get, context))
-        slot = self._check(message, known=all(befores))
+        known = all(befores)
+        slot = self._check(message, known=known)
         delivered = self._delivered[slot]
         if counter <= delivered:
             return
@@ -217,7 +222,7 @@ class TCB:
         self._meter.count += len(context)
         node.message = message
         self._pending[slot] += 1
-        if delivered == counter - 1 and all(befores):
+        if delivered == counter - 1 and known:
             pasts = list(map(_get_past, befores))
             if all(pasts):
                 self._deliver(node, pasts)
@@ -303,6 +308,7 @@ class TCB:
             node.stage = DELIVERED
             node.index = self._deliveries
             node.past = past
+            self._unstable[slot].append(node)
             self._deliveries += 1
             self._port.deliver(Message(message.payload, tag))
             for after in node.succ or ():
@@ -310,7 +316,9 @@ class TCB:
                     after.bits ^= bit
                     if not after.bits:
                         ready.append(after)
-            node.message = node.succ = node.pasts = node.missing = None
+            node.message = None
+            if node.succ is not None or node.pasts is not None:
+                node.succ = node.pasts = node.missing = None
             self._hear(slot, counts, past)
         if self._phantoms:
             self._apply_phantoms()
@@ -348,22 +356,22 @@ class TCB:
         """What all have has changed: report what is stable now."""
         before, self._stable = self._stable, self._lanes.unpack(self._all_have.lowest)
         self._meter.count += len(before)
-        graph, names, stable = self._graph, self._roster.names, self._stable
-        nodes = [
-            graph[names[slot], counter]
-            for slot in compress(range(len(names)), map(lt, before, stable))
-            for counter in range(before[slot] + 1, stable[slot] + 1)
-        ]
+        nodes = []
+        for slot in compress(range(len(before)), map(lt, before, self._stable)):
+            unstable, count = self._unstable[slot], self._stable[slot] - before[slot]
+            nodes += unstable[:count]
+            del unstable[:count]
         if len(nodes) > 1:
             nodes.sort(key=_get_index)
         self._report(nodes)
 
     def _report(self, nodes: list[Node]) -> None:
         """Report `nodes` stable; all that precedes them is stable already or among them."""
+        report = self._port.stable
         for node in nodes:
             node.stage = STABLE
             assert node.tag is not None
-            self._port.stable(node.tag)
+            report(node.tag)
 
     def _minima(self) -> Minima:
         """What all other members have; this one has what is delivered here, which is all that they can have."""
@@ -499,8 +507,10 @@ class TCB:
         self._await()
         self._all_have = self._minima()
         self._graph = graph_of(state.nodes, self._roster, self._lanes)
-        for node in self._graph.values():
+        for node in sorted(self._graph.values(), key=_get_index):
             self._pending[node.slot] += node.message is not None
+            if node.stage == DELIVERED:
+                self._unstable[node.slot].append(node)
 
 
 _get_past: Final = attrgetter("past")

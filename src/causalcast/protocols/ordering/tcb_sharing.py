@@ -131,7 +131,8 @@ class SharingTCB(TCB):
         if delivery is not None:
             counter = self._delivered[slot] = message.counter
             dot = self._last[message.origin] = past.dot
-            self._graph[dot] = Node(slot, counter, DELIVERED, 0, self._deliveries, packed, delivery.tag)
+            node = self._graph[dot] = Node(slot, counter, DELIVERED, 0, self._deliveries, packed, delivery.tag)
+            self._unstable[slot].append(node)
             self._have = have
             self._have_at = self._deliveries = self._deliveries + 1
             self._port.deliver(delivery)
