@@ -18,7 +18,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 SPARK: Final = Path(pyspark.__file__).parent
-LEAN: Final = "-XX:+UseSerialGC -XX:TieredStopAtLevel=1"
+LEAN: Final = (
+    "-XX:+IgnoreUnrecognizedVMOptions -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:Tier3InvocationThreshold=2000"
+    " -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote"
+)
+"""Options that shorten the start of a JVM."""
 PATIENCE: Final = 200.0
 """Seconds for the cluster to start."""
 _DEFAULTS: Final = f"""\
@@ -31,6 +35,7 @@ spark.cores.max 2
 spark.scheduler.minRegisteredResourcesRatio 1
 spark.scheduler.maxRegisteredResourcesWaitingTime 200s
 spark.master.rest.enabled false
+spark.locality.wait 0
 """
 
 
@@ -44,22 +49,25 @@ def cluster(folder: Path) -> Iterator[tuple[str, dict[str, str]]]:
         "JAVA_HOME": str(session._WRAPPER.parents[1]),
         "CAUSALCAST_JAVA": str(session.find_java()),
         "SPARK_LOCAL_IP": "127.0.0.1",
-        "SPARK_DAEMON_MEMORY": "256m",
-        "SPARK_DAEMON_JAVA_OPTS": LEAN,
+        "SPARK_SCALA_VERSION": "2.13",
+        "SPARK_LAUNCHER_OPTS": LEAN,
     }
     log, deadline = folder / "cluster.log", time.monotonic() + PATIENCE
+    daemons: list[subprocess.Popen[bytes]] = []
     with contextlib.ExitStack() as stack, log.open("ab") as output:
 
         def start(role: str, *arguments: str) -> None:
-            command = [str(SPARK / "bin" / "spark-class"), f"org.apache.spark.deploy.{role}", "--host", "127.0.0.1"]
+            command = [environment["CAUSALCAST_JAVA"], "-Xmx256m", *LEAN.split(), "-cp", f"{SPARK}/jars/*"]
+            command += [f"org.apache.spark.deploy.{role}", "--host", "127.0.0.1"]
             command += ["--port", "0", "--webui-port", "0", *arguments]
             process = stack.enter_context(subprocess.Popen(command, env=environment, stdout=output, stderr=output))
             stack.callback(process.terminate)
+            daemons.append(process)
 
         def logged(pattern: str) -> str:
             while not (found := re.search(pattern, log.read_text(), re.DOTALL)):
-                if time.monotonic() > deadline:
-                    raise TimeoutError(log.read_text())
+                if time.monotonic() > deadline or any(daemon.poll() is not None for daemon in daemons):
+                    raise RuntimeError(f"the cluster did not start: {log.read_text()}")
                 time.sleep(0.1)
             return found[1]
 

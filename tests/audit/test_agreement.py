@@ -81,6 +81,8 @@ def test_every_kind_of_fault_is_drawn() -> None:
         rows, crashed = history(seed)
         if rows:
             kinds |= {case.kind for case in judge(rows, crashed)}
+        if len(kinds) == 12:
+            break
 
     assert len(kinds) == 12
 

@@ -1,4 +1,4 @@
-"""The audit on a standalone cluster on loopback: a master, two workers, their executors and a driver."""
+"""The audit and a sweep on a standalone cluster on loopback: one test, since starting its six JVMs is most of it."""
 
 from __future__ import annotations
 
@@ -10,6 +10,10 @@ import pytest
 
 from benchmarks.audit_traces import write_relay
 from benchmarks.spark_cluster import cluster
+from causalcast.lab import grid, summary
+from causalcast.lab.experiment import load
+from causalcast.lab.task import measure
+from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -20,6 +24,7 @@ from pathlib import Path
 from causalcast.audit import run_audit
 from causalcast.audit.causality import blocks
 from causalcast.audit.engine.session import spark_session
+from causalcast.cli import main
 
 whole = run_audit("trace", engine="local")
 assert whole.counts == {"causal-order": 1, "fifo-order": 2}
@@ -31,24 +36,31 @@ with spark_session(sys.argv[1]) as session:
     assert run_audit("trace", out="out", progress=steps.append) == whole
     Path("trace/late.jsonl").write_text('{"process": "late", "seq": 1, "event": "join"}')
     assert run_audit("trace", out="out", progress=steps.append) == run_audit("trace", engine="local")
-print(steps)
+    print(steps)
+    sys.argv[1:] = ["lab", "run", sys.argv[2], "--master", sys.argv[1], "--out", "sweep"]
+    main()
 """
 
 
 @pytest.mark.timeout(600)
-def test_a_cluster_with_its_own_configuration_says_in_blocks_what_one_process_says(tmp_path: Path) -> None:
+def test_a_cluster_with_its_own_configuration_says_what_one_process_says(tmp_path: Path) -> None:
     (tmp_path / "trace").mkdir()
     write_relay(tmp_path / "trace", 130, 5)
+    experiment = write_tiny(tmp_path, ("repetitions = 2", "repetitions = 1"))
     python = tmp_path / "python"
-    python.write_text(f'#!/bin/sh\npwd >> "{tmp_path}/started"\nexec "{sys.executable}" "$@"\n')
+    # Without Spark's PYTHONPATH the workers take the installed PySpark, which has bytecode.
+    python.write_text(f'#!/bin/sh\nunset PYTHONPATH\npwd >> "{tmp_path}/started"\nexec "{sys.executable}" "$@"\n')
     python.chmod(0o755)
 
     with cluster(tmp_path) as (master, environment):
         environment["PYSPARK_PYTHON"] = str(python)
         steps = subprocess.check_output(
-            [sys.executable, "-c", DRIVER, master], env=environment, cwd=tmp_path, text=True
+            [sys.executable, "-c", DRIVER, master, experiment], env=environment, cwd=tmp_path, text=True
         )
 
     assert "Computing the clock in 4 blocks" in steps
     assert "Reading what is new (1 of 132 pieces)" in steps
     assert all(f"/{worker}/" in (tmp_path / "started").read_text() for worker in ("first", "second"))
+    records = map(measure, grid.runs(load(experiment), experiment))
+    here = summary.summarize(load(experiment), records, (1,), name="tiny", command="", version="")
+    assert summary.read(tmp_path / "sweep", "tiny").cells == here.cells

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -15,7 +16,7 @@ from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
-from causalcast.audit.report import render_report, write_report
+from causalcast.audit.report import render_report
 from tests.audit.test_report import FAIL, PASS, RESULTS
 
 if TYPE_CHECKING:
@@ -65,12 +66,23 @@ def chrome() -> Iterator[Chrome]:
     options.add_argument("--headless=new")
     options.add_argument("--disable-gpu")
     options.add_argument("--disable-dev-shm-usage")
+    options.add_argument("--disable-background-networking")
+    options.add_argument("--disable-software-rasterizer")
+    options.add_argument("--disable-smooth-scrolling")
+    # One renderer for all pages, in place of a new process for each.
+    options.add_argument("--disable-site-isolation-trials")
+    options.add_argument("--disable-features=BackForwardCache,RenderDocument,SpareRendererForSitePerProcess")
     if os.geteuid() == 0:
         options.add_argument("--no-sandbox")
     options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
     running = webdriver.Chrome(options=options, service=Service(driver))
     yield running
     running.quit()
+
+
+@cache
+def rendered(name: str) -> str:
+    return render_report(RESULTS[name])
 
 
 class Reader:
@@ -81,7 +93,7 @@ class Reader:
         self.path = folder / "report.html"
 
     def open(self, name: str, *, dark: bool = False, width: int = 1280, address: str = "") -> Reader:
-        write_report(RESULTS[name], self.path)
+        self.path.write_text(rendered(name), encoding="utf-8")
         return self.look(dark=dark, width=width, address=address)
 
     def look(self, *, dark: bool = False, width: int = 1280, address: str = "") -> Reader:

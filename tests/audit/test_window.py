@@ -33,15 +33,8 @@ def arriving(rng: random.Random, rows: list[Row], most: int = 4) -> Iterator[lis
         yield step
 
 
-def fed(rng: random.Random, rows: list[Row], crashed: tuple[str, ...] = ()) -> Window:
-    window = Window(crashed=frozenset(crashed), lag=3)
-    for step in arriving(rng, rows):
-        window.advance(split(table(step)) if step else ())
-    return window
-
-
 def test_the_window_agrees_with_the_batch_audit_however_rows_arrive() -> None:
-    judged = forgot = failed = 0
+    judged = forgot = failed = shown = 0
     for seed in range(100):
         rng = random.Random(seed)
         rows = Churn(rng).run(rng.randint(20, 80))
@@ -50,35 +43,22 @@ def test_the_window_agrees_with_the_batch_audit_however_rows_arrive() -> None:
         crashed: tuple[str, ...] = ()
         if rng.random() < 0.6:
             rows, crashed = mutate(rng, rows)
-        window = fed(rng, rows, crashed)
+        window, early = Window(crashed=frozenset(crashed), lag=3), []
+        for step in arriving(rng, rows):
+            early += window.advance(split(table(step)) if step else ())
         forgot += bool(window.forgotten)
         if window.open_questions:
             continue
         expected = {case.kind for case in judge(rows, crashed)}
         assert set(window.total) == expected, seed
+        assert expected or not early, seed
+        shown += bool(early)
         judged += 1
         failed += bool(expected)
 
     assert judged > 35
     assert forgot > 20
     assert failed > 3
-
-
-def test_what_is_shown_early_is_in_the_verdict() -> None:
-    shown = 0
-    for seed in range(1000, 1050):
-        rng = random.Random(seed)
-        rows = Churn(rng).run(rng.randint(20, 60))
-        if not rows:
-            continue
-        rows, crashed = mutate(rng, rows)
-        window, early = Window(crashed=frozenset(crashed)), []
-        for step in arriving(rng, rows):
-            early += window.advance(split(table(step)) if step else ())
-        if not window.open_questions:
-            assert not early or window.total, seed
-            shown += bool(early)
-
     assert shown > 0
 
 

@@ -6,7 +6,18 @@ so nothing is imported here that starts threads.
 
 from __future__ import annotations
 
+import sys
+from importlib.machinery import PathFinder
+from pathlib import Path
 from typing import TYPE_CHECKING
+
+if __name__ == "__main__":
+    # Spark puts its own archives first. They have no bytecode, so each worker would compile PySpark anew.
+    _archives = ("pyspark.zip", "py4j-*.zip", "spark-core_*.jar")
+    _installed = [entry for entry in sys.path if not any(map(Path(entry).match, _archives))]
+    if all(PathFinder.find_spec(name, _installed) for name in ("pyspark", "py4j")):
+        sys.path[:] = _installed
+        sys.path_importer_cache.clear()
 
 from pyspark import daemon
 
