@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -86,6 +88,22 @@ def test_an_evicted_founder_comes_back_and_its_writes_can_be_replayed(cluster):
     assert int(cluster.converge(), 16) == 0
     feed(paris.port, (paris.folder / "paris.journal.lost").read_text())
     assert cluster.converge() == digest
+
+
+def test_a_handshake_that_outlasts_an_eviction_reaches_no_stale_data(cluster, tmp_path):
+    authority, context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    authority.configure_trust(context)
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(tmp_path / "pem")
+    paris = cluster.add("paris")
+    paris.client.set("k", "stale")
+    tokyo = cluster.add("tokyo", "--client-tls-certificate=pem")
+    with socket.create_connection(("127.0.0.1", tokyo.port), timeout=60) as early:
+        paris.causal("EVICT", "tokyo")
+        paris.client.set("k", "fresh")
+        until(lambda: tokyo.log.read_text().count("is ready") == 2)
+        with context.wrap_socket(early, server_hostname="127.0.0.1") as link:
+            link.sendall(b"get k\r\n")
+            assert link.recv(100).startswith(b"-LOADING")
 
 
 def test_a_full_backlog_refuses_writes_and_names_the_absent_site(cluster):

@@ -10,6 +10,7 @@ import time
 from collections import deque
 from typing import TYPE_CHECKING, Final, cast
 
+from causalcast import GroupClosedError, NotAMemberError
 from causalcast.store import express
 from causalcast.store.client import Block, Client, Wait
 from causalcast.store.data.replica import BATCH_BYTES
@@ -33,6 +34,17 @@ LINGER_S: Final = 10.0
 """How long a closed client may take to read its last replies."""
 
 
+class Loading(asyncio.Protocol):
+    """A client of a site that has no data to serve yet."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+
+    def data_received(self, data: bytes) -> None:
+        self._transport.write(b"-LOADING this site is reading its journal or joining the other sites\r\n")
+        self._transport.close()
+
+
 class Connection(Client, asyncio.Protocol):
     """One client."""
 
@@ -54,6 +66,10 @@ class Connection(Client, asyncio.Protocol):
         self._timed_out = self._closing = self._congested = self._scheduled = self._ended = self._paused = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        if self._site.ended:  # accepted just before an eviction: this life's data is stale for good
+            transport.set_protocol(loading := Loading())
+            loading.connection_made(transport)
+            return
         engine = self.engine
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(MAX_UNREAD_BYTES)
@@ -125,6 +141,8 @@ class Connection(Client, asyncio.Protocol):
         if self._waits_in is None and not self._congested and self.held < MAX_UNREAD_BYTES:
             try:
                 self._execute()
+            except (GroupClosedError, NotAMemberError):
+                self.abort()
             except Exception as error:
                 logger.error("%s failed: %r (this is a defect)", self.last and self.last.name, error)
                 self._fail(ReplyError("ERR internal error; see the log of the site"))

@@ -10,11 +10,11 @@ import logging
 import os
 import resource
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 import causalcast
 from causalcast import ApplyError, EvictedError, Group
-from causalcast.store.connection import Connection
+from causalcast.store.connection import Connection, Loading
 from causalcast.store.errors import StoreError
 from causalcast.store.lost import LostWrites
 from causalcast.store.site import Site
@@ -61,15 +61,6 @@ async def _return_free_memory() -> None:
         await asyncio.to_thread(trim, ctypes.c_size_t(0))
 
 
-class _Loading(asyncio.Protocol):
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)
-
-    def data_received(self, data: bytes) -> None:
-        self._transport.write(b"-LOADING this site is reading its journal or joining the other sites\r\n")
-        self._transport.close()
-
-
 class Server:
     """A site that joins again by itself when it finds that it was evicted."""
 
@@ -98,7 +89,7 @@ class Server:
         """Serve until `stopping` is set. Raises `StoreError`, and the errors of `causalcast.open`."""
         try:
             listener = await asyncio.get_running_loop().create_server(
-                lambda: Connection(self.site) if self.ready else _Loading(), host, port, ssl=tls, backlog=LISTEN_BACKLOG
+                lambda: Connection(self.site) if self.ready else Loading(), host, port, ssl=tls, backlog=LISTEN_BACKLOG
             )
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror

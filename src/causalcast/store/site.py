@@ -71,7 +71,7 @@ class Site:
         journaled: bool,
     ) -> None:
         self.group = open_group(load=self._load, apply=self._apply, observe=self._observe, flush=self.flush)
-        self.leaves = False
+        self.leaves = self.ended = False
         self._settings = config, users, homes
         self._lost, self._stopping, self._journaled = lost, stopping, journaled
         self._loop = asyncio.get_running_loop()
@@ -247,6 +247,7 @@ class Site:
             await asyncio.wait(tasks[:1], timeout=STALL_S)  # the group's own error says most
             next(task for task in tasks if task.done()).result()
         finally:
+            self.ended = True
             for client in list(self.engine.clients.values()):
                 client.close()
             for connection in {*self._outbox, *(each[1] for each in self._held)}:
