@@ -29,10 +29,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 BENCH_FILES = DOCS.parent / "benchmarks" / "results"
-DEPLOYABLE = (
-    "tcb-dynamic", "tcb", "cbcast", "vcube-tree-tcb", "tcb-plumtree", "vcube-tree", "causal-aggregation", "vcube-ps",
-    "pc", "prc", "cptcast", "locamu",
-)  # fmt: skip
 
 
 def table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
@@ -44,13 +40,12 @@ def table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
 
 def stacks(*, deployable: bool) -> str:
     """The stacks for services, or all others."""
-    rows = {row.name: row for row in stack_rows()}
-    names = DEPLOYABLE if deployable else [name for name in rows if name not in DEPLOYABLE]
+    rows = [row for row in stack_rows() if (row.sockets != "experiment") == deployable]
     return table(
-        ("Stack", "What it is", "Promises", "Members", "Has"),
+        ("Stack", "What it is", "Promises", "On sockets" if deployable else "Members", "Has"),
         (
-            (f"`{row.name}`", row.summary, row.promised, row.members, row.features)
-            for row in (rows[name] for name in names)
+            (f"`{row.name}`", row.summary, row.promised, row.sockets if deployable else row.members, row.features)
+            for row in sorted(rows, key=lambda row: row.sockets != "service")
         ),
     )
 

@@ -132,11 +132,16 @@ def test_a_joiner_turns_to_the_next_contact_when_one_dies_before_it_answers(monk
         async with starter("prc") as start:
             a = await start("a")
             b = await start("b", a.group.address)
+            # An earlier life, so that the attempt that fails has a new identity already.
+            await (await start("c", a.group.address)).group.close()
+            await until(lambda: all(link.peer != "c" for app in (a, b) for link in app.group.links()))
             asked = []
             monkeypatch.setattr(a.group._host, "received", lambda session, _: asked.append(session.peer))
             monkeypatch.setattr("causalcast.runtime.overlay_entrance.NEXT_ADDRESS_S", 10)
             joining = asyncio.create_task(start("c", [a.group.address, b.group.address]))
-            await until(lambda: "c" in asked)
+            await until(lambda: any(name.startswith("c+") for name in asked))
+            for entry in a.group._host.mesh.book.entries(asked):
+                b.group._host.mesh.book.write(entry)
             await kill(a.group)
             await assert_one_group([b, await joining])
 

@@ -20,7 +20,7 @@ from causalcast import (
 from causalcast.cli.node import event_line
 from causalcast.model import Roster
 from causalcast.trace import read_jsonl
-from tests.runtime.cluster import members, run
+from tests.runtime.cluster import applications, members, proxies, run
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -79,3 +79,23 @@ def test_a_node_says_which_topic() -> None:
     for event in (Delivered(Message(b"x", tag, "news")), Stable(tag, "news")):
         assert json.loads(event_line(event))["topic"] == "news"
     assert "topic" not in json.loads(event_line(Stable(tag)))
+
+
+def test_on_the_default_stack_an_answer_follows_its_question_in_another_topic() -> None:
+    """Nobody subscribes, and the link from the one that asks to the observer carries nothing."""
+
+    async def main() -> None:
+        async with (
+            proxies() as (made, through),
+            members("abc", through, stack=None) as groups,
+            applications(groups) as (a, b, c),
+        ):
+            made["a", "c"].open.clear()
+            await a.group.topic("ask").publish(b"why?")
+            await b.until_delivered(1)
+            await b.group.topic("answer").publish(b"because")
+            await c.until_delivered(2)
+            made["a", "c"].open.set()
+            assert [event.message.topic for event in c.delivered] == ["ask", "answer"]
+
+    run(main())

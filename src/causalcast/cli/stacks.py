@@ -9,6 +9,7 @@ import typer
 
 from causalcast.protocols import PROPERTIES, STACKS
 from causalcast.protocols import stack as stack_named
+from causalcast.protocols.stack import SOCKETS
 
 if TYPE_CHECKING:
     from causalcast.protocols import Stack
@@ -31,6 +32,8 @@ class StackRow(msgspec.Struct, frozen=True):
     process_cost: str
     source: str
     survives_crashes: bool
+    sockets: str
+    """What it is fit for on sockets: service, fixed or experiment."""
 
     @property
     def promised(self) -> str:
@@ -62,6 +65,7 @@ def _row(stack: Stack) -> StackRow:
         process_cost=stack.process_cost,
         source=stack.source,
         survives_crashes=stack.survives_crashes,
+        sockets=stack.sockets,
     )
 
 
@@ -83,17 +87,20 @@ def stacks(
 
 
 def _show_all(rows: list[StackRow]) -> None:
-    lines = [("stack", "promises", "members", "has")]
+    lines = [("stack", "promises", "sockets", "has")]
     for row in rows:
         promises = " ".join(each + "*" * (each == "P2" and not row.survives_crashes) for each in row.promises)
-        lines.append((row.name, promises, row.members, row.features))
+        lines.append((row.name, promises, row.sockets, row.features))
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for line in lines:
         print("  ".join(map(str.ljust, line, widths)).rstrip())
     print()
     for name, meaning in PROPERTIES.items():
         print(f"{name}  {meaning}")
-    print("*   only without crashes\n\nStart with tcb-dynamic. `causalcast stacks NAME` describes one stack.")
+    print("*   only without crashes\n")
+    for name, meaning in SOCKETS.items():
+        print(f"{name:12}{meaning}")
+    print("\nStart with tcb-dynamic. `causalcast stacks NAME` describes one stack.")
 
 
 def _show_one(row: StackRow) -> None:
@@ -101,6 +108,7 @@ def _show_one(row: StackRow) -> None:
     facts = {
         "promises": row.promised,
         "members": row.members,
+        "sockets": f"{row.sockets}: {SOCKETS[row.sockets]}",
         "links": row.links,
         "has": row.features or "neither journal nor topics",
         "per message": row.message_cost,

@@ -12,6 +12,7 @@ from causalcast.protocols.stack import Stack
 DYNAMIC_STACKS: Final = (
     Stack(
         name="tcb-dynamic",
+        sockets="service",
         summary="tcb whose members join, leave and are evicted while it runs",
         membership=DotMembership,
         dissemination=Direct,

@@ -124,6 +124,7 @@ _repaired = partial(
 HYPERCUBE_STACKS: Final = (
     _aggregating(
         name="causal-aggregation",
+        sockets="fixed",
         summary="causal order by vectors over VCube trees, messages sent with those they wait for",
     ),
     _causal(
@@ -157,6 +158,7 @@ HYPERCUBE_STACKS: Final = (
     ),
     _topics(
         name="vcube-ps",
+        sockets="fixed",
         summary="topics in causal order, over one tree of subscribers per publisher",
         dissemination=VCubePS,
         wire_types=VCubePS.wire_types,
@@ -190,6 +192,7 @@ HYPERCUBE_STACKS: Final = (
 REPAIRED_STACKS: Final = (
     _repaired(
         name="vcube-tree",
+        sockets="fixed",
         summary="causal order by vectors over VCube trees that are repaired when members crash",
         dissemination=CausalTree,
         ordering=ChangedVector,
@@ -206,6 +209,7 @@ REPAIRED_STACKS: Final = (
     ),
     _repaired(
         name="vcube-tree-tcb",
+        sockets="fixed",
         summary="tagged causal delivery over VCube trees that are repaired when members crash",
         dissemination=TaggedTree,
         ordering=TCB,

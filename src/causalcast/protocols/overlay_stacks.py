@@ -52,6 +52,7 @@ OVERLAY_STACKS: Final = (
     ),
     Stack(
         name="tcb-plumtree",
+        sockets="fixed",
         summary="the tags and stability of tcb, each payload along a tree",
         membership=CirculantMembership,
         dissemination=partial(Plumtree, retention=BY_NUMBER),
@@ -66,6 +67,7 @@ OVERLAY_STACKS: Final = (
     ),
     Stack(
         name="pc",
+        sockets="service",
         summary="causal order by path: a new link carries messages once a ping has proved it safe",
         membership=Spray,
         dissemination=PC,
@@ -81,6 +83,7 @@ OVERLAY_STACKS: Final = (
     ),
     Stack(
         name="prc",
+        sockets="service",
         summary="causal order by path, and links that remember what is still to come over them",
         membership=HyParView,
         dissemination=PRC,
@@ -96,6 +99,7 @@ OVERLAY_STACKS: Final = (
     ),
     Stack(
         name="cptcast",
+        sockets="service",
         summary="causal order by path, payloads along a tree",
         membership=HyParView,
         dissemination=CPTCast,

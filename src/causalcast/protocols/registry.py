@@ -28,6 +28,7 @@ UNORDERED_TOPIC: Final = topical((*Unordered.wire_types, *Relay.wire_types))
 _STACKS: Final = (
     Stack(
         name="tcb",
+        sockets="fixed",
         summary="tagged causal delivery over the dot graph, with causal stability",
         membership=StaticMembership,
         dissemination=Relay,
@@ -45,6 +46,7 @@ _STACKS: Final = (
     ),
     Stack(
         name="cbcast",
+        sockets="fixed",
         summary="causal delivery by version vectors",
         membership=StaticMembership,
         dissemination=Relay,

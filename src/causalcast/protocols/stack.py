@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, Literal, cast
 
 import msgspec
 
@@ -30,6 +30,12 @@ PROPERTIES: dict[str, str] = {
     "P6": "live stability: every message becomes stable everywhere",
     "P7": "bounded state: tables return to their base",
     "P8": "liveness after healing: nothing stays buffered for ever",
+}
+
+SOCKETS: Final = {
+    "service": "members crash, restart, join and are deployed one by one while the group goes on",
+    "fixed": "a member returns only with a journal, where there is one; otherwise all must be restarted",
+    "experiment": "a baseline or variant for the laboratory; do not deploy it",
 }
 
 
@@ -70,6 +76,8 @@ class Stack:
     """Whether topics are labels within one causal order, with counters that run over all of them."""
     survives_crashes: bool = True
     """False for baselines that repair nothing: they keep P2 only in runs without a crash."""
+    sockets: Literal["service", "fixed", "experiment"] = "experiment"
+    """What it is fit for on sockets: see `SOCKETS`."""
 
     @property
     def relays(self) -> bool:

@@ -245,7 +245,7 @@ class Group(Receiver):
             identity=host.name,
             phase=self._phase(host),
             waiting=dynamic.entrance.waiting if dynamic else "",
-            silent=dict(dynamic.presence.silent) if dynamic else host.silent if isinstance(host, TreeHost) else {},
+            silent=dict(dynamic.presence.silent) if dynamic else getattr(host, "silent", {}),
             conflict=dynamic.presence.conflict if dynamic else "",
             lagging=tuple(sorted(host.presence.lagging)) if isinstance(host, SessionHost) else (),
             alone=isinstance(host, SessionHost) and host.presence.alone,

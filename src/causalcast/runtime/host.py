@@ -4,19 +4,15 @@ Backpressure has three bounds. A full resend buffer, or too many own messages th
 wait. Events that the application does not take stop all reading, unless a broadcast waits: what it waits for comes by
 the same links, and whoever broadcasts from the loop that takes events cannot do both. Messages of one peer that wait
 for causes stop reading from that peer alone.
-
-With a journal every input is in it before anything that follows from it leaves this host: what the application asks
-for and takes is written at once, what comes over links before anything is written to a connection.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import logging
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -30,7 +26,6 @@ from causalcast.model import (
     UnsupportedByStackError,
 )
 from causalcast.protocols.wire import UNDECODABLE
-from causalcast.runtime.base_host import BaseHost
 from causalcast.runtime.frames import AWAY, LEAVING, LinkError, data_frame
 from causalcast.runtime.inputs import (
     Began,
@@ -53,11 +48,11 @@ from causalcast.runtime.inputs import (
     one_by_one,
 )
 from causalcast.runtime.journal import JournalError
-from causalcast.runtime.limits import LINGER_S, PENDING_MESSAGES, RESEND_FRAMES, UNSTABLE_MESSAGES
+from causalcast.runtime.limits import LINGER_S, PENDING_MESSAGES, UNSTABLE_MESSAGES
 from causalcast.runtime.mesh import BaseMesh, Mesh
+from causalcast.runtime.recording_host import RecordingHost
 from causalcast.runtime.recovery import WRITER, Past, decode_state, encode_state, events
 from causalcast.runtime.replay import DivergenceError, Replay
-from causalcast.runtime.suspicion import Detector
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -72,7 +67,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.tls import Tls
 
 
-class Host(BaseHost):
+class Host(RecordingHost):
     """`Port` to a process, `MeshHost` to its links, and the queue towards its application."""
 
     def __init__(
@@ -85,27 +80,22 @@ class Host(BaseHost):
         tls: Tls | None = None,
         journal: Journal | None = None,
     ) -> None:
-        super().__init__(me.name, me.group)
+        super().__init__(me.name, me.group, journal)
         self._mesh: BaseMesh[Any] = self._make_mesh(me, listen, peers, tls)
         self._links: Mapping[ProcessId, Link] = self._mesh.links
         self._full: set[Link] = set()
         self._allowed = 0
         """So many broadcasts have room, whether anything becomes stable meanwhile or not."""
-        self._detector = Detector(me.name, cast("Mesh", self._mesh).heard) if stack.suspects or stack.relays else None
         self._held: set[Link] = set()
         """Links not read because messages of their peer wait for causes."""
-        self._journal = journal
+        self._more_pending = 0
+        """So many more than `PENDING_MESSAGES` may wait now."""
         if journal is not None:
             self._mesh.barrier = journal.barrier
         self.leaves = journal is None
         """Closing is for good."""
-        self.undone: deque[Event] | None = None
-        """With `redeliver`: the events and own messages whose effects the application has not kept yet."""
-        self._journal_fails = False
         self._met: dict[Link, int] = {}
         """The incarnations of peers that are in the journal, as far as this life has met them."""
-        self._checkpointing = True
-        """None is to begin: one is due already, or the trace is behind."""
         self._begun = False
         """Recovery is complete: a snapshot would tell the truth."""
         self._members = roster
@@ -131,8 +121,6 @@ class Host(BaseHost):
         await self._mesh.start()
         if self._journal is None:
             self._process.start()
-        if self._detector is not None:
-            self._detector.start(self._suspicion_changed)
         self._settle(None)
 
     def recover(self) -> Past | None:
@@ -297,9 +285,7 @@ class Host(BaseHost):
     @property
     def settled(self) -> bool:
         """Everything sent is acknowledged, and the process has nothing left to say by itself."""
-        return not self._timers and not any(
-            link.unacknowledged for link in self._links.values() if not self._silent(link)
-        )
+        return not self._timers and not any(link.unacknowledged for link in self._links.values())
 
     def broadcast(self, payload: bytes, topic: str = "") -> Tag:
         """Broadcast now; raises `JournalError`, and does nothing, if it cannot be written down."""
@@ -315,8 +301,6 @@ class Host(BaseHost):
 
     def _ran_out(self) -> None:
         """A broadcast has used the last room."""
-        if self._full and self._detector is not None:
-            self._settle(None)
 
     def perform(self, entry: AnyInput) -> None:
         """Act on an input now, and write it down."""
@@ -326,23 +310,6 @@ class Host(BaseHost):
         if self._journal is not None:
             self._note(entry)
         self._settle(None)
-
-    def done(self, count: int) -> None:
-        """So many more of `undone` are done."""
-        assert self._journal is not None
-        assert self.undone is not None
-        for _ in range(count):
-            self.undone.popleft()
-        if (written := self._journal.done(count)) == self._journal_fails:
-            self._written(written)
-
-    def commit(self) -> bool:
-        """Store the inputs so far, so that they survive this process; returns whether that worked."""
-        journal = self._journal
-        if journal is None:
-            return self.failure is None
-        self._before_commit()
-        return self.failure is None and (journal.closed or self._written(journal.commit()))
 
     def subscribe(self, topic: str) -> None:
         """Ask for a topic."""
@@ -365,29 +332,6 @@ class Host(BaseHost):
         self._take(event)
         return event
 
-    def _note_take(self, journal: Journal) -> None:
-        done = journal.take(time.time_ns())
-        if done == self._journal_fails:
-            self._written(done)
-
-    async def secure(self) -> None:
-        """Store the inputs so far, and wait for the disk as far as frames do. Raises `JournalError`."""
-        journal = self._journal
-        if journal is None:
-            return
-        stored = self.commit() and journal.secure()
-        if stored and (synced := journal.barrier()) is not None:
-            await asyncio.wait([synced])
-            stored = not synced.cancelled()
-        if not stored:
-            raise self.failure or JournalError(f"the journal {journal.path} cannot be written; make room on its disk")
-
-    async def durable(self) -> None:
-        """Wait until the journal, if there is one, is on the disk as it is now. Raises `JournalError`."""
-        if self._journal is not None:
-            self._before_commit()
-            await self._journal.durable()
-
     async def finish(self) -> None:
         """Wait until there is nothing left to do. Whoever comes back with a journal goes on then instead."""
         while self.leaves and not self.over and not self.settled:
@@ -404,8 +348,6 @@ class Host(BaseHost):
     async def close(self, timeout: float = LINGER_S) -> None:
         """Close every link; the process is not called again."""
         self._cancel_timers()
-        if self._detector is not None:
-            self._detector.stop()
         try:
             await self._mesh.close(LEAVING if self.leaves else AWAY, timeout)
         finally:
@@ -487,12 +429,6 @@ class Host(BaseHost):
             self._wake_application()
             self.notify()
 
-    def may_write(self) -> bool:
-        if self._journal is None:
-            return self.failure is None
-        self._before_commit()
-        return not self._journal.closed and self._written(self._journal.secure())
-
     def links_changed(self) -> None:
         self._settle(None)
 
@@ -500,14 +436,6 @@ class Host(BaseHost):
         return not self._choked and link not in self._held
 
     # ------------------------------------------------------------------ inside
-
-    def _silent(self, link: Link) -> bool:
-        """Whether its peer is taken for crashed: nothing waits for it."""
-        return self._stack.suspects and self._detector is not None and link.peer in self._detector.silent
-
-    def _suspicion_changed(self, peer: ProcessId) -> None:
-        assert self._detector is not None
-        self.perform(Suspected(peer) if peer in self._detector.silent else Trusted(peer))
 
     def _fire(self, timer: Timer) -> None:
         super()._fire(timer)
@@ -520,63 +448,9 @@ class Host(BaseHost):
         if self._echoes:
             self.perform(Echoed())
 
-    def _before_commit(self) -> None:
-        """Complete the record that the journal is about to store."""
-
-    def _write_ahead(self, journal: Journal, entry: AnyInput) -> None:
-        try:
-            journal.write_ahead(entry)
-        except JournalError:
-            self._written(done=False)
-            raise
-        if self._journal_fails:
-            self._written(done=True)
-        if journal.long:
-            self._checkpoint_soon()
-
-    def _note(self, entry: AnyInput) -> None:
-        journal = self._journal
-        assert journal is not None
-        journal.append(entry)
-        if journal.long:
-            self._checkpoint_soon()
-
-    def _written(self, done: bool) -> bool:
-        """Say once that the journal cannot be written, and once that it can again; returns `done`."""
-        journal = self._journal
-        assert journal is not None
-        # A small record may still fit into the tail while the file takes nothing.
-        fails = not done or (self._journal_fails and bool(journal.failure))
-        if fails != self._journal_fails:
-            self._journal_fails = fails
-            self.unwritable = f"room on the disk of the journal {journal.path}" if fails else ""
-            if fails:
-                text = f"the journal {journal.path} cannot be written: nothing is sent or acknowledged until it can"
-                self.log(logging.ERROR, text)
-            else:
-                self.log(logging.WARNING, f"the journal {journal.path} can be written again")
-            self.notify()
-        return done
-
-    def _checkpoint_soon(self) -> None:
-        if not self._checkpointing:
-            self._checkpointing = True
-            asyncio.get_running_loop().call_soon(self._checkpoint)
-
-    def _checkpoint(self) -> None:
-        """Between two inputs: a snapshot takes the place of the journal's log."""
-        self._checkpointing = False
-        journal = self._journal
-        assert journal is not None
-        if not journal.closed and not self._echoes and self.commit():
-            self._written(self._replace(journal, self.snapshot(self.rows())))
-
     def snapshot(self, rows: int) -> bytes:
         """All that must not be forgotten, while the trace has so many `rows`."""
         return encode_state(self._process.snapshot(), self._links, self.queue, rows, self._moving_state(), self.undone)
-
-    def _replace(self, journal: Journal, snapshot: bytes) -> bool:
-        return journal.replace(snapshot)
 
     def _moving_state(self) -> MovingState | None:
         """What a host of fixed members does not have."""
@@ -588,10 +462,6 @@ class Host(BaseHost):
             self._wake_application()
         if self._full:
             self._full = {link for link in self._full if link.full}
-            if self._detector is not None:
-                for full in [full for full in self._full if self._silent(full)]:
-                    self._full.discard(full)
-                    cast("Mesh", self._mesh).give_up(full)
         if self._watchers:
             self.notify()
         if self._overflows or self._held or (link is not None and self._process.pending(link.peer) >= PENDING_MESSAGES):
@@ -600,9 +470,7 @@ class Host(BaseHost):
     def _update_reading(self, link: Link | None = None) -> None:
         super()._update_reading()
         pending = self._process.pending
-        # The messages of a crashed member come over the other links, behind all that these have buffered.
-        relayed = self._stack.relays and self._detector is not None and self._detector.silent
-        most = PENDING_MESSAGES + (2 * RESEND_FRAMES if relayed else 0)
+        most = PENDING_MESSAGES + self._more_pending
         self._held = {held for held in self._held if pending(held.peer) >= most // 2}
         if link is not None and pending(link.peer) >= most:
             self._held.add(link)

@@ -16,6 +16,7 @@ from causalcast.runtime.address import Address
 from causalcast.runtime.dynamic_host import DynamicHost
 from causalcast.runtime.dynamics import NO_DYNAMICS
 from causalcast.runtime.entrance import ContactLostError
+from causalcast.runtime.fixed_host import FixedHost
 from causalcast.runtime.founders import Founders
 from causalcast.runtime.host import Host
 from causalcast.runtime.identity import new_identity, new_incarnation
@@ -118,7 +119,7 @@ class Launch:
     async def start(self, made: Callable[[Host | SessionHost], object]) -> Past | None:
         """Start a host; `made` gets each that is tried, and the caller closes the last. Raises as entering a group."""
         will: Will | None = None
-        attempts, asked = 1, False
+        attempts, renamed_in, asked = 1, 0, False
         before = await self._take_over()
         while True:
             host = await self._make_host(asked_before=asked)
@@ -140,8 +141,10 @@ class Launch:
                 await host.start()
             except NameUsedError:
                 identity = new_identity(self.owner.name)
-                if self.me.name != self.owner.name or not is_name(identity):
+                # An attempt that lost its contact may have used up its identity too.
+                if renamed_in == attempts or not is_name(identity):
                     raise
+                renamed_in = attempts
                 self.me, self.roster = replace(self.me, name=identity), Roster((identity,), group=self.me.group)
             except ContactLostError as error:
                 if attempts == JOIN_ATTEMPTS:
@@ -196,7 +199,7 @@ class Launch:
                 host = kind(me, stack, self.listen, self.contacts, self._tls, self.dynamics, journal, self.peers)
                 host.founders, host.entrance.asked_before = self.founders, asked_before
                 return host
-            return Host(me, self.roster, stack, self.listen, self.peers, self._tls, journal)
+            return FixedHost(me, self.roster, stack, self.listen, self.peers, self._tls, journal)
         except BaseException:
             if journal is not None:
                 journal.close()

@@ -1,6 +1,7 @@
 """The mesh: the links of one process to all others, and the connections they use.
 
-For each pair, the process whose name is smaller dials. The other learns from the hello who has come.
+For each pair, the process whose name is smaller dials. The other learns from the hello who has come. A member that has
+left is dialled too, so that a process that starts in its place learns that it cannot return.
 """
 
 from __future__ import annotations
@@ -8,7 +9,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+
+from msgspec.structs import replace
 
 from causalcast.runtime.endpoint import Endpoint, LinkState
 from causalcast.runtime.frames import (
@@ -22,7 +25,7 @@ from causalcast.runtime.frames import (
     OutdatedError,
     PeerClosedError,
 )
-from causalcast.runtime.limits import ACK_DELAY_S, HANDSHAKE_S, REDIAL_FIRST_S, REDIAL_MOST_S
+from causalcast.runtime.limits import ACK_DELAY_S, ASK_S, HANDSHAKE_S, REDIAL_FIRST_S, REDIAL_MOST_S
 from causalcast.runtime.link import Link
 
 if TYPE_CHECKING:
@@ -36,6 +39,9 @@ if TYPE_CHECKING:
     from causalcast.runtime.tls import Tls
 
 logger = logging.getLogger("causalcast")
+
+KNOCKS: Final = 4
+"""Peers that a starting process asks whether they knew an earlier one of its name."""
 
 
 class MeshHost(Protocol):
@@ -164,7 +170,46 @@ class BaseMesh(Endpoint[AnyLink]):
                 connection.flush()
 
 
-class Mesh(BaseMesh[Link]):
+class FixedLink(Link):
+    """A link that never opens again once its peer has departed."""
+
+    __slots__ = ("left_behind",)
+
+    def __init__(self, me: Identity, peer: ProcessId) -> None:
+        super().__init__(me, peer)
+        self.left_behind = False
+        """This process gave the peer up while it was cut off from the majority: if they meet, this one is out."""
+
+    def answer(self, knock: Hello) -> LinkError:
+        """The answer to a `Knock`; raises `LinkError` if its sender is refused."""
+        if knock.incarnation != self.incarnation:
+            self._check(knock)
+        return LinkError(f"{self._me.name} knows no earlier {self.peer}", CROSSED)
+
+    def _check(self, hello: Hello) -> None:
+        if self.departed and hello.incarnation == self.incarnation:
+            self._check_settings(hello)
+            if self.left_behind:
+                raise OutdatedError(
+                    f"{self._me.name} was cut off for too long, and has given up {self.peer}", self.peer
+                )
+            raise LinkError(f"{self.peer} has left this group, or was given up", OUTDATED)
+        super()._check(hello)
+        if self.departed:
+            raise LinkError(f"{self.peer} has left this group", OUTDATED)
+
+
+class Knock(FixedLink):
+    """One hello that only asks whether the peer would refuse this process."""
+
+    __slots__ = ()
+
+    def _hello(self) -> Hello:
+        # Release 0.1.0 refuses attempt 0, rather than take this for the link.
+        return replace(super()._hello(), once=True, attempt=0)
+
+
+class Mesh(BaseMesh[FixedLink]):
     """The links to members that are known from the start: listens, and dials those of larger names."""
 
     def __init__(
@@ -176,9 +221,9 @@ class Mesh(BaseMesh[Link]):
         tls: Tls | None = None,
     ) -> None:
         super().__init__(host, me, listen, tls)
-        self.links = {peer: Link(me, peer) for peer in sorted(peers)}
+        self.links = {peer: FixedLink(me, peer) for peer in sorted(peers)}
         self._peers = peers
-        self._last_heard: dict[Link, float] = {}
+        self._last_heard: dict[FixedLink, float] = {}
         """Loop time of the last bytes on the connections that have ended."""
 
     async def start(self) -> None:
@@ -187,6 +232,18 @@ class Mesh(BaseMesh[Link]):
         for peer, link in self.links.items():
             if self._me.name < peer:
                 self._dialling.add(asyncio.create_task(self._dial(link), name=f"causalcast dials {peer}"))
+
+    async def knock(self) -> None:
+        """Ask a few peers, for `ASK_S` at most, whether this process is outdated; the host is told if it is."""
+
+        async def ask(peer: ProcessId) -> None:
+            if connection := await self._open_connection(Knock(self._me, peer), self._peers[peer]):
+                await asyncio.wait([connection.closed])
+
+        peers = random.sample(list(self._peers), min(KNOCKS, len(self._peers)))
+        if tasks := [asyncio.create_task(ask(peer), name=f"causalcast asks {peer}") for peer in peers]:
+            self._dialling.update(tasks)
+            await asyncio.wait(tasks, timeout=ASK_S)
 
     def heard(self) -> Iterator[tuple[ProcessId, float]]:
         """For each peer that was there once, and has not left for good: loop time of its last bytes."""
@@ -197,34 +254,42 @@ class Mesh(BaseMesh[Link]):
             elif link.incarnation and not link.departed:
                 yield peer, self._last_heard.get(link, 0.0)
 
-    def give_up(self, link: Link) -> None:
-        """The peer of `link` is not waited for any more, and cannot come back."""
+    def give_up(self, peer: ProcessId, *, in_minority: bool) -> None:
+        """`peer` is not waited for any more. If it is heard again, it is out; or this process, if `in_minority`."""
+        link = self.links[peer]
+        link.left_behind = in_minority
         connection = self._connections.get(link)
         reason = f"it is given up: it was silent, and {link.unacknowledged:,} frames waited for it"
         self._depart(link, reason)
         if connection is not None:
             connection.drop(LinkError(reason))
 
-    def introduced(self, connection: Connection[Link], hello: Hello) -> Link:
+    def introduced(self, connection: Connection[FixedLink], hello: Hello) -> FixedLink:
         link = self.links.get(hello.sender)
         if link is None:
             raise LinkError(f"{hello.sender!r} is not a member of this group", REFUSED)
+        if hello.once:
+            raise link.answer(hello)
         if self._me.name < link.peer:
             raise LinkError(f"{self._me.name} dials {link.peer}, not the other way round", REFUSED)
-        if link.departed:
-            raise LinkError(f"{link.peer} has left this group, or was given up", OUTDATED)
         self._accept(connection, link, hello)
         return link
 
-    def ended(self, connection: Connection[Link], error: LinkError) -> None:
+    def ended(self, connection: Connection[FixedLink], error: LinkError) -> None:
         link = connection.link
         self._notice_outdated(link, error)
         if link is None:
-            self._stranger_ended(connection, error)
+            if error.code == CROSSED:
+                self._strangers.pop(connection, None)
+            else:
+                self._stranger_ended(connection, error)
             return
         if self._connections.get(link) is not connection:
             return
         del self._connections[link]
+        if link.departed or isinstance(link, Knock):
+            link.lost()
+            return
         if link.connected:
             self._last_heard[link] = connection.heard
         if isinstance(error, PeerClosedError) and error.code == LEAVING:
@@ -234,11 +299,11 @@ class Mesh(BaseMesh[Link]):
             link.lost()
         self._host.links_changed()
 
-    async def _dial(self, link: Link) -> None:
-        """Keep a connection to the peer of `link`, until it has left for good."""
+    async def _dial(self, link: FixedLink) -> None:
+        """Keep a connection to the peer of `link`."""
         address = self._peers[link.peer]
         wait = REDIAL_FIRST_S
-        while not link.departed:
+        while True:
             progress = link.progress
             connection = await self._open_connection(link, address)
             if connection is not None:

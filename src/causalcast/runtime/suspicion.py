@@ -1,4 +1,4 @@
-"""The failure detector of fixed members, for stacks that go on without those who crash.
+"""The failure detector of fixed members.
 
 A peer of whom nothing was heard for `SUSPECT_S` is taken for crashed: a link that has nothing to say says so every
 `HEARTBEAT_S`, and one that breaks is dialled again at once. Whoever is heard of again was not: the process is told that
@@ -8,7 +8,6 @@ too. A peer that was never there is no suspect, for a group that is being starte
 from __future__ import annotations
 
 import asyncio
-import logging
 from typing import TYPE_CHECKING
 
 from causalcast.runtime.limits import DETECTIONS, SUSPECT_S
@@ -18,17 +17,14 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
 
-logger = logging.getLogger("causalcast")
-
 
 class Detector:
     """Looks at the silence of all peers."""
 
-    def __init__(self, name: ProcessId, heard: Callable[[], Iterable[tuple[ProcessId, float]]]) -> None:
+    def __init__(self, heard: Callable[[], Iterable[tuple[ProcessId, float]]]) -> None:
         """`heard` tells of each peer that was there once, and has not left, when something was heard of it last."""
-        self.silent: set[ProcessId] = set()
-        """Those taken for crashed."""
-        self._name = name
+        self.silent: dict[ProcessId, float] = {}
+        """Those taken for crashed, and the loop time at which their silence began."""
         self._heard = heard
         self._ticking: asyncio.TimerHandle | None = None
         self._last = 0.0
@@ -47,15 +43,15 @@ class Detector:
         for peer, heard in self._heard():
             silence = now - max(heard, self._from)
             if silence > SUSPECT_S and peer not in self.silent:
-                self.silent.add(peer)
-                logger.warning(
-                    "%s: nothing was heard of %s for %.1f s: it seems to have crashed", self._name, peer, silence
-                )
+                self.silent[peer] = now - silence
                 changed(peer)
             elif peer in self.silent and now - heard <= SUSPECT_S:
-                self.silent.discard(peer)
-                logger.warning("%s: %s has not crashed", self._name, peer)
+                del self.silent[peer]
                 changed(peer)
+
+    def silence(self) -> dict[ProcessId, float]:
+        """For how many seconds each silent peer was not heard, at the last look."""
+        return {peer: self._last - since for peer, since in self.silent.items()}
 
     def stop(self) -> None:
         """Look no more."""

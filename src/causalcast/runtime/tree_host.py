@@ -90,7 +90,6 @@ class TreeHost(Host):
         self._replay = _ExactReplay(self._links, self.queue, self._decode, self._note)
         self._contacts = contacts
         self._life = Life()
-        self._detector = None
         self._loose: dict[ProcessId, int] = {}
         """Links that are to end, with the code that tells the peer."""
         self._down_since: dict[ProcessId, float] = {}

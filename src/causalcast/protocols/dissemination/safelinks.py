@@ -278,12 +278,12 @@ class SafeLinks(Dissemination):
 
     def _along(self, message: Along) -> None:
         path, me = message.path, self._port.name
-        if path.count(me) != 1:
+        if me not in path:
             raise ProtocolViolationError(f"a control message for {path} came to {me!r}")
         place = path.index(me)
         if place == len(path) - 1:
             self._control(message)
-        elif path[place + 1] in self._safe:
+        elif path[place + 1] in self._safe and path.count(me) == 1:  # release 0.1.0 makes ways with loops
             self._behind(path[place + 1], message)
         else:
             self._tell_broken(message)

@@ -166,6 +166,7 @@ class TreeStack(Stack):
 
 LOCAMU: Final = TreeStack(
     name="locamu",
+    sockets="service",
     summary="causal multicast over a tree whose nodes know only the nodes near them",
     membership=Neighbourhood,
     dissemination=LoCaMu,
