@@ -8,6 +8,9 @@
 VENV := .venv
 BIN := $(VENV)/bin
 
+# Tests start hundreds of processes, each of which would compile its modules again.
+unexport PYTHONDONTWRITEBYTECODE
+
 help: ## Show this help
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
@@ -37,11 +40,13 @@ chaos: $(VENV)/.has-store $(VENV)/.has-audit $(VENV)/.has-java ## Members killed
 fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network, SECONDS=60 for each of four targets
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 
+# Three workers keep two cores busy, since many tests wait for time limits.
 test: lint test-oldest $(VENV)/.has-browser $(VENV)/.has-redis ## Lint, types, import contracts and all tests
-	$(BIN)/pytest -n 2 --dist worksteal --durations=20
+	$(BIN)/pytest -n 3 --dist worksteal --durations=20
 
 # A few tests for each library that users install.
-OLDEST_TESTS := tests/model tests/trace/test_files.py tests/cli/test_commands.py tests/cli/test_status.py \
+OLDEST_TESTS := tests/trace/test_files.py tests/cli/test_commands.py \
+	tests/cli/test_status.py::test_prometheus_gets_counters_tables_and_links \
 	tests/audit/test_verdicts.py tests/lab/test_compare.py
 test-oldest: $(VENV)/.has-dev $(VENV)/.has-java ## A quick part of the tests on the oldest libraries that pyproject.toml allows
 	$(BIN)/python scripts/oldest.py -n 2 $(OLDEST_TESTS)

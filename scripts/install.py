@@ -7,7 +7,6 @@ pip's own output goes to build/install.log; its last lines are shown when it fai
 
 from __future__ import annotations
 
-import compileall
 import os
 import shutil
 import subprocess
@@ -96,8 +95,6 @@ def apt_install(*packages: str) -> bool:
 def main() -> int:
     """Install the package, editable, with the extras named on the command line."""
     extras = sys.argv[1]
-    # pip compiles nothing that is editable, and tests start hundreds of processes where bytecode may not be written.
-    compileall.compile_dir(ROOT / "src", quiet=1)
     # An isolated build would fetch the newest build tools, whatever is pinned.
     if not pip_install("Installing the build tools", *BUILD_TOOLS):
         return 1

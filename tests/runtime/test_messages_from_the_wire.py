@@ -6,7 +6,6 @@ import contextlib
 import random
 
 import msgspec
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -62,18 +61,18 @@ def feed(stack: Stack, bodies: list[bytes]) -> None:
             process.receive("a", decode(body))
 
 
-@pytest.mark.parametrize("stack", STACKS.values(), ids=list(STACKS))
 @settings(max_examples=150, deadline=None)
 @given(bodies=st.lists(st.binary(max_size=30), max_size=5))
-def test_any_bytes(stack: Stack, bodies: list[bytes]) -> None:
-    feed(stack, bodies)
+def test_any_bytes(bodies: list[bytes]) -> None:
+    for stack in STACKS.values():
+        feed(stack, bodies)
 
 
-@pytest.mark.parametrize("stack", STACKS.values(), ids=list(STACKS))
 @settings(max_examples=150, deadline=None)
 @given(values=st.lists(st.tuples(st.integers(0, 5), st.lists(VALUES, max_size=5)), max_size=5))
-def test_any_values(stack: Stack, values: list[tuple[int, list[object]]]) -> None:
-    feed(stack, [msgspec.msgpack.encode([tag, "a", *rest]) for tag, rest in values])
+def test_any_values(values: list[tuple[int, list[object]]]) -> None:
+    for stack in STACKS.values():
+        feed(stack, [msgspec.msgpack.encode([tag, "a", *rest]) for tag, rest in values])
 
 
 @settings(max_examples=300, deadline=None)
