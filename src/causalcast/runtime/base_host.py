@@ -28,6 +28,13 @@ logger = logging.getLogger("causalcast")
 class BaseHost:
     """The part of `Port` that is the same whatever the links are, and the queue."""
 
+    # CPython reads attributes more slowly once an instance has 30 outside of slots, and subclasses add many.
+    __slots__ = (
+        "_choked", "_echoes", "_process", "_timers", "_waiting", "_watchers", "arrived", "encoded_bytes", "ending",
+        "failure", "flush_application", "group", "left", "name", "on_arrival", "over", "queue", "random", "rows",
+        "unwritable",
+    )  # fmt: skip
+
     _process: Process
 
     def __init__(self, name: ProcessId, group: str = "default") -> None:
