@@ -83,6 +83,7 @@ def measure(kind: str, values: int, operations: int) -> Case:
         os.kill(absent, signal.SIGSTOP)
         token = ask(pipes[0], change, kind, values, operations, 2)
         grown = [(ask(pipes[at], resident, token, False) - before[at]) / values for at in (0, 1)]
+        print(f"{kind}: {grown[0]:.0f} and {grown[1]:.0f} bytes a value; the stopped member catches up", flush=True)
         os.kill(absent, signal.SIGCONT)
         start = time.monotonic()
         ask(pipes[2], resident, token, False)

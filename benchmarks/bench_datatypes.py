@@ -158,6 +158,9 @@ def main() -> None:
     cases += [
         timed("text, random positions", Ours, editor, keystrokes(1), 100),
         timed("counter", Ours, lambda pair: pair.values.counter("n").increment, [1] * OPERATIONS, 100),
+        timed(
+            "a new counter each", Ours, lambda pair: lambda name: pair.values.counter(name).increment(), elements, 100
+        ),
         timed("add-wins set", Ours, lambda pair: pair.values.set("s").add, elements, 100),
         timed("remove-wins set", Ours, lambda pair: pair.values.set("s", remove_wins=True).add, elements, 100),
         left_over(Ours()),
