@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import causalcast
+from benchmarks.report import Case, write
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
@@ -59,24 +60,20 @@ def run(name: str, contact: str, rows: int, size: int, folder: str | None, paren
     asyncio.run(member(name, contact, rows, size, folder, parent))
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--megabytes", type=int, default=1_024)
-    parser.add_argument("--row-bytes", type=int, default=1_024)
-    parser.add_argument("--journals", help="a folder; without it the members have no journals")
-    given = parser.parse_args()
-    rows = given.megabytes * 2**20 // given.row_bytes
+def measure(megabytes: int, row_bytes: int, journals: str | None) -> Case:
+    """One run; ends the program if the states differ."""
+    rows = megabytes * 2**20 // row_bytes
     pipes: dict[str, Connection] = {}
 
     def tell(*names: str) -> None:
         for name in names:
             pipes[name].send(None)
 
-    with tempfile.TemporaryDirectory(dir=given.journals) as folder:
+    with tempfile.TemporaryDirectory(dir=journals) as folder:
 
         def start(name: str, contact: str = "") -> tuple[str, float]:
             pipes[name], child = multiprocessing.Pipe()
-            arguments = (name, contact, rows, given.row_bytes, given.journals and folder, child)
+            arguments = (name, contact, rows, row_bytes, journals and folder, child)
             multiprocessing.Process(target=run, args=arguments, daemon=True).start()
             child.close()
             address, seconds = pipes[name].recv()
@@ -85,18 +82,28 @@ def main() -> None:
         address, _ = start("contact")
         start("other", address)
         tell("contact", "other")
-        print(f"{given.megabytes:,} MiB in {rows:,} rows reached the joiner in {start('joiner', address)[1]:.1f} s")
+        figures = {"joining_s": start("joiner", address)[1]}
         tell("contact", "other")
         for name in ("contact", "other"):
             pause, work = pipes[name].recv()
-            print(f"longest pause of the {name}: {pause * 1e3:.0f} ms, in CPU time {work * 1e3:.0f} ms")
+            figures |= {f"{name}_pause_ms": pause * 1e3, f"{name}_pause_cpu_ms": work * 1e3}
         tell(*pipes)
         same = len({pipe.recv() for pipe in pipes.values()}) == 1
         for process in multiprocessing.active_children():
             process.join()
     if not same:
         raise SystemExit("the three states differ")
-    print("the three states are equal")
+    return Case(f"{megabytes:,} MiB in {rows:,} rows{', journals' if journals else ''}", figures)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--megabytes", type=int, default=1_024)
+    parser.add_argument("--row-bytes", type=int, default=1_024)
+    parser.add_argument("--journals", help="a folder, for a second run in which the members have journals")
+    given = parser.parse_args()
+    folders = (None, given.journals) if given.journals else (None,)
+    write("join", [measure(given.megabytes, given.row_bytes, folder) for folder in folders])
 
 
 if __name__ == "__main__":
