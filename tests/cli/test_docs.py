@@ -105,8 +105,8 @@ def test_every_link_between_pages_and_from_the_readme_leads_somewhere() -> None:
             assert not anchor or f'id="{anchor}"' in rendered(target), f"{source.name}: {file}#{anchor}"
 
 
-def test_every_test_named_for_a_situation_is_there() -> None:
+def test_every_test_named_for_a_situation_or_an_erratum_is_there() -> None:
     source = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "tests").rglob("test_*.py"))
-    named = re.findall(r"`(test_\w+)`", page("scenarios.md"))
+    named = re.findall(r"`(test_\w+)`", page("scenarios.md") + page("errata.md"))
     assert len(named) > 30
     assert [name for name in named if f"def {name}(" not in source] == []
