@@ -36,9 +36,12 @@ def test_run_repeat_and_compare(tmp_path: Path) -> None:
     assert quick["repetition"]["same"] > 0
     assert quick["repetition"]["different"] == []
 
-    (tmp_path / "kept" / "tiny.json").write_text(json.dumps(summary).replace('"max": [3, 3]', '"max": [2, 3]'))
+    (tmp_path / "kept" / "tiny.json").write_text(
+        json.dumps(summary | {"version": "0.0.1"}).replace('"max": [3, 3]', '"max": [2, 3]')
+    )
     changed = run("lab", "run", path, *options[:-1], "--quick")
     assert changed.returncode == 1
+    assert "The kept summary is from 0.0.1, not " in changed.stderr
     assert re.search(r"nodes 3, seed 1: max of entries is 3, was 2", changed.stdout)
     (tmp_path / "kept" / "tiny.json").write_text(json.dumps(summary))
 
