@@ -124,8 +124,14 @@ def simulate(  # noqa: PLR0913 - each is a parameter of the experiment, all but 
 ) -> Simulator:
     """Run `nodes` processes to the end, as `Simulator.run` has it; returns the finished simulator.
 
-    Unless a `workload` says otherwise, each process broadcasts `messages` payloads of 64 bytes, one every 5 to 15 ms.
-    By default a message takes 5 to 15 ms on FIFO links.
+    Arguments that are not listed here are those of `Simulator`.
+
+    Args:
+        stack_name: A stack, its name, or `module:NAME`.
+        nodes: The number of processes at the start.
+        messages: Without a `workload`, each process broadcasts so many payloads of 64 bytes, 5 to 15 ms apart.
+        progress: Called with the simulator now and then.
+        until_ns: The virtual time at which the run stops.
     """
     simulator = Simulator(
         stack(stack_name),

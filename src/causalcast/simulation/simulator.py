@@ -116,9 +116,17 @@ class Counters:
 class Simulator:
     """Runs one group in virtual time.
 
-    `thinking` is how long an application takes over each event, `None` no time. `record` is called with each step in
-    its order, as a `world.World` of the same stack, names and seed takes it. With an `overlay` the members of the
-    start are linked as it says, instead of joining one by one.
+    Args:
+        stack: The protocols that every process runs.
+        names: The members at the start; `faults` may add joiners.
+        workload: What the applications send.
+        network: Delays, loss and bandwidth. By default a message takes 5 to 15 ms on FIFO links.
+        seed: The source of all randomness; equal seeds give equal runs.
+        thinking: How long an application takes over each event; by default no time.
+        faults: Crashes, partitions, joins and the like, each with its time.
+        trace: Gets the events for the audit.
+        record: Called with each step, as a `World` of the same stack, names and seed takes it.
+        overlay: The links of the first members, which otherwise join one by one.
     """
 
     def __init__(  # noqa: PLR0913 - each is a parameter of the experiment

@@ -86,7 +86,14 @@ class ImpossibleStepError(CausalcastError, ValueError):
 
 
 class World:
-    """Processes of one stack, the messages between them, and what their applications have seen."""
+    """Processes of one stack, the messages between them, and what their applications have seen.
+
+    Args:
+        stack: The protocols that every process runs.
+        names: The members at the start.
+        joiners: Processes that are absent until they join.
+        seed: The source of the processes' random draws.
+    """
 
     def __init__(
         self, stack: Stack, names: Iterable[ProcessId], joiners: Iterable[ProcessId] = (), *, seed: int = 0
