@@ -1,4 +1,4 @@
-"""The properties of PROTOCOLS.md, checked as naively as they are written: sets of messages, loops, no arrays.
+"""The properties P1 to P6, checked as naively as they are written: sets of messages, loops, no arrays.
 
 Shares nothing with the pipeline. Exponential care is not needed: histories have a few dozen rows.
 """

@@ -1,4 +1,4 @@
-"""Traces whose verdict is known from elsewhere; see `shared/data/NOTES.md`."""
+"""Traces whose verdict is known from elsewhere."""
 
 from __future__ import annotations
 

@@ -55,7 +55,8 @@ def tasks(session: SparkSession, files: Sequence[File]) -> RDD[tuple[Any, reader
             read = partial(iter, list(reader.read([span]))) if connected else partial(reader.read, [span])
             rest.append(((number, span.first, 0), reader.Task(file.path, read)))
     context = session.sparkContext
-    with hadoop.os_errors():
+    first = next(file.path for file in files if storage.by_connector(file.path))
+    with storage.named_errors(posixpath.dirname(first)), hadoop.os_errors():
         fetched = [_fetched(session, some, columns) for (_, columns), some in alike.items()]
     return context.union([context.parallelize(rest), *fetched])
 
