@@ -6,13 +6,16 @@ import random
 from dataclasses import replace
 from functools import partial
 from itertools import pairwise
+from unittest.mock import Mock
 
 import pytest
 
-from causalcast.model import Delivered, Gap, MembershipChanged
+from causalcast.model import Delivered, Gap, MembershipChanged, Roster
 from causalcast.protocols import STACKS
 from causalcast.protocols.dissemination.ledger import Ledger
 from causalcast.protocols.dissemination.retention import Kept, Retention
+from causalcast.protocols.dissemination.safelinks import Past, State
+from causalcast.protocols.membership.hyparview_messages import Answer
 from causalcast.protocols.ordering.path import PathMessage
 from causalcast.simulation import Crash, Join, Leave, Partition, Pause, Simulator, Suspicion, process_names
 from causalcast.simulation.properties import own_tables
@@ -164,3 +167,18 @@ def test_kept_bytes_and_dormant_origins_are_bounded():
         pass
     assert ledger.dormant() == (("c", 1), ("d", 1))
     assert ledger.lacking((("d", 1), ("e", 1))) == ([], [])
+
+
+@pytest.mark.parametrize(("arrive", "kept", "gaps"), [(2, ["a1", "a2", "b1"], []), (1, ["b1"], [("a", 2)])])
+def test_a_joiner_keeps_its_contacts_messages_before_its_own_or_not_at_all(arrive, kept, gaps):
+    port = Mock()
+    port.name = "b"
+    process = STACKS["prc"].process(port, Roster(("b",)))
+    process.join("a")
+    process.receive("a", Answer(True))
+    process.receive("a", State((("a", 2),), past=2))
+    process.broadcast(b"")
+    for counter in range(1, arrive + 1):
+        process.receive("a", Past(PathMessage("a", counter, b"")))
+    messages, ends = process.dissemination._ledger.lacking(())
+    assert ([f"{each.origin}{each.counter}" for each in messages], ends) == (kept, gaps)

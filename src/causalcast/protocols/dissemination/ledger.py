@@ -44,20 +44,28 @@ class Ledger:
         return self.recent.get(origin) or self._old.get(origin) or self._dormant.get(origin, 0)
 
     def add(self, message: PathMessage) -> None:
-        """One more was delivered."""
+        """One more was delivered; it is kept, to be sent again."""
         if message.origin in self.recent:
             self.recent[message.origin] = message.counter
         else:
             self.jump(message.origin, message.counter)
-        self.keep(message)
-
-    def keep(self, message: PathMessage) -> None:
-        """Keep a message, to be sent again."""
         kept, most = self._kept, self._retention
         kept.append(message)
         self._bytes += len(message.payload)
         while len(kept) > 2 * most.messages or (self._bytes > most.payload_bytes and len(kept) > 1):
             self._drop()
+
+    def inherit(self, past: list[PathMessage]) -> None:
+        """Keep what a contact had kept, before all that was delivered here, as far as there is room."""
+        firsts = {message.origin: message.counter for message in reversed(self._kept)}
+        for message in reversed(past):
+            size = self._bytes + len(message.payload)
+            if len(self._kept) >= 2 * self._retention.messages or size > self._retention.payload_bytes:
+                return
+            if message.counter + 1 == firsts.get(message.origin, self.count(message.origin) + 1):
+                firsts[message.origin] = message.counter
+                self._kept.appendleft(message)
+                self._bytes = size
 
     def _drop(self) -> None:
         self._bytes -= len(self._kept.popleft().payload)

@@ -69,6 +69,8 @@ class State(WireMessage, frozen=True, array_like=True, gc=False, tag=120):
 
     counts: tuple[tuple[str, int], ...]
     dormant: tuple[tuple[str, int], ...] = ()
+    past: int = 0
+    """So many `Past` follow."""
 
 
 class Past(WireMessage, frozen=True, array_like=True, gc=False, tag=129):
@@ -133,7 +135,7 @@ class Opening(msgspec.Struct, eq=False, gc=False):
 class SafeLinks(Dissemination):
     """The links of one process, and the common part of what travels on them."""
 
-    __slots__ = ("_aging", "_ledger", "_membership", "_number", "_opening", "_port", "_retention", "_safe")
+    __slots__ = ("_aging", "_ledger", "_membership", "_number", "_opening", "_past", "_port", "_retention", "_safe")
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (State, Past, Along, Broken, Ask, Have, Skip)
     timers: ClassVar[tuple[str, ...]] = (LINK_TIMER, AGE_TIMER)
@@ -151,6 +153,8 @@ class SafeLinks(Dissemination):
         """Neighbours to whom the link is safe."""
         self._opening: dict[ProcessId, Opening] = {}
         """Neighbours to whom it is not yet."""
+        self._past: tuple[ProcessId, int, list[PathMessage]] | None = None
+        """The contact, how many `Past` it sends, and those so far. A part of them would be kept with a hole."""
 
     # ------------------------------------------------------------------ what a protocol adds
 
@@ -258,17 +262,26 @@ class SafeLinks(Dissemination):
     def _take_over(self, sender: ProcessId, message: WireMessage) -> None:
         """What others have and this process has not, and will not deliver."""
         match message:
-            case State(counts, dormant):
-                if not self._membership.member:
+            case State(counts, dormant, due):
+                if not self._membership.member and sender in self._safe:
+                    self._past = (sender, due, []) if due > 0 else None
                     self._ledger.take_over((), dormant)
                 self._enter(sender, counts)
             case Past(past):
-                self._ledger.keep(past)
-                self._age_later()
+                self._inherit(sender, past)
             case Skip(counts):
                 self._skip(sender, counts)
             case _:
                 super().receive(sender, message)
+
+    def _inherit(self, sender: ProcessId, message: PathMessage) -> None:
+        if self._past is not None and sender == self._past[0]:
+            _, due, past = self._past
+            past.append(message)
+            if len(past) == due:
+                self._past = None
+                self._ledger.inherit(past)
+                self._age_later()
 
     def _interrupted(self, number: int) -> None:
         for peer, opening in self._opening.items():
@@ -301,8 +314,9 @@ class SafeLinks(Dissemination):
         self._forget(peer)
         if membership.joining == peer:
             if membership.member:
-                self._port.send((peer,), State(self._ledger.counts(), self._ledger.dormant()))
-                for message in self._ledger.messages():
+                past = list(self._ledger.messages())
+                self._port.send((peer,), State(self._ledger.counts(), self._ledger.dormant(), len(past)))
+                for message in past:
                     self._port.send((peer,), Past(message))
             self._at_once(peer)
             self._safe[peer] = None
@@ -316,6 +330,8 @@ class SafeLinks(Dissemination):
     def _forget(self, peer: ProcessId) -> None:
         """The links to and from `peer` are gone, with all that was kept for them."""
         self._safe.pop(peer, None)
+        if self._past is not None and self._past[0] == peer:
+            self._past = None
         if self._opening.pop(peer, None) is not None:
             self._port.cancel_timer((LINK_TIMER, peer))
 
