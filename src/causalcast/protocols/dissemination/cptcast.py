@@ -19,6 +19,8 @@ Departures from the print:
   known messages.
 * checkWaiting removes the entry with the identifier it is about, not the head, and a queue that runs empty has no type.
 * A GRAFT for what does not wait any more sends nothing: it was sent, or is known to be there.
+* A lazy link passes one message a round trip, so at a higher rate its queue would grow without bound. Beyond `BACKLOG`
+  the queue is sent as payloads.
 * The announcement timer may find nobody left to ask; a link whose announcement goes unanswered for two periods of
   `STUCK_NS` is given up for another neighbour.
 """
@@ -47,6 +49,9 @@ NEXT_WAIT_NS: Final = 250_000_000
 
 STUCK_NS: Final = 30_000_000_000
 """An announcement that is not answered for one to two times as long is never going to be."""
+
+BACKLOG: Final = 1024
+"""With more messages behind an announcement that is answered, a lazy link sends them all."""
 
 Queue: TypeAlias = "dict[MessageId | WireMessage, WireMessage]"
 """What waits on a link, in order: messages by their names, control messages by themselves."""
@@ -141,7 +146,7 @@ class CPTCast(PRC):
     def _release(self, peer: ProcessId, queue: Queue) -> None:
         """Send what waits, up to the next message that is only announced."""
         del self._waiting[peer]
-        if peer not in self._lazy:
+        if peer not in self._lazy or len(queue) > BACKLOG:
             for message in queue.values():
                 self._port.send((peer,), message)
             return
