@@ -2,12 +2,12 @@
 
 The members of a group are spread over two processes, and up to ten of them send payloads of 100 bytes.
 
-* Idle CPU is that of both processes. Overlays exchange neighbours for two minutes after a join; that is reported apart.
+* Idle CPU is that of both processes. Overlays exchange neighbours for two minutes after a join; it is taken after that.
 * Latency is from `broadcast` until another member's application has the message, at ten messages a second.
 * Throughput counts messages that reached every member, in bursts of 1,000, each after the last has arrived.
 * Memory is the growth of the peak resident size, at the end.
 
-A lost, repeated or reordered message ends the run. All cases take about ten minutes; see `--stacks` and `--sizes`.
+A lost, repeated or reordered message ends the run. All cases take about 15 minutes; see `--stacks` and `--sizes`.
 """
 
 from __future__ import annotations
@@ -241,7 +241,7 @@ def measure(wanted: Sequence[tuple[str, int]]) -> list[Case]:
             each: ending.enter_context(closing(Cluster(*each))) for each in wanted if STACKS[each[0]].session_links
         }
         overlays = list(clusters.values())
-        rest(overlays, MIXING_S, "idle_%_after_joins")
+        time.sleep(MIXING_S if overlays else 0)
         rest(overlays, OVERLAY_IDLE_S, "idle_%_of_a_core")
         for each in (*clusters, *(each for each in wanted if each not in clusters)):
             if each not in clusters:
