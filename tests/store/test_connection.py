@@ -72,6 +72,14 @@ def test_a_client_that_never_reads_is_held_back_and_a_subscriber_is_closed(site)
         assert 0 < int(site.client.get("served")) < 150
 
 
+def test_others_are_served_within_a_pipeline_of_slow_commands(site):
+    slow = encode([b"eval", b"for i = 1, 3e6 do end return redis.call('incr', 'slow')", b"0"])
+    with dial(site) as link:
+        link.sendall(slow * 100)
+        assert link.recv(4) == b":1\r\n"
+        assert int(site.client.get("slow")) < 100
+
+
 def test_a_mass_insertion_is_slowed_down_and_not_closed(site):
     site.client.config_set("client-query-buffer-limit", "1mb")
     with dial(site) as link, link.makefile("rb") as replies:

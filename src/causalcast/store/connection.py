@@ -27,6 +27,8 @@ MAX_UNREAD_BYTES: Final = 32 * 2**20
 """With so much unread, a client's further commands wait, and a subscriber or monitor is closed."""
 MAX_UNAUTHENTICATED_BYTES: Final = 64 * 1024
 COMMANDS_PER_TURN: Final = 1000
+TURN_S: Final = 0.01
+"""After so long, the rest of a client's pipeline waits for the other clients."""
 BYTES_PER_TURN: Final = 16 * 1024
 """Parsed for one client in one turn of the event loop, apart from the content of a long argument."""
 READ_AHEAD_BYTES: Final = 256 * 1024
@@ -164,11 +166,16 @@ class Connection(Client, asyncio.Protocol):
         engine, requests, output = self.engine, self._requests, self._output
         batch, touched = engine.replica.batch, engine.replica.keyspace.touched
         left = len(requests) - COMMANDS_PER_TURN
+        ends = 0.0
         while requests and len(requests) > left and len(output) <= MAX_UNREAD_BYTES:
             if (short_cut := express.RUNS.get(requests[0][0])) and short_cut(self, requests, output):
                 if touched or len(batch) > BATCH_BYTES:
                     engine.follow_up()
                 continue
+            if not ends:
+                ends = time.monotonic() + TURN_S
+            elif time.monotonic() > ends:
+                return
             args = requests.popleft()
             reply = engine.execute(self, args)
             if type(reply) is Block or type(reply) is Wait:

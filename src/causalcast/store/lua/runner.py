@@ -34,6 +34,10 @@ logger = logging.getLogger("causalcast")
 MAX_MEMORY_BYTES: Final = 256 * 2**20
 MAX_CACHED_SCRIPTS: Final = 10_000
 """The oldest goes first; its clients get NOSCRIPT and load it again."""
+PROBATION_S: Final = 60.0
+PROBATION_SHARE: Final = 0.02
+"""A script that has run out of time gets this share of the limit for `PROBATION_S`. No command runs beside a script,
+so clients that retry an endless one would otherwise stop the site."""
 _INSTRUCTIONS_PER_CHECK: Final = 1000
 _FLAGS: Final = {b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"}
 _NAME: Final = re.compile(rb"\w+").fullmatch
@@ -66,6 +70,7 @@ class _Run:
     """From `maxmemory`: a script that has written is not stopped half way."""
     abort: Exception | None = None
     last_error: str = ""
+    timed_out: bool = False
     cpu_limit: float = 0.0
     next_check: float = 0.0
 
@@ -100,6 +105,8 @@ class Scripts:
         self.cache: dict[bytes, Script] = {}
         self._libraries: dict[bytes, Library] = {}
         self._lua: Any = None
+        self._probation: dict[tuple[bytes, int], float] = {}
+        """By script and the limit that it has passed: the monotonic time at which it gets the whole limit again."""
 
     def memory(self) -> int:
         """Bytes that the interpreter holds."""
@@ -235,8 +242,10 @@ class Scripts:
         return reply
 
     def _execute(self, script: Script, run: _Run, keys: Arguments, arguments: Arguments) -> Reply:
-        lua, seconds = self._lua, self._engine.config.script_time_limit / 1000
-        self._run, run.cpu_limit, run.next_check = run, time.thread_time() + seconds, time.monotonic() + seconds
+        lua, limit, now = self._lua, self._engine.config.script_time_limit, time.monotonic()
+        on_probation = self._probation.get((script.name, limit), now) > now
+        seconds = limit / 1000 * (PROBATION_SHARE if on_probation else 1)
+        self._run, run.cpu_limit, run.next_check = run, time.thread_time() + seconds, now + seconds
         self._codecs.reset()
         tables = lua.table_from(keys), lua.table_from(arguments)
         try:
@@ -246,6 +255,16 @@ class Scripts:
             ok, result, where = False, b"not enough memory", b""
         finally:
             lua.set_max_memory(0)
+        if run.timed_out and on_probation:
+            raise AbortError(
+                f"ERR Script killed after {seconds * 1000:g} ms, because it passed script-time-limit in the last "
+                f"{PROBATION_S:g} s; nothing was written"
+            )
+        if run.timed_out:
+            self._probation = {each: until for each, until in self._probation.items() if until > now}
+            self._probation[script.name, limit] = time.monotonic() + PROBATION_S
+            logger.warning("script %s was killed after script-time-limit (%d ms)", shown(script.name), limit)
+            raise AbortError(f"ERR Script killed after script-time-limit ({limit} ms); nothing was written")
         if run.abort:
             raise run.abort
         if not ok and result == b"not enough memory":
@@ -263,11 +282,10 @@ class Scripts:
         # Processor time decides, so that a loaded machine ends no script; the wall clock is cheaper to read.
         run = self._run
         if time.monotonic() > run.next_check and time.thread_time() > run.cpu_limit:
-            limit = self._engine.config.script_time_limit
-            run.abort = AbortError(f"ERR Script killed after script-time-limit ({limit} ms); nothing was written")
+            run.timed_out = True
         # The sandbox calls this after each `_serve`, when the results are safely in Lua.
         self._lua.set_max_memory(MAX_MEMORY_BYTES)
-        return run.abort is not None
+        return run.timed_out or run.abort is not None
 
     def _serve(self, function: Callable[..., Any], *values: Any) -> tuple[Any, ...]:
         # Lua reports a refused allocation by longjmp, which must not cross Python's frames.
