@@ -166,7 +166,9 @@ class SessionWatch(Endpoint[Session]):
         if lost or rested:
             self._probe(len(self._connections) if lost else 1)
         self._resting = not (busy or lost)
-        self._ticking = loop.call_later(PROBE_S if self._resting else HEARTBEAT_S, self._tick)
+        # Waking a process costs more than a probe, so the resting members of one machine wake together.
+        due = round((now + PROBE_S) / HEARTBEAT_S) * HEARTBEAT_S if self._resting else now + HEARTBEAT_S
+        self._ticking = loop.call_at(due, self._tick)
 
     def _probe(self, count: int) -> None:
         """Ask the next so many peers for a sign of life, round robin."""
