@@ -47,7 +47,7 @@ def course(seed: int) -> list[object]:
         seed=seed,
     )
     simulator.run()
-    return seen + [host.process.snapshot() for host in simulator.hosts.values()]
+    return seen + [host.process.ordering.snapshot() for host in simulator.hosts.values()]
 
 
 @pytest.mark.parametrize("seed", range(RUNS))

@@ -6,7 +6,7 @@ broadcast, one hop.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Any
 
 from causalcast.model import ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
@@ -14,7 +14,7 @@ from causalcast.protocols.layers import Dissemination
 if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.protocols.layers import Membership
-    from causalcast.protocols.port import BroadcastMessage, Port, WireMessage
+    from causalcast.protocols.port import BroadcastMessage, Port
 
 
 class Direct(Dissemination):
@@ -29,9 +29,8 @@ class Direct(Dissemination):
     def broadcast(self, message: BroadcastMessage) -> None:
         self._port.send(self._membership.neighbours, message)
 
-    def receive(self, sender: ProcessId, message: WireMessage) -> None:
+    def receive(self, sender: ProcessId, message: Any) -> None:
         """Pass `message` up; raises `ProtocolViolationError` if `sender` speaks for somebody else."""
-        broadcast = cast("BroadcastMessage", message)  # it has no other messages
-        if broadcast.origin != sender:
-            raise ProtocolViolationError(f"{sender!r} sent a message in the name of {broadcast.origin!r}")
-        self.upward(broadcast)
+        if message.origin != sender:
+            raise ProtocolViolationError(f"{sender!r} sent a message in the name of {message.origin!r}")
+        self.upward(message)

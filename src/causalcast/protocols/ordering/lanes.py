@@ -92,6 +92,15 @@ class Lanes:
                 raised = vector | guard
         return vector
 
+    def guarded(self, guards: int) -> list[int]:
+        """The slots whose guards are set in `guards`, which has no other bit. O(result)."""
+        slots = []
+        while length := guards.bit_length():
+            place = length // self.width - 1
+            slots.append(place if byteorder == "little" else self.size - 1 - place)
+            guards ^= 1 << length - 1
+        return slots
+
     def meet(self, one: int, other: int) -> int:
         """In each lane the smaller count."""
         larger = ((one | self.guard) - other) & self.guard
@@ -109,7 +118,7 @@ class Minima:
         nobody = lanes.guard - (lanes.guard >> (lanes.width - 1))
         tree = [nobody] * first + [vectors.get(slot, nobody) for slot in range(first)]
         for place in range(first - 1, 0, -1):
-            tree[place] = lanes.meet(tree[2 * place], tree[2 * place + 1])
+            tree[place] = tree[2 * place] and lanes.meet(tree[2 * place], tree[2 * place + 1])
         self._first = first
         self._lanes = lanes
         self._meter = meter

@@ -34,8 +34,8 @@ Departures from the print:
 
 from __future__ import annotations
 
-from itertools import compress
-from operator import attrgetter, lt
+from itertools import compress, repeat
+from operator import attrgetter, lt, not_
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.model import Delivered, Message, ProtocolViolationError, RawDot, Stable, Tag
@@ -205,9 +205,8 @@ class TCB:
     def _receive_message(self, message: TaggedMessage) -> None:
         origin, counter, context = message.origin, message.counter, message.context
         graph = self._graph
-        befores = list(map(graph.get, context))
-        known = all(befores)
-        slot = self._check(message, known=known)
+        pasts, others = self._causes(message)
+        slot = self._check(message, known=not others)
         delivered = self._delivered[slot]
         if counter <= delivered:
             return
@@ -222,18 +221,14 @@ class TCB:
         self._meter.count += len(context)
         node.message = message
         self._pending[slot] += 1
-        if delivered == counter - 1 and known:
-            pasts = list(map(_get_past, befores))
-            if all(pasts):
-                self._deliver(node, pasts)
-                return
+        if delivered == counter - 1 and not others:
+            self._deliver(node, pasts)
+            return
         bits = 0
-        pasts = node.pasts = []
+        node.pasts = pasts
         missing = node.missing = []
-        for dot, before in zip(context, befores, strict=True):
-            if before is not None and before.past:
-                pasts.append(before.past)
-            elif dot[1] > self._stable[self._slots[dot[0]]]:
+        for dot in others:
+            if dot[1] > self._stable[self._slots[dot[0]]]:
                 before_slot = self._slots[dot[0]]
                 self._wait(node, before_slot, dot)
                 missing.append(dot)
@@ -244,6 +239,13 @@ class TCB:
         node.bits = bits
         if not bits:
             self._deliver(node, pasts)
+
+    def _causes(self, message: TaggedMessage) -> tuple[list[int], list[RawDot]]:
+        """The pasts of the predecessors that are delivered and in the graph, and the dots of the others."""
+        pasts = list(map(_get_past, map(self._graph.get, message.context, repeat(_ABSENT))))
+        if all(pasts):
+            return pasts, []
+        return list(filter(None, pasts)), list(compress(message.context, map(not_, pasts)))
 
     def _wait(self, node: Node, slot: int, dot: RawDot) -> None:
         """`node` waits for a dot that is not delivered here, and may not have come at all."""
@@ -513,5 +515,6 @@ class TCB:
                 self._unstable[node.slot].append(node)
 
 
+_ABSENT: Final = Node(0, 0, SLOT)
 _get_past: Final = attrgetter("past")
 _get_index: Final = attrgetter("index")

@@ -8,18 +8,19 @@ delivered, in one step. Messages, events, their order and the count of operation
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from causalcast.model import Delivered, Message, RawDot, Stable, Tag
+from causalcast.protocols.dissemination import Direct
+from causalcast.protocols.ordering.lanes import Lanes
 from causalcast.protocols.ordering.tcb import TCB
 from causalcast.protocols.ordering.tcb_graph import DELIVERED, Node, Phantom
 
 if TYPE_CHECKING:
     from causalcast.model import Event, ProcessId
-    from causalcast.protocols.dissemination import Direct
     from causalcast.protocols.membership import StaticMembership
     from causalcast.protocols.ordering.tcb_graph import TaggedMessage
     from causalcast.protocols.port import Port, Timer
@@ -29,6 +30,9 @@ FEWEST_MEMBERS: Final = 12
 """Smaller groups gain too little."""
 MOST_PASTS: Final = 8192
 """The shared table is emptied at this size; what is still under way is then derived once more."""
+
+_lanes: Final = lru_cache(maxsize=1)(Lanes)
+"""One set of masks for all processes stays in the processor's cache."""
 
 
 class Past(msgspec.Struct, gc=False):
@@ -47,10 +51,12 @@ class Past(msgspec.Struct, gc=False):
 
 
 def sharing(stack: Stack, members: int) -> Stack:
-    """`stack` for one run without restarts, in which all receivers of a message get the same object."""
+    """`stack` for one run without faults, in which all receivers of a message get the same object."""
     if stack.ordering is not TCB or members < FEWEST_MEMBERS:
         return stack
-    return replace(stack, ordering=partial(SharingTCB, {}))
+    # Nobody is suspected, so nothing need be kept for relaying.
+    dissemination = Direct if stack.relays else stack.dissemination
+    return replace(stack, dissemination=dissemination, ordering=partial(SharingTCB, {}))
 
 
 class SharingTCB(TCB):
@@ -61,6 +67,8 @@ class SharingTCB(TCB):
     ) -> None:
         super().__init__(port, membership, dissemination)
         self._shared = shared
+        self._lanes = _lanes(len(self._roster))
+        self._all_have = self._minima()
         self._have = self._lanes.guard
         """What is delivered, packed and with all guards set, as of `_have_at` deliveries."""
         self._have_at = 0
@@ -139,6 +147,16 @@ class SharingTCB(TCB):
         self._heard[slot] = past.counts
         if self._all_have.put(slot, packed):
             self._settle()
+
+    def _causes(self, message: TaggedMessage) -> tuple[list[int], list[RawDot]]:
+        past, lanes = self._shared.get(id(message)), self._lanes
+        if past is None or past.width != lanes.width or self._have_at != self._deliveries:
+            return super()._causes(message)
+        context, names, guard = past.context, self._roster.names, lanes.guard
+        lacking = lanes.guarded((self._have - context) & guard ^ guard)
+        delivered = lanes.size - ((self._freed - context) & guard).bit_count() - len(lacking)
+        # Its own past stands in for those of its predecessors: their join is the same.
+        return [past.packed] * delivered, [(names[at], context >> lanes.shifts[at] & lanes.mask) for at in lacking]
 
     def _check(self, message: TaggedMessage | Phantom, *, known: bool = False) -> int:
         past = self._shared.get(id(message))
