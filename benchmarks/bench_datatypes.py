@@ -25,6 +25,10 @@ OPERATIONS = 100_000
 BETWEEN_STABLE = 5000
 """Operations between two rounds of stability."""
 ROSTER = Roster(["paris", "tokyo"])
+TAGS = [
+    Tag("paris", count, (), (count, 0), ROSTER) for count in range(1, OPERATIONS + OPERATIONS // BETWEEN_STABLE + 1)
+]
+"""A group makes these; `bench_delivery` has their cost."""
 
 
 class Ours:
@@ -54,8 +58,9 @@ class Ours:
         self.writer.tidy()
 
     def deliver(self) -> None:
-        for self.count, payload in enumerate(self.messages, self.count + 1):  # noqa: B020
-            self.reader.receive(Tag("paris", self.count, (), (self.count, 0), ROSTER), payload)
+        for tag, payload in zip(TAGS[self.count : self.count + len(self.messages)], self.messages, strict=True):
+            self.reader.receive(tag, payload)
+        self.count += len(self.messages)
         self.messages.clear()
         self.reader.tidy()
 

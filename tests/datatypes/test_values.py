@@ -15,7 +15,7 @@ from causalcast.datatypes import InvalidValueError
 from causalcast.datatypes.cell import Cell
 from causalcast.datatypes.errors import WrongTypeError
 from causalcast.datatypes.sequence import Sequence
-from causalcast.datatypes.timeline import Context
+from causalcast.datatypes.timeline import context_of
 from tests.datatypes.network import Member, Network
 
 
@@ -194,8 +194,8 @@ def test_an_addition_stays_after_a_patch_that_only_its_author_has_settled() -> N
 
     author, other = Digits(1), Digits(1)
     for cell in (author, other):
-        cell.patch("0", Context("a", 1, 1, 0, {}))
-    later = Context("a", 4, 4, 3, {})
+        cell.patch("0", context_of("a", 1, 1, 0, {}))
+    later = context_of("a", 4, 4, 3, {})
     assert author.settle(later.horizon)
     operation = author.addition(5)
     for cell in (author, other):

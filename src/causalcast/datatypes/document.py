@@ -112,7 +112,7 @@ class Document:
         context = self.timeline.begin(self.origin, host.now_us())
         recorder = ChangeRecorder() if self.on_change else None
         self._open(path, recorder).apply(operation, context)
-        self._send(context, Batch(context.clock, context.epoch, 0, [(path, [operation])]), recorder)
+        self._send(context, Batch(context.clock, context.epoch, self.storage.serial, [(path, [operation])]), recorder)
 
     def reset(self, path: Path) -> None:
         """Remove what is at a path, in the caller's batch or in one of its own."""
@@ -255,10 +255,10 @@ class Document:
         return target
 
     def _commit(self, draft: _Draft) -> None:
+        draft.batch.serial = self.storage.serial
         self._send(draft.context, draft.batch, draft.recorder)
 
     def _send(self, context: Context, batch: Batch, recorder: ChangeRecorder | None) -> None:
-        batch.serial = self.storage.serial
         try:
             payload = batch.payload()
             self._host.send(payload)

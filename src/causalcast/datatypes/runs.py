@@ -54,7 +54,7 @@ class Node:
 class Runs:
     """A ring of runs through the empty `head`, under a counted B-tree."""
 
-    __slots__ = ("_cursor", "_cursor_at", "_finger", "_finger_at", "head", "pages", "root")
+    __slots__ = ("_cursor", "_cursor_at", "_finger", "_finger_at", "_grown", "head", "pages", "root")
 
     def __init__(self) -> None:
         self.head = Run("", 0, 1, None, 0)
@@ -62,6 +62,7 @@ class Runs:
         self.root = Node([self.head], None)
         self._finger, self._finger_at = self.root, 0  # the node used last and its position: edits come in clusters
         self._cursor, self._cursor_at = self.head, 0  # the same for the run
+        self._grown = self.head  # where the last insert went
         self.pages: dict[tuple[str, int], list[Run]] = {("", 0): [self.head]}
 
     def __iter__(self) -> Iterator[Run]:
@@ -100,6 +101,9 @@ class Runs:
 
     def find(self, author: str, number: int) -> Run:
         """The run of an element. Raises `KeyError`."""
+        run = self._grown
+        if run.start <= number < run.end and run.size and run.author == author:
+            return run
         page = self.pages[author, number // PAGE]
         run = page[-1]
         if number < run.start:
@@ -110,8 +114,9 @@ class Runs:
 
     def link(self, previous: Run, run: Run) -> None:
         """Put `run` after `previous`. Its size must be 0, or have been taken from `previous`."""
-        run.previous, run.next = previous, previous.next
-        run.next.previous = previous.next = run
+        following = run.next = previous.next
+        run.previous = previous
+        following.previous = previous.next = run
         page = self.pages.setdefault((run.author, run.start // PAGE), [])
         if page and run.start < page[-1].start:
             insort(page, run, key=_start)
@@ -145,7 +150,10 @@ class Runs:
     def resize(self, run: Run, change: int) -> None:
         """Change the number of visible elements of a linked run."""
         run.size += change
-        if run is not self._cursor:
+        if change > 0:
+            self._grown = run
+        cursor = self._cursor
+        if run is not cursor and run.previous is not cursor:
             self._cursor = self.head
         node: Node | None = run.parent
         if node is not self._finger:

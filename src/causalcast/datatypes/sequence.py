@@ -129,9 +129,12 @@ class Sequence(DataType):
         # Within a run each element is the right child of the one before it.
         continues = run.end == number == parent + 1 and is_right and run.author == author == context.origin
         size = len(content)
-        if continues and run.size and 0 < number % PAGE <= PAGE - size:  # typing
-            run.content += content
-            run.end += size
+        if 0 < number % PAGE <= PAGE - size < PAGE:  # typing
+            if continues and run.size:
+                run.content += content
+                run.end += size
+            else:
+                self.runs.link(run, run := Run(context.origin, number, number + size, content[:], 0))
             self.runs.resize(run, size)
             return
         done = 0

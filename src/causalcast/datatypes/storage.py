@@ -26,7 +26,7 @@ from causalcast.datatypes.base import encode
 from causalcast.datatypes.batch import VERSION, parse
 from causalcast.datatypes.errors import FormatError, HistoryError, VersionError
 from causalcast.datatypes.map import Map
-from causalcast.datatypes.timeline import Context, Timeline
+from causalcast.datatypes.timeline import Context, Timeline, context_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, MutableMapping
@@ -227,7 +227,7 @@ class Storage:
         for number in range(first, self._end):
             record = _decoded(self._rows.get(f"{_LOG}{number}", b""), Record)
             batch = parse(record.payload)
-            yield Context(record.origin, record.counter, batch.clock, batch.epoch, record.missed), batch
+            yield context_of(record.origin, record.counter, batch.clock, batch.epoch, record.missed), batch
 
     def _stored(self, key: str) -> bytes | None:
         return self._get(_PLAIN + key) or self._get(_TAGGED + key) or None

@@ -15,6 +15,8 @@ from __future__ import annotations
 
 import base64
 import zlib
+from collections.abc import Mapping
+from functools import lru_cache
 from typing import TYPE_CHECKING, Self, TypeAlias
 
 import msgspec
@@ -23,8 +25,6 @@ from causalcast.datatypes.errors import FormatError, TokenError
 from causalcast.model import ProcessId, RawDot
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from causalcast.model import Tag
 
 Stamp: TypeAlias = bytes
@@ -68,25 +68,20 @@ def label_of(stamp: Stamp) -> bytes:
     return stamp[_ORIGIN_AT:].partition(_LABEL_MARK)[2]
 
 
-class Context:
+class Context(msgspec.Struct, eq=False, gc=False):
     """The batch being applied, as its operations see it.
 
     `missed` has, for each origin of which more is applied here than the batch has seen, how much it has seen.
     """
 
-    __slots__ = ("clock", "counter", "epoch", "missed", "origin", "series", "stamp")
-
-    def __init__(
-        self, origin: ProcessId, counter: int, clock: int, epoch: int, missed: Mapping[ProcessId, int]
-    ) -> None:
-        self.origin = origin
-        self.counter = counter
-        self.clock = clock
-        self.epoch = epoch
-        self.missed = missed
-        self.stamp: Stamp = (clock << 88 | counter << 40 | epoch).to_bytes(_ORIGIN_AT) + origin.encode()
-        self.series = self.stamp[_EPOCH_AT:]
-        """Epoch, origin and label: additions of one series form one running sum."""
+    origin: ProcessId
+    counter: int
+    clock: int
+    epoch: int
+    missed: Mapping[ProcessId, int]
+    stamp: Stamp
+    series: bytes
+    """Epoch, origin and label: additions of one series form one running sum."""
 
     @property
     def horizon(self) -> int:
@@ -102,10 +97,19 @@ class Context:
 
     def labelled(self, label: bytes) -> Context:
         """The same batch with a label in its stamp, by which its operations can be found again."""
-        other = Context(self.origin, self.counter, self.clock, self.epoch, self.missed)
-        other.stamp += _LABEL_MARK + label
-        other.series += _LABEL_MARK + label
-        return other
+        mark = _LABEL_MARK + label
+        return msgspec.structs.replace(self, stamp=self.stamp + mark, series=self.series + mark)
+
+
+def context_of(origin: ProcessId, counter: int, clock: int, epoch: int, missed: Mapping[ProcessId, int]) -> Context:
+    """The context of a batch."""
+    series = _series(epoch, origin)
+    return Context(origin, counter, clock, epoch, missed, (clock << 48 | counter).to_bytes(_EPOCH_AT) + series, series)
+
+
+@lru_cache(maxsize=1024)
+def _series(epoch: int, origin: ProcessId) -> bytes:
+    return epoch.to_bytes(_ORIGIN_AT - _EPOCH_AT) + origin.encode()
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
@@ -170,7 +174,7 @@ class Timeline(msgspec.Struct, array_like=True):
     def begin(self, origin: ProcessId, now_us: int) -> Context:
         """The context of this member's next batch. Nothing may be recorded between this call and its sending."""
         clock = now_us if now_us > self.clock else self.clock + 1
-        return Context(origin, self.seen.get(origin, 0) + 1, clock, self.epoch, {})
+        return context_of(origin, self.seen.get(origin, 0) + 1, clock, self.epoch, {})
 
     def context(self, tag: Tag, clock: int, epoch: int) -> Context:
         """The context of a delivered batch."""
@@ -179,7 +183,7 @@ class Timeline(msgspec.Struct, array_like=True):
             if origin != tag.origin and not tag.saw((origin, self.seen[origin])):
                 slot = tag.roster.slots.get(origin)
                 missed[origin] = 0 if slot is None else tag.counts[slot]
-        return Context(tag.origin, tag.counter, clock, epoch, missed)
+        return context_of(tag.origin, tag.counter, clock, epoch, missed)
 
     def record(self, context: Context) -> None:
         """Count a batch as applied."""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from causalcast.datatypes.timeline import Context, epoch_of, label_of
+from causalcast.datatypes.timeline import Context, context_of, epoch_of, label_of
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import KINDS, String, Value
 
@@ -123,7 +123,7 @@ class Key:
             self.deadlines += (Deadline(context.stamp, kind, write.deadline, of_set),)
         if write.revives:
             # Half the clock is before every real reading, and keeps the order among repairs.
-            context = Context(context.origin, context.counter, context.clock // 2, context.epoch, context.missed)
+            context = context_of(context.origin, context.counter, context.clock // 2, context.epoch, context.missed)
         self.heads += ((context.stamp, kind),)
         self._edit(write, void, observed.get(kind, _NOTHING), context, changing)
 

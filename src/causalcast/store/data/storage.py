@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from causalcast.datatypes.timeline import Context, label_of
+from causalcast.datatypes.timeline import Context, context_of, label_of
 from causalcast.store.data import rows
 from causalcast.store.data.operations import Name
 from causalcast.store.data.values import KINDS, Value
@@ -53,7 +53,7 @@ class Storage:
             cell.defer()
             for number in range(count):
                 patch, label, *batch = msgspec.msgpack.decode(self._state[rows.patch_row(number, name, kind, field)])
-                cell.patch(patch, Context(*batch).labelled(label) if label else Context(*batch))
+                cell.patch(patch, context_of(*batch).labelled(label) if label else context_of(*batch))
             part.show(field, cell.value)
 
     def patched(self, name: Name, part: Value, field: bytes, patch: Any, context: Context) -> None:
