@@ -60,6 +60,7 @@ def first(folder: Path) -> Run:
 def test_a_key_follows_imported_code_and_input_files_but_no_comment(folder: Path) -> None:
     keys = [first(folder).key]
     change(folder / "gossip.py", "(Dissemination):", '(Dissemination):  # new\n    """New."""')
+    (folder / "fanout.toml").write_text((folder / "fanout.toml").read_text(), encoding="utf-8-sig", newline="\r\n")
     assert first(folder).key == keys[0]
     for file, old, new in (("gossip.py", "sent += 1", "sent += 2"), ("regions.csv", "45", "46")):
         change(folder / file, old, new)
@@ -200,6 +201,8 @@ def test_an_export_agrees_with_its_runs_and_is_refused_when_stale(
     assert (summary["low"], summary["high"]) == interval(means)
     values = found.distributions.query(f"{chosen} and seed == 1")
     assert (values["value"] * values["count"]).sum() / 150 == pytest.approx(means[0], rel=1e-5)
+    sources = {path.name for path in Path("paper/source").iterdir()}
+    assert sources == {"fanout.toml", "gossip.py", "repaired.py", "regions.csv"}
     assert found.manifest["seeds"] == [1, 2, 3]
     assert found.manifest["digest"] in Path("paper/figure-reach.tex").read_text()
     assert all(field.metadata[b"description"] for field in pq.read_schema("paper/runs.parquet"))

@@ -303,6 +303,9 @@ def export(
     own = {source for task in tasks for source in task.own}
     for written in exporting.export(chosen, file.read_bytes(), found, kept, own, out):
         print(out / written)
+    for path, content in grid.input_files(chosen, str(file)).items():
+        (out / "source" / path).parent.mkdir(parents=True, exist_ok=True)
+        (out / "source" / path).write_bytes(content)
     if not kept:
         note = "The single runs of this version are not here, so only the statistics in the summary were exported."
         stderr_console().print(note, soft_wrap=True)

@@ -24,6 +24,8 @@ SIMULATING: Final = (
 )  # fmt: skip
 """The parts of causalcast that decide every run, whatever is measured of it."""
 MEASURING: Final = ("lab/metrics",)
+_LIBRARIES: Final = ("causalcast", "msgspec")
+"""Never the user's code, although every wire type has base classes in both."""
 
 
 class Source(NamedTuple):
@@ -95,7 +97,7 @@ def sources(modules: Iterable[str]) -> tuple[Source, ...]:
     while todo:
         name = todo.pop()
         top = name.partition(".")[0]
-        if not top or name in found or top == "causalcast" or top in sys.stdlib_module_names:
+        if not top or name in found or top in _LIBRARIES or top in sys.stdlib_module_names:
             continue
         file = _file_of(name)
         source = None if file is None else Source(name, file, file.read_bytes())

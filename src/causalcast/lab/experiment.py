@@ -215,7 +215,7 @@ def load(name_or_path: str) -> Experiment:
 def parse(content: bytes, file: str) -> Experiment:
     """The experiment that `content` describes; `file` is named in errors. Raises `ExperimentInvalidError`."""
     try:
-        experiment = msgspec.convert(tomllib.loads(content.decode()), Experiment)
+        experiment = msgspec.convert(tomllib.loads(content.decode("utf-8-sig")), Experiment)
         probes = {rooted(name, Path(file).parent): options for name, options in experiment.probes.items()}
         experiment = msgspec.structs.replace(experiment, probes=probes)
         mistake = next(_mistakes(experiment), None)

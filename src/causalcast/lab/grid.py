@@ -198,6 +198,20 @@ def _resolve(
     return spec, options
 
 
+def input_files(experiment: Experiment, file: str) -> dict[Path, bytes]:
+    """The data files that the runs read from the experiment's folder or below it, by their relative paths."""
+    names: list[Any] = []
+    for cell in cells(experiment):
+        nodes = _Values(experiment, cell).put(experiment.run.get("nodes", 1))
+        run = _Values(experiment, cell, process_names(nodes) if isinstance(nodes, int) else ()).put(experiment.run)
+        tables = [(run.get("network") or {}).get(field) for field in ("regions", "matrix")]
+        names += [each.get("file") if isinstance(each, dict) else each for each in tables]
+        names += [run.get("overlay"), *run.get("faults", ())]
+    folder, paths = Path(file).parent, {Path(name) for name in names if isinstance(name, str)}
+    below = (path for path in paths if not path.is_absolute() and ".." not in path.parts)
+    return {path: (folder / path).read_bytes() for path in below if (folder / path).is_file()}
+
+
 def _with_files(run: dict[str, Any], folder: Path) -> dict[str, Any]:
     """The table `run` with the content of the files that it names, which lie relative to `folder`."""
     if isinstance(run.get("stack"), str):
