@@ -71,11 +71,10 @@ def test_histories_of_awdit_have_their_verdict(name: str) -> None:
     assert check_history(DATA / name).verdict == PUBLIC[name]
 
 
-def test_histories_of_jepsen_have_their_verdict_where_they_are() -> None:
-    for name, broken in JEPSEN.items():
-        if (SHARED / name).is_file():
-            result = check_history(SHARED / name)
-            assert (name, violated(result)) == (name, broken)
+@pytest.mark.skipif(not SHARED.is_dir(), reason="elle-cli's histories (EPL-2.0) are not in the repository")
+@pytest.mark.parametrize("name", JEPSEN)
+def test_histories_of_jepsen_have_their_verdict(name: str) -> None:
+    assert violated(check_history(SHARED / name)) == JEPSEN[name]
 
 
 def test_a_list_that_loses_an_append_of_its_session_is_found_with_its_operations(tmp_path: Path) -> None:

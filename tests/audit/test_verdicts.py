@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
 from causalcast.audit.findings.outputs import to_json
 from tests.audit.foreign_traces import shiviz_reliable_broadcast, synthetic, write_jsonl
 from tests.audit.local import judge, run_audit
+from tests.trace.public_logs import EXCERPTS, SHARED
 
-DATA = Path(__file__).resolve().parents[3] / "shared" / "data"
+if TYPE_CHECKING:
+    from pathlib import Path
 
-pytestmark = pytest.mark.skipif(not DATA.is_dir(), reason=f"the shared traces are not at {DATA}")
+SYNTHETIC = SHARED / "synthetic"
+needs_synthetic = pytest.mark.skipif(not SYNTHETIC.is_dir(), reason=f"optional traces are not at {SYNTHETIC}")
 
 VERDICTS: dict[str, list[tuple[str, str | None, str | None, str | None]]] = {
     "ok": [],
@@ -26,44 +29,48 @@ VERDICTS: dict[str, list[tuple[str, str | None, str | None, str | None]]] = {
 
 
 @pytest.mark.parametrize("name", VERDICTS)
+@needs_synthetic
 def test_synthetic_traces_have_their_verdict(name: str) -> None:
-    rows = synthetic(DATA / "synthetic" / f"{name}.txt", late=[6] if name == "m_latejoin" else [])
+    rows = synthetic(SYNTHETIC / f"{name}.txt", late=[6] if name == "m_latejoin" else [])
 
     cases = judge(rows)
 
     assert [(c.kind, c.process, c.message, c.cause) for c in cases if c.root] == VERDICTS[name]
 
 
+@needs_synthetic
 def test_what_follows_from_one_missing_message_is_no_root() -> None:
-    cases = judge(synthetic(DATA / "synthetic" / "m_gap.txt"))
+    cases = judge(synthetic(SYNTHETIC / "m_gap.txt"))
 
     assert {(c.kind, c.process, c.cause) for c in cases if not c.root} == {("missing-cause", "p4", "p1:5")}
 
 
+@needs_synthetic
 def test_a_late_joiner_that_is_not_known_as_one_is_held_to_everything() -> None:
-    cases = judge(synthetic(DATA / "synthetic" / "m_latejoin.txt"))
+    cases = judge(synthetic(SYNTHETIC / "m_latejoin.txt"))
 
     assert {c.process for c in cases} == {"p6"}
 
 
 @pytest.mark.parametrize("name", ["shiviz_reliable-broadcast", "shiviz_simple-reliable-broadcast"])
 def test_a_real_run_with_late_self_delivery_and_a_crash_passes(name: str) -> None:
-    rows = shiviz_reliable_broadcast(DATA / f"{name}.log")
+    rows = shiviz_reliable_broadcast(EXCERPTS / f"{name}.log")
 
     assert rows
     assert judge(rows) == []
 
 
 def test_an_unexcused_crash_is_undelivered() -> None:
-    rows = shiviz_reliable_broadcast(DATA / "shiviz_reliable-broadcast.log")
+    rows = shiviz_reliable_broadcast(EXCERPTS / "shiviz_reliable-broadcast.log")
     rows = [row if row["event"] != "crash" else row | {"event": "recover"} for row in rows]
 
     assert {(c.kind, c.process) for c in judge(rows)} == {("undelivered", "node1")}
     assert judge(rows, crashed=["node1"]) == []
 
 
+@needs_synthetic
 def test_the_whole_pipeline_agrees_on_a_known_trace(tmp_path: Path) -> None:
-    trace = write_jsonl(synthetic(DATA / "synthetic" / "m_causal.txt"), tmp_path / "trace.jsonl")
+    trace = write_jsonl(synthetic(SYNTHETIC / "m_causal.txt"), tmp_path / "trace.jsonl")
 
     answer = to_json(run_audit([trace]))
 
