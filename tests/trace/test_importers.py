@@ -329,3 +329,8 @@ def test_nothing_to_import_leaves_nothing_behind(tmp_path: Path) -> None:
     with pytest.raises(ImportUnusable, match="has no events"):
         write_import([], out)
     assert list(out.iterdir()) == []
+
+
+def test_a_table_is_referred_to_the_audit(tmp_path: Path) -> None:
+    with pytest.raises(ImportUnusable, match="give the file to `causalcast audit`"):
+        list(schema1(write(tmp_path / "t.CSV", "process,seq,event\na,1,join\n")))

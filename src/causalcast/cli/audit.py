@@ -110,6 +110,9 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
             )
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
+    except MemoryError as error:
+        other = "--engine spark" if engine == "local" else "a cluster (--master)"
+        raise CommandError(f"the traces do not fit in memory; give this process more, or use {other}", 2) from error
     # Whoever reads the output may stop early (`| head`); the verdict is still the exit status.
     try:
         if json:

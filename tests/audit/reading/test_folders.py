@@ -27,6 +27,10 @@ THIRD = log("c", "deliver b:1", "deliver a:1", "deliver a:2")
 SUSPECT: dict[str, str | bytes] = {
     "tokyo.log": json_lines(THIRD),
     "tokyo.out": "starting\n" + json_lines(THIRD),
+    "docker-json.log": json_lines([{"log": json.dumps(row)} for row in THIRD]),
+    "printed.out": "\n".join(map(str, THIRD)),
+    "logfmt.log.1": "process=c seq=1 event=deliver origin=b counter=1\n",
+    "blanks.csv": "process seq event origin counter\nc 1 deliver b 1\n",
     "tokyo.txt": sheet(THIRD),
     "tokyo.log.gz": gzip.compress(json_lines(THIRD).encode()),
     "tokyo": parquet(THIRD),
@@ -42,6 +46,8 @@ SUSPECT: dict[str, str | bytes] = {
 }
 HARMLESS = {
     "notes.txt": "the run of Monday",
+    "README.md": "Each row has process, seq and event (broadcast or deliver).",
+    "server.log": "process 7 started\ncannot deliver event 3\n",
     "cpu.csv": "time,load\n1,0.5\n",
     "config.json": '{\n "nodes": 2\n}',
     "ab.jsonl.bak": json_lines(THIRD),
@@ -79,6 +85,18 @@ def test_the_output_of_an_earlier_audit_is_no_trace(tmp_path: Path) -> None:
     run_audit([tmp_path], out=tmp_path / "monday")
 
     assert run_audit([tmp_path], out=tmp_path / "tuesday").verdict == "pass"
+
+
+def test_logs_in_the_output_folder_are_judged(tmp_path: Path) -> None:
+    write(tmp_path / "ab.jsonl", json_lines(PAIR))
+    (out := tmp_path / "tokyo").mkdir()
+    write(out / "c.jsonl", json_lines(THIRD))
+    write(out / ".metrics.parquet.tmp", "left by a killed audit")
+
+    for _ in range(2):
+        result = run_audit([tmp_path], out=out)
+        assert result.counts == {"causal-order": 1}
+        assert "not read" not in " ".join(result.notes)
 
 
 def test_a_trace_that_a_second_run_has_set_aside_is_no_rotation(tmp_path: Path) -> None:

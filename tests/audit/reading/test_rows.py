@@ -143,7 +143,9 @@ def test_an_unusable_file_is_named_with_what_to_do(name: str, data: str | bytes,
         run_audit([write(tmp_path / name, data)])
 
 
-@pytest.mark.parametrize("date", ["31.01.2024 12:00", "1/2/24 1:00:01 PM", "2024/1/31 9:30", "31-01-2024"])
+@pytest.mark.parametrize(
+    "date", ["31.01.2024 12:00", "1/2/24 1:00:01 PM", "2024/1/31 9:30", "31-01-2024", "1-Mar-24 10:00", "March 1, 2024"]
+)
 def test_the_plain_csv_of_excel_is_read_with_notes(date: str, tmp_path: Path) -> None:
     rows = json.loads(json.dumps(PAIR).replace('"a"', '"zürich"'))
     write(tmp_path / "a.csv", sheet([row | {"time_ns": date} for row in rows[:3]]).encode("cp1252"))

@@ -28,7 +28,9 @@ _SEPARATORS: Final = ",;\t|"
 _ROWS: Final = 20_000
 _CODE_PAGE: Final = "not UTF-8, so read as Windows-1252; if names look wrong, save it as UTF-8"
 _REGIONAL_DATE: Final = (
-    r"^(\d\d?[./-]\d\d?[./-]\d\d(\d\d)?|\d{4}[./]\d\d?[./]\d\d?)(,? +\d\d?:\d\d[\d:.,]*(\pZ?[AaPp][Mm])?)?$"
+    r"^(\d\d?[./-]\d\d?[./-]\d\d(\d\d)?|\d{4}[./]\d\d?[./]\d\d?"
+    r"|\d\d?\.?[ -]\pL{3,}\.?[ -]\d\d(\d\d)?|\pL{3,}\.? \d\d?, \d{4})"
+    r"(,? +\d\d?:\d\d[\d:.,]*(\pZ?[AaPp][Mm])?)?$"
 )
 _NO_TIMES: Final = "dates in a regional form in time_ns were ignored; for latencies write 2024-01-31T12:00:00.123Z"
 _NULLS: Final = pa.array(["", "\\N"])

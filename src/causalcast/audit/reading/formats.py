@@ -74,6 +74,8 @@ class Sniffed:
     """It seems to hold events."""
     foreign: bool
     """It is a well-formed table or document about something else."""
+    resembles: bool
+    """It has the words of a trace in whatever syntax, such as logfmt or JSON quoted by Docker."""
 
 
 def sniff(path: str, look: Look) -> Sniffed:
@@ -114,7 +116,15 @@ def sniff(path: str, look: Look) -> Sniffed:
                 form, rows = "csv", any(map(is_event, lines[:MOST_TITLE_LINES]))
                 events, foreign = header is not None, header is None and not rows
                 empty = whole and not rows and header is not None and not "".join(lines[header.line :]).strip(" ,;\t|")
-    return Sniffed(File(path, look, form, compression, utf8, tuple(_partition(path))), empty, events, foreign)
+    file = File(path, look, form, compression, utf8, tuple(_partition(path)))
+    return Sniffed(file, empty, events, foreign, events or _resembles(head))
+
+
+def _resembles(head: bytes) -> bool:
+    """Return whether one line names all required fields, and any line a broadcast or a delivery."""
+    lines = [set(re.findall(r"\w+", line)) for line in head.decode(errors="replace").lower().splitlines()]
+    named = any(words.issuperset(REQUIRED) for words in lines)
+    return named and any(words & {"broadcast", "deliver"} for words in lines)
 
 
 def head_of(path: str, compression: str) -> bytes:

@@ -30,6 +30,7 @@ _BOOKKEEPING: Final = re.compile(
     r"_SUCCESS|_(common_)?metadata|_(started|committed)_\d+|\..*\.crc|\._.*|\.DS_Store|\.causalcast-.*"
 )
 _LIKE_A_TRACE: Final = re.compile(rf"\.({ENDINGS})\b", re.IGNORECASE)
+_LOG_NAME: Final = re.compile(r"\.(log|out|txt)\b", re.IGNORECASE)
 _BACKUP: Final = re.compile(r".*(\.bak|\.orig|\.sw[op]|~)|\.~lock\..*")
 _OUTPUT: Final = re.compile(
     r"audit\.json|report\.html|\.state|(findings|quarantine|processes|metrics|timeline)\.parquet"
@@ -75,7 +76,7 @@ def find_inputs(sources: Sequence[str | Path], *, without: str | Path | None = N
     """List the trace files of `sources`: files or folders, as paths or URIs. Folders are searched to any depth.
 
     A file that is named itself is read whatever its name, and so are the files with events in a folder where none has
-    the name of a trace. The folder `without`, where the audit writes, is left out.
+    the name of a trace. What an audit writes to the folder `without` is left out.
 
     Raises:
         InputUnusable: a source does not exist or cannot be read.
@@ -130,7 +131,7 @@ class _Search:
             raise InputUnusable(f"{source}: is the folder for the output: give --out another, in it for example")
         entries = storage.listing(source)
         if without is not None and without.startswith(f"{root}/"):
-            entries = [entry for entry in entries if not entry.path.startswith(f"{without}/")]
+            entries = [entry for entry in entries if not _is_output(entry.path, without)]
         self._named.add(root)
         entries = list(self._visible(root, entries))
         imports = [entry for entry in entries if os.path.basename(entry.path) in (CLOCKS_FILE, REJECTED_FILE)]
@@ -179,6 +180,13 @@ class _Search:
                 yield entry
 
 
+def _is_output(path: str, folder: str) -> bool:
+    """Return whether an audit with `--out folder` writes this file. The folder may hold logs too."""
+    name = path.removeprefix(f"{folder}/").partition("/")[0]
+    finished = re.sub(r"^\.(.*?)(\.\d+)?\.tmp$", r"\1", name)
+    return path.startswith(f"{folder}/") and _OUTPUT.fullmatch(finished) is not None
+
+
 def _examine(entry: Entry, *, any_name: bool) -> Sniffed | Unread:
     name = os.path.basename(entry.path)
     if name.startswith(f".{CLOCKS_FILE}"):
@@ -192,7 +200,7 @@ def _examine(entry: Entry, *, any_name: bool) -> Sniffed | Unread:
     if sniffed.file.form == "archive":
         raise InputUnusable(f"{path}: is a workbook or an archive: save it as CSV, or unpack it")
     if sniffed.foreign and not sniffed.empty and entry.below:
-        return _unread(path, "it has no fields process, seq and event")
+        return _unread(path, "it has no fields process, seq and event", suspect=sniffed.resembles)
     return sniffed
 
 
@@ -214,6 +222,8 @@ def _otherwise_named(entry: Entry, name: str, *, read: bool) -> Sniffed | Unread
     if sniffed is not None and read and (sniffed.events or sniffed.empty):
         return sniffed
     events = sniffed is not None and sniffed.events
+    if not events and sniffed is not None and sniffed.resembles and _LOG_NAME.search(name):
+        return _unread(path, "it seems to hold events in another format; convert it or move it away", suspect=True)
     why = "it holds events under no name of a trace; name it as a source too" if events else "it has no name of a trace"
     return _unread(path, why, suspect=events)
 

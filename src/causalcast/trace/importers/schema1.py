@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 PARQUET_SUFFIXES: Final = (".parquet", ".pq")
+_TABLE_NAME: Final = re.compile(r"\.[ct]sv(\.(gz|bz2|xz|zst))?$", re.IGNORECASE)
 
 
 def schema1(*paths: str | os.PathLike[str]) -> Iterator[Item]:
@@ -25,10 +27,12 @@ def schema1(*paths: str | os.PathLike[str]) -> Iterator[Item]:
     `causalcast audit` reads both forms itself; an import checks a trace without Spark, or brings it into one form.
 
     Raises:
-        ImportUnusable: not readable as Parquet, or a row of a Parquet file is bad, or one says another schema version.
+        ImportUnusable: a file is CSV, unreadable Parquet or Parquet with a bad row, or says another schema version.
         OSError: a file cannot be read.
     """
     for source in map(Path, paths):
+        if _TABLE_NAME.search(source.name):
+            raise ImportUnusable(source, "CSV and TSV need no import; give the file to `causalcast audit` as it is")
         if not source.name.lower().endswith(PARQUET_SUFFIXES):
             yield from _lines(source)
             continue
