@@ -236,3 +236,14 @@ def test_no_arguments_make_a_command_fail_with_anything_but_a_reply():
             assert isinstance(reply, Block | Wait) or encode(reply)
         world.exchange()
         assert node.content() == world.nodes[1].content(), name
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_password_and_acl_files_may_be_saved_on_windows(tmp_path, encoding):
+    def users(encoding, newline):
+        for name, text in (("password", "sésame\n"), ("acl", "user app on >clé ~* +get\n\n")):
+            (tmp_path / name).touch(0o600)
+            (tmp_path / name).write_text(text, encoding, newline=newline)
+        return [user.line() for user in Users(tmp_path / "password", tmp_path / "acl").by_name.values()]
+
+    assert users(encoding, "\r\n") == users("utf-8", "\n")

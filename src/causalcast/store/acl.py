@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import copy
 import hashlib
 import hmac
@@ -185,11 +186,14 @@ def _hashed(password: bytes) -> bytes:
 
 
 def read_secret(path: Path) -> bytes:
-    """The content of a file that others cannot read. Raises `StoreError` and `OSError`."""
+    """The content of a file that others cannot read, less a byte order mark. Raises `StoreError` and `OSError`."""
     with path.open("rb") as file:
         if os.fstat(file.fileno()).st_mode & (stat.S_IROTH | stat.S_IWOTH):
             raise StoreError(f"{path} holds passwords and is open to all users: run `chmod 600 {path}`")
-        return file.read()
+        data = file.read()
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):  # as Windows PowerShell writes
+        return data.decode("utf-16", "replace").encode()
+    return data.removeprefix(codecs.BOM_UTF8)
 
 
 class Users:
