@@ -247,3 +247,15 @@ def test_password_and_acl_files_may_be_saved_on_windows(tmp_path, encoding):
         return [user.line() for user in Users(tmp_path / "password", tmp_path / "acl").by_name.values()]
 
     assert users(encoding, "\r\n") == users("utf-8", "\n")
+
+
+def test_a_busy_counter_stays_small_and_exact_between_passes():
+    world = World(2)
+    world.never_settling = {0, 1}
+    for turn in range(40):
+        assert [node("incr k") for node in world.nodes] == [2 * turn + 1] * 2
+        world.settle()
+    for node in world.nodes:
+        assert max(map(len, node.state.values())) < 200
+        node.restart()
+        assert node("get k") == b"80"

@@ -50,6 +50,12 @@ class Loading(asyncio.Protocol):
 class Connection(Client, asyncio.Protocol):
     """One client."""
 
+    # With those of `Client` there are over 30 attributes, and CPython would look each up in a dict of its own.
+    __slots__ = (
+        "_closing", "_congested", "_ended", "_input", "_loop", "_output", "_parser", "_paused", "_requests",
+        "_scheduled", "_site", "_task", "_timed_out", "_timer", "_transport", "_waits_in", "held",
+    )  # fmt: skip
+
     def __init__(self, site: Site) -> None:
         user = site.engine.users.default
         super().__init__(site.engine, user)

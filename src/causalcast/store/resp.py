@@ -154,6 +154,13 @@ def _split(data: bytes, requests: list[Arguments]) -> bytes:
     lines = data.split(b"\r\n")
     at, last = 0, len(lines) - 1
     size = _SIZES.get
+    if lines[0] == b"*2" and last > 5:  # a pipeline of GETs and their like
+        each = iter(lines[:last])
+        for head, a, name, b, key in zip(each, each, each, each, each):  # noqa: B905 - a keyword doubles its cost
+            if head != b"*2" or size(a) != len(name) or size(b) != len(key):
+                break
+            requests.append([name, key])
+            at += 5
     while (count := _LINES.get(lines[at])) and (end := at + count) <= last:
         if count == 5:  # GET and its like are spared the loop
             _, a, name, b, key = lines[at:end]

@@ -44,6 +44,12 @@ TICK_S: Final = 0.1
 PROBE_S: Final = 10.0
 KEYS_PER_TURN: Final = 500
 """Expired or settled in one turn of the event loop."""
+SETTLE_REST_FACTOR: Final = 20
+MAX_SETTLE_REST_S: Final = 2.0
+"""A pass over the unsettled keys is followed by a rest so many times as long, up to this. Otherwise a busy counter
+would be made compact and expanded again for each increment."""
+NEARLY_FULL: Final = 0.8
+"""Above this share of `maxmemory` there is no rest, since settling frees memory."""
 STALL_S: Final = 1.0
 """Reads wait for the journal so that they show no write that a crash could undo, but no longer than this. Writes
 wait this long for room before they may be refused."""
@@ -88,6 +94,7 @@ class Site:
         self._probes: dict[str, Probe] = {}
         self._had_room = time.monotonic()
         self._silent: set[str] = set()
+        self._next_pass = self._pass_took = 0.0
 
     def _load(self) -> None:
         group = self.group
@@ -267,7 +274,7 @@ class Site:
         while True:
             self._read_clock()
             self.flush()
-            busy = replica.context is None and replica.settle(KEYS_PER_TURN)
+            busy = replica.context is None and self._settle()
             if self._unsynced_since is not None and time.monotonic() - self._unsynced_since > STALL_S:
                 self._release_reads()
             if self.group.has_room:
@@ -288,6 +295,18 @@ class Site:
             engine.follow_up()
             self.flush()
             await asyncio.sleep(0 if busy else TICK_S)
+
+    def _settle(self) -> bool:
+        """Go on with the pass over the unsettled keys, unless it rests; returns whether more are due."""
+        began, engine = time.monotonic(), self.engine
+        if began < self._next_pass and not 0 < NEARLY_FULL * engine.config.maxmemory < engine.used_memory:
+            return False
+        more = self._replica.settle(KEYS_PER_TURN)
+        self._pass_took += (now := time.monotonic()) - began
+        if not more:
+            self._next_pass = now + min(SETTLE_REST_FACTOR * self._pass_took, MAX_SETTLE_REST_S)
+            self._pass_took = 0.0
+        return more
 
     def _close_idle(self, since: int) -> None:
         for client in [each for each in self.engine.clients.values() if each.active < since]:

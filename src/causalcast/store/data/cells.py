@@ -5,12 +5,17 @@ from __future__ import annotations
 import math
 from itertools import groupby
 from operator import itemgetter
-from typing import Any
+from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.datatypes.cell import Cell
 from causalcast.store.numbers import decimal_sum, integer_sum
 
+if TYPE_CHECKING:
+    from causalcast.datatypes.timeline import Context
+
 APPEND, SET_RANGE, SET_BITS, ADD_FLOAT = range(4)
+MAX_RUNNING_SUMS: Final = 3
+"""With more, an addition first folds the stable ones: every epoch begins a sum, and every write stores them all."""
 
 
 class BytesCell(Cell):
@@ -19,6 +24,15 @@ class BytesCell(Cell):
     @staticmethod
     def plus(value: Any, amount: int) -> Any:
         return integer_sum(b"0" if value is None else value, amount)
+
+    def add(self, amount: int, context: Context) -> None:
+        """Add in constant time: sums of integers are exact in any order, so the value need not be summed anew."""
+        known = None if self.patches else self.cached
+        if len(self.sums) > MAX_RUNNING_SUMS and context.series not in self.sums:
+            self.settle(context.horizon)
+        Cell.add(self, amount, context)
+        if type(known) is bytes:
+            self.cached = integer_sum(known, amount)
 
     @staticmethod
     def patched(value: Any, patch: Any) -> Any:

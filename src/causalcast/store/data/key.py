@@ -141,6 +141,11 @@ class Key:
             lease = label_of(stamp)
             return bool(lease) and context.saw(lease)
 
+        if all(isinstance(found, bytes) and context.saw(found) for found in part.unsettled.values()):
+            for field in part.items:
+                changing(self, part, field)
+            part.clear()
+            return
         for field in part.items.keys() | part.unsettled.keys():
             changing(self, part, field)
             part.assign(field, None, observed.get(field), context)
@@ -171,15 +176,18 @@ class Key:
 
     def settle(self, horizon: int, changing: Changing) -> bool:
         """Drop stable metadata, which changes nothing that is or will be shown. Returns whether none is left."""
+        done = True
         for part in self.parts.values():
-            for field in part.settle(horizon):
-                changing(self, part, field)
+            if part.unsettled or part.outdated:
+                for field in part.settle(horizon):
+                    changing(self, part, field)
+                done = done and not part.unsettled
         if len(self.leases) > 1:
             # Writes name the newest lease they know, and all that are still to come know the stable ones.
             newest = max((lease for lease in self.leases if epoch_of(lease) <= horizon), default=b"")
             self.leases = tuple(lease for lease in self.leases if lease == newest or epoch_of(lease) > horizon)
         # One epoch later than cells: a removal leaves no trace here, and may be an epoch younger than what it missed.
-        if any(epoch_of(stamp) >= horizon for stamp, _ in self.heads) or any(p.unsettled for p in self.parts.values()):
+        if not done or any(epoch_of(stamp) >= horizon for stamp, _ in self.heads):
             return False
         shown = self.shown()
         for part in self.parts.values():

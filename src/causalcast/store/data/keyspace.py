@@ -213,7 +213,8 @@ class Keyspace:
             key.size = KEY_OVERHEAD + len(name) + shown.size
             self.size += key.size
             self.values[name[0]][name] = shown
-            self._set_deadline(name, key.deadline(shown.kind) or NEVER)
+            if key.deadlines or name in self.deadlines[name[0]]:
+                self._set_deadline(name, key.deadline(shown.kind) or NEVER)
 
     def _set_deadline(self, name: Name, deadline: int) -> None:
         deadlines = self.deadlines[name[0]]

@@ -71,25 +71,26 @@ class Storage:
         """Write the rows of what has changed."""
         if not (self.written or self.changed_keys or self.changed_fields):
             return
-        keys = self._keys
+        keys, written = self._keys, self.written
         for name in self.changed_keys:
-            self._save(rows.KEY_MARK + name, keys[name].row() if name in keys else None)
+            if (key := keys.get(name)) is not None and (row := key.row()):
+                written[rows.KEY_MARK + name] = row
+            else:
+                self.delete(rows.KEY_MARK + name)
         for at in self.changed_fields:
             name, kind, field = at
             part = keys[name].parts.get(kind) if name in keys else None
-            self._save(rows.field_row(*at), None if part is None else part.row(field))
-            for number in range(self._patch_rows.pop(at, 0)):
-                del self._state[rows.patch_row(number, *at)]
-        self._state.update(self.written)
-        self.written.clear()
+            if part is not None and (row := part.row(field)):
+                written[rows.field_row(name, kind, field)] = row
+            else:
+                self.delete(rows.field_row(name, kind, field))
+            if self._patch_rows:
+                for number in range(self._patch_rows.pop(at, 0)):
+                    del self._state[rows.patch_row(number, *at)]
+        self._state.update(written)
+        written.clear()
         self.changed_keys.clear()
         self.changed_fields.clear()
-
-    def _save(self, row_name: str, row: bytes | None) -> None:
-        if row is None:
-            self.delete(row_name)
-        else:
-            self.written[row_name] = row
 
     def delete(self, row_name: str) -> None:
         """Remove a row, if there is one."""

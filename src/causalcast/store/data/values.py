@@ -54,7 +54,7 @@ class Value:
         found = self.unsettled.get(field)
         if found is None or isinstance(found, bytes):
             value = self.items.get(field)
-            found = self.unsettled[field] = self.cell_type(value, assigned=[(found, value)] if found else [])
+            found = self.unsettled[field] = self.cell_type(value, [(found, value)] if found else [])
         return found
 
     def patches(self, field: bytes) -> int:
@@ -101,6 +101,12 @@ class Value:
                     self._pool = None
         if old != value:
             self._index(field, old, value)
+
+    def clear(self) -> None:
+        """Remove all fields, without the cost of taking each out of the index."""
+        self.items.clear()
+        self.unsettled.clear()
+        self.size, self._pool = 0, None
 
     def refresh(self) -> None:
         """Bring `items` up to date."""
@@ -202,6 +208,10 @@ class Ordered(Value):
         super().__init__()
         self.order: SortedList[Any] = SortedList()
 
+    def clear(self) -> None:
+        super().clear()
+        self.order.clear()
+
     def _index(self, field: bytes, old: Any, new: Any) -> None:
         if old is None:
             self.order.add(field)
@@ -245,6 +255,10 @@ class Stream(Ordered):
     def __init__(self) -> None:
         super().__init__()
         self._tops: set[bytes] = set()
+
+    def clear(self) -> None:
+        super().clear()
+        self._tops.clear()
 
     @staticmethod
     def text(field: bytes) -> bytes:
