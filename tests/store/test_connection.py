@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from causalcast.store.resp import RequestParser, encode, flat, quoted, words
-from chaos.store_sites import Cluster, until
+from chaos.store_sites import Cluster, connect, redis_server, until
 
 REQUESTS = st.lists(st.lists(st.binary() | st.sampled_from([b"\r\n", b"a\r\n$1\r\nb", b"*1"]), min_size=1))
 
@@ -122,3 +122,15 @@ def test_idle_clients_are_bounded(site):
         until(lambda: site.client.info()["connected_clients"] == 500)
         assert links.enter_context(dial(site)).recv(100) == b"-ERR max number of clients reached\r\n"
     until(lambda: site.client.info()["connected_clients"] < 5)
+
+
+def test_hits_and_misses_are_counted_as_by_redis(site):
+    def counts(client):
+        client.get("k")
+        client.config_resetstat()
+        for line in ("flushall", "set k 1", "get k", "get no", "incr k", "get k", "mget k no k", "hget no f", "ttl k"):
+            client.execute_command(*line.split())
+        return [client.info()[name] for name in ("keyspace_hits", "keyspace_misses")]
+
+    with redis_server() as port:
+        assert counts(site.client) == counts(connect(port)) == [5, 3]

@@ -288,6 +288,10 @@ class Engine:
         began = perf_counter()
         try:
             reply = entry.run(client, args)
+            if "readonly" in entry.flags:
+                for key in entry.keys(args):
+                    statistics.lookups += 1
+                    statistics.misses += not client.db.live(client.db.name(key))
         except ReplyError as error:
             usage.failed += 1
             statistics.count_error(error)

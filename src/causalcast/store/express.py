@@ -46,6 +46,7 @@ def _gets(client: Client, requests: deque[Arguments], output: bytearray) -> int:
     if not (client.engine.plain_reads and _is_ordinary(client)):
         return 0
     db, count, began = client.db, 0, perf_counter()
+    statistics = client.engine.statistics
     letter, values, room = db.letter, db.values, MAX_RUN_BYTES
     try:
         for word, key in requests:
@@ -60,12 +61,14 @@ def _gets(client: Client, requests: deque[Arguments], output: bytearray) -> int:
                 output += value
                 output += b"\r\n"
             elif row is None:
+                statistics.misses += 1
                 output += encode(None, client.resp3)
             else:
                 break
             count += 1
     except ValueError:
         pass  # a request of another length
+    statistics.lookups += count
     return _finish(client, requests, b"get", count, began)
 
 

@@ -92,6 +92,8 @@ def _stats(engine: Engine) -> dict[str, Any]:
         "total_commands_processed": sum(usage.calls for usage in statistics.commands.values()),
         "expired_keys": sum(db.expired for db in engine.databases),
         "evicted_keys": engine.eviction.evicted,
+        "keyspace_hits": statistics.lookups - statistics.misses,
+        "keyspace_misses": statistics.misses,
         "pubsub_channels": len(engine.pubsub.subscribers[0]),
         "pubsub_patterns": len(engine.pubsub.subscribers[1]),
         "total_error_replies": statistics.errors.total(),

@@ -31,6 +31,8 @@ _COUNTERS: Final = {
     "total_commands_processed": "Commands run.",
     "total_error_replies": "Errors replied.",
     "forwarded_commands": "Commands sent to a home.",
+    "keyspace_hits": "Keys that reads found.",
+    "keyspace_misses": "Keys that reads did not find.",
     "expired_keys": "Expired keys that this site removed.",
     "evicted_keys": "Keys that this site evicted.",
     "lost_commands": "Commands written to the file of lost writes.",

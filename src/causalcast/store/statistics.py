@@ -39,6 +39,8 @@ class Statistics:
         self.commands: defaultdict[Command, Usage] = defaultdict(Usage)
         self.errors: Counter[str] = Counter()
         self.events: Counter[str] = Counter()
+        self.lookups = self.misses = 0
+        """Keys named by commands that only read, and those of them that did not exist."""
         self.slow: deque[Reply] = deque()
         self.monitors: dict[Client, None] = {}
         self._slow_ids = itertools.count()

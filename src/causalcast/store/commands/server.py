@@ -141,7 +141,7 @@ def _resetstat(client: Client, _args: Arguments) -> Reply:
         table.clear()
     for db in engine.databases:
         db.expired = 0
-    engine.eviction.evicted = 0
+    engine.eviction.evicted = engine.statistics.lookups = engine.statistics.misses = 0
     return "OK"
 
 
