@@ -165,6 +165,18 @@ def test_export_and_import_keep_all_types_and_deadlines(cluster, capsys):
     assert _run(["store", "import", site.url, "--site", site.url]) == 2
 
 
+def test_a_copy_takes_the_sites_password_from_its_file(cluster, tmp_path):
+    file = tmp_path / "password"
+    file.touch(0o600)
+    file.write_text("s@/:%41é\n", "utf-8")
+    site = cluster.add("paris", f"--password-file={file}")
+    with redis_server() as port:
+        connect(port).set("k", 1)
+        line = ["store", "import", f"redis://127.0.0.1:{port}", f"--port={site.port}"]
+        assert (_run(line), _run([*line, f"--password-file={file}"])) == (2, 0)
+    assert connect(site.port, password="s@/:%41é").get("k") == b"1"
+
+
 def test_tls_passwords_and_metrics(cluster, tmp_path):
     authority, port = trustme.CA(), free_port()
     authority.cert_pem.write_to_path(tmp_path / "ca")

@@ -14,6 +14,7 @@ import sys
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
+from urllib.parse import quote
 
 import typer
 
@@ -22,7 +23,7 @@ from causalcast.cli import health, settings
 from causalcast.cli.errors import CommandError
 from causalcast.extras import require
 from causalcast.runtime.address import Address
-from causalcast.store.acl import Users
+from causalcast.store.acl import Users, read_password
 from causalcast.store.config import Config, byte_count
 from causalcast.store.data.rows import MAX_SITE_NAME_BYTES
 from causalcast.store.errors import ReplyError
@@ -90,7 +91,10 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     """
     require("causalcast store", "store", "lupa", "msgpack", "redis")
     if name in {"import", "export"}:
-        _transfer(name, url, site or f"redis://127.0.0.1:{port}")
+        site = site or f"redis://127.0.0.1:{port}"
+        if password_file and "@" not in site:
+            site = site.replace("://", f"://:{quote(read_password(password_file), safe='')}@", 1)
+        _transfer(name, url, site)
         return
     from causalcast.store.server import Server, fit_open_files, is_loopback  # noqa: PLC0415 - needs the extra
 

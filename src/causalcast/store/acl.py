@@ -196,6 +196,13 @@ def read_secret(path: Path) -> bytes:
     return data.removeprefix(codecs.BOM_UTF8)
 
 
+def read_password(path: Path) -> bytes:
+    """The password in a file that others cannot read. Raises `StoreError` and `OSError`."""
+    if not (password := read_secret(path).rstrip(b"\r\n")):
+        raise StoreError(f"{path} is empty: write the password into it")
+    return password
+
+
 class Users:
     """The users of a site. If it is `exposed` beyond loopback, the files must leave none without a password."""
 
@@ -223,9 +230,7 @@ class Users:
             except ReplyError as error:
                 raise StoreError(f"{self.file}, line {number}: {str(error).removeprefix('ERR ')}") from None
         if self._password_file:
-            if not (password := read_secret(self._password_file).rstrip(b"\r\n")):
-                raise StoreError(f"{self._password_file} is empty: write the password into it")
-            users[DEFAULT].change([b">" + password])
+            users[DEFAULT].change([b">" + read_password(self._password_file)])
         for user in users.values():
             if self._exposed and user.enabled and user.nopass:
                 raise StoreError(
