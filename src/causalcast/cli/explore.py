@@ -52,6 +52,7 @@ class ExploreReport(msgspec.Struct, frozen=True):
     process: str | None = None
     detail: str | None = None
     schedule: str | None = None
+    slow_timers: bool = False
 
 
 def explore(  # noqa: PLR0913 - one parameter per option
@@ -94,6 +95,9 @@ def explore(  # noqa: PLR0913 - one parameter per option
         int | None,
         typer.Option(min=0, metavar="N", help="Let each timer of a process come due at most N times: an end for all."),
     ] = None,
+    slow_timers: Annotated[
+        bool, typer.Option("--slow-timers", help="Let timers come due only while no message is in flight.")
+    ] = False,
     limit: Annotated[int, typer.Option(min=1, help="Give up after so many states, and say so.")] = DEFAULT_LIMIT,
     seed: Annotated[int, typer.Option(help="For random draws that cannot be enumerated, such as real numbers.")] = 0,
     save: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the schedule of a violation there.")] = None,
@@ -114,7 +118,7 @@ def explore(  # noqa: PLR0913 - one parameter per option
     stack_name = tolerating(stack_name, f)
     case = _case(stack_name, nodes, broadcasts, anyone, _faults(faults), script, properties, prompt, timers)
     # A schedule must name the stack so that a replay finds it.
-    case = replace(case, stack=replace(case.stack, name=stack_name), seed=seed)
+    case = replace(case, stack=replace(case.stack, name=stack_name), seed=seed, slow_timers=slow_timers)
     outcome = _search(case, limit)
     schedule = _smallest(case, outcome)
     if save is not None and schedule is not None:
@@ -258,6 +262,7 @@ def _report(case: Case, outcome: Outcome, schedule: Schedule | None) -> ExploreR
         faults=_faults_of(case),
         script={name: list(map(step_text, steps)) for name, steps in case.scripts.items()},
         timers=case.timers,
+        slow_timers=case.slow_timers,
         properties=tuple(sorted(case.checked)),
         states=outcome.states,
         steps=outcome.steps,
@@ -305,6 +310,8 @@ def _show(console: Console, case: Case, outcome: Outcome, schedule: Schedule | N
         rows.insert(-3, ("restricted", f"applications take {case.prompt.value} events at once"))
     if case.timers is not None:
         rows.insert(-3, ("restricted", f"each timer of a process comes due at most {case.timers} times"))
+    if case.slow_timers:
+        rows.insert(-3, ("restricted", "timers come due only while no message is in flight"))
     if outcome.one_draw:
         rows.insert(-3, ("restricted", f"to one draw, of seed {case.seed}, where outcomes cannot be enumerated"))
     for label, value in rows:

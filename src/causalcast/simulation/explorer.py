@@ -50,7 +50,7 @@ from causalcast.model.properties import History, breaches, further
 from causalcast.simulation.cells import Allotment, Mail, Move, Post, Told
 from causalcast.simulation.local import ClockReadError, Member, Promptness
 from causalcast.simulation.properties import ERROR, End, Violation, judge_end
-from causalcast.simulation.steps import Closed, Draw, Duplicate, Join, Lose, Receive, Step
+from causalcast.simulation.steps import Closed, Draw, Duplicate, Fire, Join, Lose, Receive, Step
 from causalcast.simulation.truth import Truth
 
 if TYPE_CHECKING:
@@ -120,6 +120,10 @@ class Case:
     """
     seed: int = 0
     """For the draws that cannot be enumerated; see `Outcome.one_draw`."""
+    slow_timers: bool = False
+    """Whether timers come due only while no message can arrive: a restriction to links that are faster than timers.
+    Steps of different processes then depend on each other, so every interleaving is followed.
+    """
 
     @property
     def checked(self) -> frozenset[str]:
@@ -275,7 +279,7 @@ class _Search:
         self.case = case
         self.outcome = outcome
         self.limit = limit
-        self.reduce = reduce
+        self.reduce = reduce and not case.slow_timers
         self.progress = progress
         self.on_end = on_end
         roster = Roster(case.names)
@@ -360,8 +364,13 @@ class _Search:
                 self._judge_end(state, index)
                 if self.on_end is not None:
                     self.on_end(self._schedule(index))
+            timers_wait = self.case.slow_timers and any(
+                isinstance(move.input.step, Receive) for slot in slots for move in members[slot].moves(state[slot])
+            )
             for slot in slots:
                 for place, move in enumerate(members[slot].moves(state[slot])):
+                    if timers_wait and isinstance(move.input.step, Fire):
+                        continue
                     outcome.steps += 1
                     target = self._after(state, slot, move)
                     if move.entries or move.failure is not None:

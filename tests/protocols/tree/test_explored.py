@@ -59,6 +59,24 @@ def test_a_crash_and_a_suspicion_lose_nothing_whenever_timers_come():
         assert_holds(line("abc", (1, 0, 0), crashes=crash, scripts=doubt(by, of)))
 
 
+@pytest.mark.soak
+@pytest.mark.timeout(0)
+def test_four_nodes_lose_nothing_while_links_are_faster_than_timers():
+    """CAUSALCAST_TREE_EXHAUST=1 tries every crash with every suspicion."""
+    cases = [(dead, *pair) for dead in "abcd" for pair in near_pairs("abcd")]
+    for dead, by, of in cases if os.environ.get("CAUSALCAST_TREE_EXHAUST") else [("b", "a", "b")]:
+        crash = tuple(int(each == dead) for each in "abcd")
+        assert_holds(line("abcd", (1, 0, 0, 0), crashes=crash, scripts=doubt(by, of), slow_timers=True))
+
+
+def test_slow_timers_leave_fewer_states_and_still_show_a_message_that_never_comes():
+    case = line("abc", (1, 0, 0), scripts=B_SHUNS_C, slow_timers=True)
+    outcome = explore(case)
+    assert outcome.exhausted
+    assert explore(replace(case, slow_timers=False), reduce=False, limit=outcome.states).limited
+    assert explore(replace(case, stack=replace(LINE, dissemination=NeverLate))).found.violation.property == "P2"
+
+
 def test_a_leaf_joins_speaks_and_leaves_while_others_speak():
     script = {"c": (Join("c", "b"), Broadcast("c"), Leave("c"))}
     assert_holds(line("abc", (1, 0, 0), scripts=script, timers=0, properties=SAFETY | {"P8"}))
