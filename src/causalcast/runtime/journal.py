@@ -50,6 +50,8 @@ class Journal:
         """The inputs since the snapshot; the host clears this after its replay."""
         self.tally: Callable[[], Tally] | None = None
         """Makes the entry that is written before a result of the inputs becomes visible."""
+        self.least_log: Callable[[], int] = lambda: 0
+        """Gives the bytes of inputs that would pay for a snapshot of the host as it is now."""
         self._durable = durability == "every-message"
         self._batch: list[AnyInput] = []
         self._bytes = 0
@@ -82,7 +84,8 @@ class Journal:
         self.incarnation = file.check(owner)
         """Of the member: the same in all its lives."""
         self.state = file.snapshot()
-        """The snapshot; empty in a journal that has just begun."""
+        """The snapshot that was found, until another replaces it; empty in a journal that has just begun."""
+        self._state_bytes = len(self.state)
         for number, data in file.log():
             records = parse(data, self.incarnation, number)
             if not records.whole or records.end != len(data):
@@ -132,7 +135,8 @@ class Journal:
             return False
         if self._replacing is not None and not self._replacing.done():
             return False
-        return self._bytes + (self._volume.used if self._volume is not None else 0) >= len(self.state)
+        logged = self._bytes + (self._volume.used if self._volume is not None else 0)
+        return logged >= self._state_bytes and logged >= self.least_log()
 
     @property
     def failure(self) -> str:
@@ -214,7 +218,7 @@ class Journal:
         self._replacing = job = self._writer.replace(volume, state, dict(rows or {}), before)
         if after is not None:
             when_done(job, lambda: job.exception() or after())
-        self.state = state
+        self.state, self._state_bytes = b"", len(state)
         self._bytes = self._inputs = 0
         return True
 

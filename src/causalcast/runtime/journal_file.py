@@ -171,9 +171,12 @@ class JournalFile:
         step = min(ROWS_AT_ONCE, self._connection.getlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER) // 3)
         changes = ((key.encode(errors="surrogatepass"), value) for key, value in rows.items())
         with self._transaction(new=True):
-            execute(
-                "UPDATE snapshot SET number = ?, data = ?, checksum = ?", (number, state, zlib.crc32(state, number))
-            )
+            # As a parameter, the snapshot would be copied once more.
+            sizing = "UPDATE snapshot SET number = ?, data = zeroblob(?), checksum = ?"
+            execute(sizing, (number, len(state), zlib.crc32(state, number)))
+            (row,) = execute("SELECT rowid FROM snapshot").fetchone()
+            with self._connection.blobopen("snapshot", "data", row) as blob:
+                blob.write(state)
             execute("DELETE FROM log")
             if header is not None:
                 data = _encode(header)

@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from causalcast.model import Delivered, Lost, MembershipChanged, Roster, StateTransferError
+from causalcast.protocols.ordering.tcb_dynamic_backlog import MARKS_WHILE_ABSENT, PAGE_WEIGHT
 from causalcast.runtime import inputs
 from causalcast.runtime.address import Address
 from causalcast.runtime.dynamic_host import DynamicHost
@@ -50,6 +51,7 @@ class JournaledHost(DynamicHost):
         self._introduced: dict[ProcessId, tuple[int, Address]] = {}
         """What the journal says of peers since its snapshot, as far as this start of the process has met them."""
         self.table.on_change = self._commit_soon
+        self._journal.least_log = self._least_log
 
     @property
     def is_spent(self) -> bool:
@@ -117,6 +119,10 @@ class JournaledHost(DynamicHost):
         if self.pages.released and not self.pages:
             self._checkpoint_soon()
         self.commit()
+
+    def _least_log(self) -> int:
+        """A large graph soon becomes stable or goes to the backlog. A snapshot before that would double its memory."""
+        return (len(self.membership.ordering.backlog.marks) - 2 * MARKS_WHILE_ABSENT) * PAGE_WEIGHT // 2
 
     def _replace(self, journal: Journal, snapshot: bytes) -> bool:
         pages = self.pages
