@@ -3,7 +3,7 @@
 All nodes subscribe to one topic, and each of the publishers publishes one message of 50 bytes within 1,000 units of
 time, over VCube-PS: processing and transmission take 1 unit, propagation 100. Each size runs in a process of its own.
 Memory is the peak of its resident set. Run with `python -m benchmarks.bench_pubsub`; `--nodes 4096` is the largest
-system of the document, 16.8 million deliveries, and takes a quarter of an hour or more.
+system of that work, 16.8 million deliveries, and takes a quarter of an hour or more.
 """
 
 from __future__ import annotations
