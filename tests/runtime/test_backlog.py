@@ -121,6 +121,79 @@ def test_without_a_majority_the_error_names_the_absent_member(monkeypatch: pytes
     run(main())
 
 
+def test_a_busy_member_does_not_wait_for_one_that_hangs() -> None:
+    async def main() -> None:
+        async with proxies() as (made, through), members("ab", through, stack="tcb-dynamic") as (a, b):
+            host = host_of(a)
+            await until(lambda: host.mesh.is_connected("b"))
+            connection = host.mesh.connection("b")
+            assert connection is not None
+            made["a", "b"].open.clear()
+            for _ in range(2):
+                sending = asyncio.create_task(send(a, 200))
+                async with asyncio.timeout(20):
+                    while not sending.done():
+                        # As when the queue of events fills and empties.
+                        connection.pause_reading()
+                        connection.resume_reading()
+                        await asyncio.sleep(0.01)
+                await sending
+                connection.pause_reading()
+                connection.resume_reading()
+                host.pacing.tick()
+                assert not host.pacing.allowances()
+            await asyncio.gather(a.close(timeout=0.1), b.close(timeout=0.1))
+
+    run(main())
+
+
+@pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
+def test_a_member_whose_queue_keeps_filling_notices_one_that_hangs(stack: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("causalcast.runtime.base_host.QUEUED_EVENTS", 2)
+    monkeypatch.setattr("causalcast.runtime.mesh.ABSENT_S", 0.2)
+    monkeypatch.setattr("causalcast.runtime.endpoint.HEARTBEAT_S", 0.3)
+    monkeypatch.setattr("causalcast.runtime.endpoint.SILENCE_S", 1.0)
+
+    async def main() -> None:
+        async with proxies() as (made, through), members("abc", through, stack=stack) as (a, b, c):
+            await until(lambda: a.status().connected == 2)
+            made["a", "c"].open.clear()
+            made["b", "c"].open.clear()
+            async with asyncio.timeout(20):
+                while any(link.connected for link in a.links() if link.peer == "c"):
+                    await send(b, 4)
+                    await asyncio.sleep(0.05)
+                    for _ in range(4):
+                        await anext(a)
+            await asyncio.gather(*(group.close(timeout=0.1) for group in (a, b, c)))
+
+    run(main())
+
+
+@pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
+def test_an_overdue_member_that_speaks_again_is_not_read_into_a_full_queue(
+    stack: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("causalcast.runtime.base_host.QUEUED_EVENTS", 4)
+    monkeypatch.setattr("causalcast.runtime.mesh.ABSENT_S", 0.3)
+
+    async def main() -> None:
+        async with proxies() as (made, through), members("abc", through, stack=stack) as (a, b, c):
+            await until(lambda: a.status().connected == 2)
+            made["a", "c"].open.clear()
+            await asyncio.sleep(0.4)
+            await send(b, 8)
+            await until(lambda: len(a._running.queue) >= 8)
+            made["a", "c"].open.set()
+            for _ in range(30):
+                await send(c, 1)
+                await asyncio.sleep(0.01)
+            assert len(a._running.queue) < 30
+            await asyncio.gather(*(group.close(timeout=0.1) for group in (a, b, c)))
+
+    run(main())
+
+
 def test_a_full_disk_stops_the_sender_and_loses_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(_: PageFile) -> int:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))

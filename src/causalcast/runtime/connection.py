@@ -94,6 +94,8 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
         self.link = link
         self.heard = asyncio.get_running_loop().time()
         """Loop time of the last bytes received, or of the last moment at which none were wanted."""
+        self.spoke = self.heard
+        """Loop time of the last bytes received."""
         self.wrote = False
         """Something was written since the owner last reset this."""
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -162,7 +164,7 @@ class Connection(asyncio.BufferedProtocol, Generic[L]):
         if self._over:
             return
         data = bytes(self._owner.incoming[:nbytes])
-        self.heard = self._loop.time()
+        self.heard = self.spoke = self._loop.time()
         try:
             self.answered = True
             link = self.link

@@ -493,6 +493,8 @@ class DynamicHost(Host):
             if done < len(bodies):
                 link.unprocessed(len(bodies) - done)
             self._settle(None)
+            if self._choked:  # an overdue link was still being read
+                self._dynamic.update_reading()
 
     def _receive(self, link: MemberLink, body: bytes) -> None:
         whole = join(link.pieces, body)
@@ -526,8 +528,9 @@ class DynamicHost(Host):
     def may_read(self, link: Link) -> bool:
         if self.failure is not None:
             return False
+        choked = self._choked and not self._mesh.is_overdue(link)
         # The request of a joiner is read even while the queue is full.
-        return not (self._choked or self.admission.draining) or link.peer not in self.membership.others
+        return not (choked or self.admission.draining) or link.peer not in self.membership.others
 
     def is_wanted(self, name: ProcessId) -> bool:
         """See `DynamicMeshHost`."""

@@ -216,6 +216,11 @@ class DynamicMesh(BaseMesh[MemberLink]):
             if connection is not None:
                 connection.end(farewell(name, code))
 
+    def connection(self, name: ProcessId) -> Connection[MemberLink] | None:
+        """The connection to `name`, if its link is up."""
+        link = self.links.get(name)
+        return self._connections.get(link) if link is not None and link.connected else None
+
     def heard(self, name: ProcessId) -> float:
         """Loop time at which the last bytes of `name` came; 0 if none have."""
         link = self.links.get(name)

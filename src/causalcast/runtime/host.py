@@ -433,7 +433,7 @@ class Host(RecordingHost):
         self._settle(None)
 
     def may_read(self, link: Link) -> bool:
-        return not self._choked and link not in self._held
+        return (not self._choked or self._mesh.is_overdue(link)) and link not in self._held
 
     # ------------------------------------------------------------------ inside
 
@@ -464,7 +464,8 @@ class Host(RecordingHost):
             self._full = {link for link in self._full if link.full}
         if self._watchers:
             self.notify()
-        if self._overflows or self._held or (link is not None and self._process.pending(link.peer) >= PENDING_MESSAGES):
+        too_much = link is not None and (self._choked or self._process.pending(link.peer) >= PENDING_MESSAGES)
+        if too_much or self._overflows or self._held:
             self._update_reading(link)
 
     def _update_reading(self, link: Link | None = None) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar, cast
 
 from msgspec.structs import replace
 
@@ -25,7 +25,7 @@ from causalcast.runtime.frames import (
     OutdatedError,
     PeerClosedError,
 )
-from causalcast.runtime.limits import ACK_DELAY_S, ASK_S, HANDSHAKE_S, REDIAL_FIRST_S, REDIAL_MOST_S
+from causalcast.runtime.limits import ABSENT_S, ACK_DELAY_S, ASK_S, HANDSHAKE_S, REDIAL_FIRST_S, REDIAL_MOST_S
 from causalcast.runtime.link import Link
 
 if TYPE_CHECKING:
@@ -120,6 +120,12 @@ class BaseMesh(Endpoint[AnyLink]):
         return self._host.may_write()
 
     # ------------------------------------------------------------------ inside
+
+    def is_overdue(self, link: Link) -> bool:
+        """Whether `link` is being read and has missed its heartbeats. A pause now would excuse that silence."""
+        connection = self._connections.get(cast("AnyLink", link))
+        now = asyncio.get_running_loop().time()
+        return connection is not None and connection.reading and now - connection.spoke > ABSENT_S
 
     def _may_read(self, link: AnyLink) -> bool:
         return self._host.may_read(link)

@@ -53,7 +53,9 @@ class Pacing:
             link = host.mesh.links.get(name)
             if ordering.lag(name) < UNSTABLE_MESSAGES and not (link is not None and link.full):
                 continue
-            if not self._is_heard(name, STALLED_S):
+            # Not `heard`: each pause in reading renews that, and a busy member pauses all the time.
+            connection = host.mesh.connection(name)
+            if connection is None or (connection.reading and loop.time() - connection.spoke >= STALLED_S):
                 self._park(name)
             elif self._soon is None:
                 self._soon = loop.call_later(STALLED_S / 4, self._look_again)
@@ -66,13 +68,13 @@ class Pacing:
         if len(ordering.backlog.marks) > 2 * MARKS_WHILE_ABSENT:
             # A member that sends nothing itself keeps the others' messages too.
             for name in membership.neighbours:
-                if not self._is_heard(name, ABSENT_S):
+                if not self._is_heard(name):
                     self._park(name)
         self._parked_at = {name: self._parked_at.get(name, 0.0) for name in membership.repair.parked}
         self._returned = {
             name: self._returned.get(name) or (ordering.taken[host.name], ordering.progress(name))
             for name, since in self._parked_at.items()
-            if host.mesh.heard(name) > since and self._is_heard(name, ABSENT_S)
+            if (connection := host.mesh.connection(name)) and connection.spoke > since and self._is_heard(name)
         }
         stuck = host.is_out_of_room and host.presence.silent
         self._full_since = (self._full_since or time.monotonic()) if stuck else None
@@ -84,7 +86,7 @@ class Pacing:
 
     def absent(self) -> tuple[ProcessId, ...]:
         """The members that have no connection, or have missed their heartbeats."""
-        return tuple(name for name in self._host.membership.present() if not self._is_heard(name, ABSENT_S))
+        return tuple(name for name in self._host.membership.present() if not self._is_heard(name))
 
     def check_hope(self) -> None:
         """Raises `NoRoomError` if the backlog is full because of a silent member, and no majority has evicted it."""
@@ -115,9 +117,9 @@ class Pacing:
         since = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(time.time() - seconds))
         return f" (silent for {seconds:.0f} s, since {since})"
 
-    def _is_heard(self, name: ProcessId, within: float) -> bool:
+    def _is_heard(self, name: ProcessId) -> bool:
         mesh = self._host.mesh
-        return mesh.is_connected(name) and asyncio.get_running_loop().time() - mesh.heard(name) < within
+        return mesh.is_connected(name) and asyncio.get_running_loop().time() - mesh.heard(name) < ABSENT_S
 
     def _park(self, name: ProcessId) -> None:
         host, mesh = self._host, self._host.mesh
