@@ -131,6 +131,9 @@ def test_regions_come_from_a_spreadsheet(text: str, tmp_path: Path) -> None:
         (read_regions, ",a,b\na,1,2", "each region"),
         (read_regions, ",a\na,1,2", ":2: 3 values"),
         (read_churn, "1,p0,join", "must name the columns"),
+        (read_churn, "1,p0,crash\ntime_s,process,event\n2,p1,crash", ":1: values above the header"),
+        (read_churn, "time_s;process;event\n1.200;p0;crash", ":2: '1.200' is ambiguous"),
+        (read_churn, "# May\ntime_s,process,event\n#REF!,p0,crash", ":3: '#REF!' is no time"),
         (read_overlay, "0 1\n1 1", ":2: write a node"),
     ],
 )
@@ -138,6 +141,19 @@ def test_a_wrong_file_is_named(read: Any, text: str, said: str, tmp_path: Path) 
     (tmp_path / "f").write_text(text)
     with pytest.raises(InvalidModelError, match=said):
         read(tmp_path / "f")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("separator", ",;\t")
+def test_tables_are_read_as_spreadsheets_save_them(separator: str, encoding: str, tmp_path: Path) -> None:
+    def saved(text: str) -> Path:
+        (tmp_path / "f").write_text(f"Measured, in May\n||\n{text}".replace("|", separator), encoding, newline="\r\n")
+        return tmp_path / "f"
+
+    regions = read_regions(saved('|Zürich|"Reno, NV"|\nZürich|"0,5"|40|\n"Reno, NV"|45|2|\n'))
+    assert (regions.names, regions.baselines_ns) == (("Zürich", "Reno, NV"), ((MS // 2, 40 * MS), (45 * MS, 2 * MS)))
+    churn = read_churn(saved('Time (s)|Process|Event|Note\n"0,5"|p1|Crash\n2|p1|JOIN|back\n'))
+    assert churn.events == ((S // 2, "p1", "crash"), (2 * S, "p1", "join"))
 
 
 def test_conditions_hold_by_site_and_time() -> None:
