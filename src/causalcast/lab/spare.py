@@ -11,8 +11,9 @@ if TYPE_CHECKING:
 
     from causalcast.lab.metrics import Measured
 
-STANDARD_PROBES: Final = ("latency", "reach", "traffic", "comings", "tables")
-"""Those that fit every stack. They watch each run of one's own experiment."""
+_NEVER_FAILING: Final = ("latency", "reach", "traffic", "comings", "tables")
+STANDARD_PROBES: Final = (*_NEVER_FAILING, "redundancy", "entries")
+"""Those that are not made for one family of stacks. They watch each run of one's own experiment."""
 ALL_PROBES: Final = tuple(name for name in PROBES if name not in {"cpu", "links"})
 """`cpu` would time the other probes, and `links` needs an option."""
 
@@ -29,7 +30,7 @@ class Spare(Probe):
         self.failed = False
         for hook in (*_HOOKS, "reset"):
             method = getattr(self._probe, hook)
-            setattr(self, hook, method if name in STANDARD_PROBES else self._guarded(method))
+            setattr(self, hook, method if name in _NEVER_FAILING else self._guarded(method))
 
     def wants(self, hook: str) -> bool:
         return not self.failed and self._probe.wants(hook)
