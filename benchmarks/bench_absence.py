@@ -110,6 +110,11 @@ def measure(messages: int, folder: str | None) -> Case:
             "catching_up_cpu_s": cpu,
             "peak_memory_mib": max(control.recv() for control in controls),
         }
+    except (EOFError, ConnectionError):
+        for process in processes:
+            process.join(1)
+        codes = {name: process.exitcode for name, process in zip(NAMES, processes, strict=False)}
+        raise SystemExit(f"a member has ended; exit codes: {codes}") from None
     finally:
         for process in processes:
             process.kill()
