@@ -128,14 +128,13 @@ PRINTED = (
         "waits-for-the-stable",
         "tcb",
         (
-            ("            if all(pasts):\n", "            if all(before.stage == DELIVERED for before in befores):\n"),
             (
-                "            if before is not None and before.past:\n",
-                "            if before is not None and before.stage == DELIVERED:\n",
+                "map(_get_past, map(self._graph.get, message.context,",
+                "map(lambda node: node.past * (node.stage == DELIVERED), map(self._graph.get, message.context,",
             ),
             (
-                "            elif dot[1] > self._stable[self._slots[dot[0]]]:\n",
-                "            elif before is not None or dot[1] > self._stable[self._slots[dot[0]]]:\n",
+                "            if dot[1] > self._stable[self._slots[dot[0]]]:\n",
+                "            if dot in graph or dot[1] > self._stable[self._slots[dot[0]]]:\n",
             ),
         ),
         frozenset({"P2"}),
