@@ -23,6 +23,9 @@ def run(main: Coroutine[Any, Any, None], seconds: float = 30) -> None:
     async def bounded() -> None:
         async with asyncio.timeout(seconds):
             await main
+        # A connection that arrives as the listener closes leaves a task of asyncio's own, which ends by itself.
+        if accepting := [task for task in asyncio.all_tasks() if "_accept_connection2" in repr(task)]:
+            await asyncio.wait(accepting, timeout=5)
         left = {task for task in asyncio.all_tasks() if task is not asyncio.current_task()}
         assert not left, f"tasks are left: {left}"
 
