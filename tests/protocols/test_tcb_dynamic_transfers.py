@@ -8,7 +8,7 @@ import random
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from causalcast.model import ProtocolViolationError
@@ -72,6 +72,7 @@ def changed(draw: random.Random, body: list[Any]) -> list[Any]:
 
 @settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(seed=st.integers(0, 2**32))
+@example(seed=254200)  # a member without a vector asks for what it lacks
 def test_a_state_that_cannot_be_is_refused_and_the_next_one_is_taken(seed: int) -> None:
     draw = random.Random(seed)
     run = waiting_for_its_state(draw)

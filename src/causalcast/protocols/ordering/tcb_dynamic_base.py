@@ -211,7 +211,8 @@ class DottedOrdering(Ordering):
     def lacked_by(self, name: ProcessId, delivered: Mapping[str, int]) -> Iterator[Dotted]:
         """The dots here that the member `name`, which has so much `delivered`, lacks; in causal order."""
         membership, vectors = self._membership, self._vectors
-        heard = vectors.by_column(vectors.heard[name])
+        # A wrong state from the contact may have no vector for a member; what is stable, every member has.
+        heard = vectors.by_column(vectors.heard[name]) if name in vectors.heard else vectors.by_column()
         have = {column: max(count, delivered.get(column, 0)) for column, count in heard.items()}
         # Everybody has all of a member that is being forgotten, and may not name it any more.
         for member in (name, *(each for each in membership.gone if membership.others[each].forgetting)):
