@@ -159,3 +159,13 @@ def test_a_violation_is_shown_with_status_1_and_a_report(tmp_path: Path) -> None
     assert "its cause" in done.stdout
     assert "<html" in (tmp_path / "out" / "report.html").read_text(encoding="utf-8")
     assert json.loads((tmp_path / "out" / "audit.json").read_text())["verdict"] == "fail"
+
+
+@pytest.mark.parametrize("command", ["node", "store"])
+def test_a_server_loads_nothing_of_the_other_commands(command: str) -> None:
+    script = f"import sys; from causalcast.cli.app import _run; _run([{command!r}, '--wrong']); print(*sys.modules)"
+    loaded = set(
+        subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
+    )
+    assert f"causalcast.cli.{command}" in loaded
+    assert not loaded & {"rich", "causalcast.simulation", "causalcast.lab", "causalcast.audit", "causalcast.cli.lab"}

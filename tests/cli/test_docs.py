@@ -45,7 +45,7 @@ def rendered(path: Path) -> str:
 
 
 def commands() -> dict:
-    found = typer.main.get_command(app).commands
+    found = dict(typer.main.get_command(app).commands)
     return found | {f"lab {name}": command for name, command in found["lab"].commands.items()}
 
 

@@ -5,26 +5,15 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from typing import Annotated, Final
+from collections import UserDict
+from pkgutil import resolve_name
+from typing import Annotated, Any, Final
 
 import typer
+from typer.core import TyperGroup
 
-from causalcast.cli.audit import audit
 from causalcast.cli.console import forget_stdout, open_standard_streams
 from causalcast.cli.errors import CommandError
-from causalcast.cli.evict import evict
-from causalcast.cli.explore import explore
-from causalcast.cli.found import found
-from causalcast.cli.history import history
-from causalcast.cli.importing import import_
-from causalcast.cli.lab import lab
-from causalcast.cli.leave import leave
-from causalcast.cli.node import node
-from causalcast.cli.simulate import simulate
-from causalcast.cli.stacks import stacks
-from causalcast.cli.status import members, status
-from causalcast.cli.store import store
-from causalcast.cli.watch import watch
 from causalcast.extras import MissingExtraError
 from causalcast.model import CausalcastError
 from causalcast.version import __version__
@@ -37,8 +26,50 @@ EXIT_INTERRUPTED: Final = 130
 
 TRACEBACK_VARIABLE: Final = "CAUSALCAST_TRACEBACK"
 
+_COMMANDS: Final = {
+    "node": "node:node",
+    "store": "store:store",
+    "status": "status:status",
+    "members": "status:members",
+    "found": "found:found",
+    "evict": "evict:evict",
+    "leave": "leave:leave",
+    "simulate": "simulate:simulate",
+    "explore": "explore:explore",
+    "audit": "audit:audit",
+    "import": "importing:import_",
+    "history": "history:history",
+    "watch": "watch:watch",
+    "stacks": "stacks:stacks",
+    "lab": "lab:lab",
+}
+"""The module in this package and the function or group of each sub-command, in the order of the help."""
+
+
+class _LazyCommands(UserDict[str, Any]):
+    """Imports a sub-command at its first use, so that no command pays the time and memory of the others."""
+
+    def __getitem__(self, name: str) -> Any:
+        if isinstance(place := self.data[name], str):
+            found = resolve_name(f"{__package__}.{place}")
+            holder = typer.Typer(pretty_exceptions_enable=False, rich_markup_mode=app.rich_markup_mode)
+            if isinstance(found, typer.Typer):
+                holder.add_typer(found, name=name)
+            else:
+                holder.command(name)(found)
+            self.data[name] = typer.main.get_group(holder).commands[name]
+        return self.data[name]
+
+
+class _Group(TyperGroup):
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(**settings)
+        self.commands = _LazyCommands(_COMMANDS)
+
+
 app = typer.Typer(
     name="causalcast",
+    cls=_Group,
     help="""Causal broadcast: run it, try it, prove it.
 
     Start with `causalcast simulate --nodes 5 --messages 100 --trace build/first`, then
@@ -47,21 +78,6 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
     rich_markup_mode="markdown",
 )
-app.command()(node)
-app.command()(store)
-app.command()(status)
-app.command()(members)
-app.command()(found)
-app.command()(evict)
-app.command()(leave)
-app.command()(simulate)
-app.command()(explore)
-app.command()(audit)
-app.command("import")(import_)
-app.command()(history)
-app.add_typer(lab, name="lab")
-app.command()(watch)
-app.command()(stacks)
 
 
 def _print_version(wanted: bool) -> None:

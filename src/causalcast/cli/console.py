@@ -5,17 +5,12 @@ from __future__ import annotations
 import io
 import os
 import sys
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from rich.console import Console
+if TYPE_CHECKING:
+    from rich.console import Console
 
 PIPE_WIDTH: Final = 120
-
-
-class _Console(Console):
-    def on_broken_pipe(self) -> None:
-        """Leave it to the command: rich would end the process with the exit status of a failed audit."""
-        raise BrokenPipeError
 
 
 class _Results(io.FileIO):
@@ -30,12 +25,23 @@ class _Results(io.FileIO):
 
 def stdout_console() -> Console:
     """Where results go."""
-    return _Console(width=None if sys.stdout.isatty() else PIPE_WIDTH)
+    return _console(stderr=False)
 
 
 def stderr_console() -> Console:
     """Where progress goes."""
-    return _Console(stderr=True, width=None if sys.stderr.isatty() else PIPE_WIDTH)
+    return _console(stderr=True)
+
+
+def _console(*, stderr: bool) -> Console:
+    from rich.console import Console  # noqa: PLC0415 - `node` and `store` run without it
+
+    class RaisingConsole(Console):
+        def on_broken_pipe(self) -> None:
+            """Leave it to the command: rich would end the process with the exit status of a failed audit."""
+            raise BrokenPipeError
+
+    return RaisingConsole(stderr=stderr, width=None if (sys.stderr if stderr else sys.stdout).isatty() else PIPE_WIDTH)
 
 
 def open_standard_streams() -> None:
