@@ -98,6 +98,7 @@ def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage, "MAX_ROW_BYTES", 64)
     monkeypatch.setattr(cell, "CHECKPOINT_DISTANCES", (8, 2, 1))
     monkeypatch.setattr(runs, "FANOUT", 4)
+    monkeypatch.setattr(runs, "NEARBY", 2)
     monkeypatch.setattr(runs, "PAGE", 8)
     monkeypatch.setattr(sequence, "PAGE", 8)
 
@@ -221,3 +222,34 @@ def test_every_order_of_a_few_operations(kind: str) -> None:
                     observer.check()
                 assert observer.document.root.settle(0)
                 observer.check()
+
+
+def test_bursts_of_single_keys_land_at_the_cursor_and_merge_as_specified() -> None:
+    """Typing takes the short cuts past the B-tree, which edits at random places rarely do."""
+    for seed in range(SCHEDULES // 10):
+        network, draw = Network(), random.Random(seed)
+        for _ in range(25):
+            member = draw.choice(network.members)
+            text = member.text("x")
+            plain, cursor = list(text), draw.choice([len(text), draw.randint(0, len(text))])
+            for _ in range(draw.randrange(25)):
+                dice = draw.random()
+                if dice < 0.3 and cursor:
+                    cursor -= 1
+                    del text[cursor], plain[cursor]
+                elif dice < 0.4 and plain:
+                    index = draw.randrange(len(plain))
+                    assert text[index] == plain[index], f"seed {seed}"
+                elif dice < 0.45:
+                    member.stabilize()
+                    member.document.tidy()
+                else:
+                    plain.insert(cursor, key := chr(0x100 + network.sent))
+                    text.insert(cursor, key)
+                    cursor += 1
+                assert (len(text), list(text)) == (len(plain), plain), f"seed {seed}"
+            draw.choice([network.exchange, network.exchange, member.catch_up, member.restart])()
+            draw.choice([member.check, member.document.storage.checkpoint])()
+        network.rest()
+        for member in network.members:
+            member.check()

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import struct
-import zlib
 from typing import Annotated, Any
+from zlib import crc32
 
 import msgspec
 
@@ -34,7 +34,7 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     def payload(self) -> bytes:
         """The message."""
         body = encode(self)
-        return _header(_PREFIX, zlib.crc32(body)) + body
+        return _header(_PREFIX, crc32(body)) + body
 
 
 _decode = msgspec.msgpack.Decoder(Batch).decode
@@ -43,7 +43,7 @@ _decode = msgspec.msgpack.Decoder(Batch).decode
 def parse(payload: bytes) -> Batch:
     """The batch in a message. Raises `FormatError`."""
     body = payload[_BODY_AT:]
-    if payload[:_BODY_AT] != _header(_PREFIX, zlib.crc32(body)):
+    if payload[:_BODY_AT] != _header(_PREFIX, crc32(body)):
         if payload.startswith(_PREFIX):
             raise FormatError(
                 f"a batch of {len(payload):,} bytes is cut short or damaged; check the member that sent it"

@@ -125,15 +125,9 @@ class Document:
         operations = [(path[-1], parent.peek(path[-1]).observed())]
         draft.targets.clear()
         draft.batch.steps.append((path[:-1], operations))
-        self._apply(path[:-1], operations, draft.context, draft.recorder)
+        self._apply([(path[:-1], operations)], draft.context, draft.recorder)
         if draft is not self._draft:
             self._commit(draft)
-
-    def reserve(self, count: int) -> int:
-        """The first of `count` numbers that this member has never given to an element."""
-        first = self.storage.serial
-        self.storage.serial = first + count
-        return first
 
     @contextmanager
     def batch(self) -> Iterator[None]:
@@ -174,7 +168,14 @@ class Document:
         try:
             batch = parse(payload)
             context = self.timeline.context(tag, batch.clock, batch.epoch)
-            self._apply_whole(batch, context, recorder)
+            try:
+                self._apply(batch.steps, context, recorder)
+            except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
+                self._undo(top_keys(batch))
+                raise FormatError(
+                    f"batch {context.origin}:{context.counter} has an operation that no replica sends "
+                    f"({error!r:.120}); check that member"
+                ) from error
         except VersionError:
             raise
         except FormatError:
@@ -273,27 +274,19 @@ class Document:
         self.storage.restore(keys)
         self._settled_to = None
 
-    def _apply_whole(self, batch: Batch, context: Context, recorder: ChangeRecorder | None) -> None:
-        try:
-            for path, operations in batch.steps:
-                self._apply(path, operations, context, recorder)
-        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
-            self._undo(top_keys(batch))
-            raise FormatError(
-                f"batch {context.origin}:{context.counter} has an operation that no replica sends ({error!r:.120}); "
-                "check that member"
-            ) from error
-
-    def _apply(self, path: Path, operations: list[Any], context: Context, recorder: ChangeRecorder | None) -> None:
-        value = self.root.descend(path)
-        if type(value) is Map:
-            ((key, _),) = operations
-            if recorder:
-                recorder.removing((*path, key), value)
-        elif recorder:
-            recorder.writing(path, value)
-        for operation in operations:
-            value.apply(operation, context)
+    def _apply(self, steps: list[tuple[Path, list[Any]]], context: Context, recorder: ChangeRecorder | None) -> None:
+        for path, operations in steps:
+            value: Any = self.root
+            for key in path:
+                value = value.tagged[key] if key in value.opened else value.open(key)
+            if type(value) is Map:
+                ((key, _),) = operations
+                if recorder:
+                    recorder.removing((*path, key), value)
+            elif recorder:
+                recorder.writing(path, value)
+            for operation in operations:
+                value.apply(operation, context)
 
     def _publish(self, context: Context, recorder: ChangeRecorder) -> None:
         change = recorder.finish(Dot(context.origin, context.counter), local=context.origin == self.origin)

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Self, TypeAlias
 import msgspec
 
 from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
+from causalcast.datatypes.inserts import Insert, Inserts
 from causalcast.datatypes.runs import PAGE, Run, Runs
 from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.timeline import MAX_EPOCH, Stamp, epoch_of
+from causalcast.datatypes.timeline import MAX_EPOCH, Stamp
 from causalcast.datatypes.values import checked_integer, checked_text, pack, refusal, unpack
 
 if TYPE_CHECKING:
@@ -22,8 +23,6 @@ if TYPE_CHECKING:
 
 Span: TypeAlias = tuple[str, int, int]
 """An author, and the first and the end of a range of its numbers."""
-Insert: TypeAlias = tuple[int, Stamp, bool, str, int]
-"""An unsettled insert: its first number, its stamp, whether it is a right child, and its parent's identifier."""
 
 _first = itemgetter(0)
 _decode = msgspec.msgpack.Decoder(tuple[list[tuple[str, int, int, Any]], dict[str, list[Insert]]]).decode
@@ -64,8 +63,8 @@ class Sequence(DataType):
     positional: ClassVar[bool] = True
 
     runs: Runs = msgspec.field(default_factory=Runs)
-    inserts: dict[str, list[Insert]] = msgspec.field(default_factory=dict)
-    """By author, in the order of their numbers."""
+    inserts: dict[str, Inserts] = msgspec.field(default_factory=dict)
+    """The unsettled ones, by author."""
     tombstones: dict[int, list[Run]] = msgspec.field(default_factory=dict)
     """By the epoch of their deletion."""
     trails: dict[tuple[bool, str, int], list[tuple[Stamp, Run]]] = msgspec.field(default_factory=dict)
@@ -83,11 +82,11 @@ class Sequence(DataType):
         runs = self.runs
         left, offset = runs.at(index - 1) if index else (runs.head, 0)
         parent = left.start + offset
-        if (left.author != author or parent + 1 != number) and index < runs.root.size:
+        if (left.author != author or parent + 1 != number) and index < runs.size:
             if offset + 1 < left.size:
                 right, following = left, parent + 1
             else:
-                right = left.next if left.next.size else runs.at(index)[0]
+                right = runs.after(left, index)
                 following = right.start
             if right.author == author and (left.author != author or following > parent):
                 return number, content, False, author, following
@@ -104,9 +103,6 @@ class Sequence(DataType):
 
     def spans(self, start: int, stop: int) -> list[Span]:
         """The identifiers of the visible elements from `start` to `stop`."""
-        if stop == start + 1:
-            run, offset = self.runs.at(start)
-            return [(run.author, run.start + offset, run.start + offset + 1)]
         return [(run.author, run.start + low, run.start + high) for run, low, high in self.parts(start, stop)]
 
     def apply(self, operation: Any, context: Context) -> None:
@@ -114,29 +110,46 @@ class Sequence(DataType):
             self._delete(operation[0], context.epoch)
             return
         number, content, is_right, author, parent = operation
-        run = self.runs.find(author, parent)
+        insert = number, context.stamp, is_right, author, parent
+        runs = self.runs
+        run = runs.typed
+        if (
+            run.end == number == parent + 1
+            and run.author == author == context.origin
+            and is_right
+            and len(content) == 1
+            and number % PAGE
+            and not context.missed
+            and self.edits is None
+        ):  # the next key of somebody who is typing
+            run.content += content
+            run.end += 1
+            run.size += 1
+            run.parent.size += 1
+            runs.size += 1
+        else:
+            self._insert(insert, content, context)
+        try:
+            inserts = self.inserts[context.origin]
+        except KeyError:
+            inserts = self.inserts[context.origin] = Inserts([])
+        inserts.add(insert, context)
+
+    def _insert(self, insert: Insert, content: Any, context: Context) -> None:
+        number, _, is_right, author, parent = insert
+        runs, origin = self.runs, context.origin
+        run = runs.find(author, parent)
         boundary = parent + 1 if is_right else parent
         if boundary == run.start:
             run = run.previous
         elif boundary < run.end:
             self._split(run, boundary)
-        insert = number, context.stamp, is_right, author, parent
         if context.missed:
             run = self._pass_later_siblings(run, insert)
-        self.inserts.setdefault(context.origin, []).append(insert)
         if self.edits is not None:
-            self.edits.append(Edit(self.runs.index(run) + run.size, 0, self.joined([content])))
+            self.edits.append(Edit(runs.index(run) + run.size, 0, self.joined([content])))
         # Within a run each element is the right child of the one before it.
-        continues = run.end == number == parent + 1 and is_right and run.author == author == context.origin
-        size = len(content)
-        if 0 < number % PAGE <= PAGE - size < PAGE:  # typing
-            if continues and run.size:
-                run.content += content
-                run.end += size
-            else:
-                self.runs.link(run, run := Run(context.origin, number, number + size, content[:], 0))
-            self.runs.resize(run, size)
-            return
+        continues = run.end == number == parent + 1 and is_right and run.author == author == origin
         done = 0
         while done < len(content):
             part = content[done : done + PAGE - number % PAGE]
@@ -145,8 +158,8 @@ class Sequence(DataType):
                 run.content += part
                 run.end += size
             else:
-                self.runs.link(run, run := Run(context.origin, number, number + size, part, 0))
-            self.runs.resize(run, size)
+                runs.link(run, run := Run(origin, number, number + size, part, 0))
+            runs.resize(run, size)
             done += size
             number += size
 
@@ -157,11 +170,12 @@ class Sequence(DataType):
 
     def reset(self, observed: None, context: Context) -> None:
         first_unseen = {}
-        for author, inserts in self.inserts.items():
+        for author in self.inserts if context.missed else ():
+            inserts = self.inserts[author].read()
             seen = bisect_right(inserts, False, key=lambda insert: not context.saw(insert[1]))
             if seen < len(inserts):
                 first_unseen[author] = inserts[seen][0]
-        spans = self.spans(0, self.runs.root.size)
+        spans = self.spans(0, self.runs.size)
         self._delete([(by, start, min(end, first_unseen.get(by, end))) for by, start, end in spans], context.epoch)
 
     def _delete(self, spans: list[Span], epoch: int) -> None:
@@ -186,28 +200,29 @@ class Sequence(DataType):
         for epoch in [epoch for epoch in self.tombstones if epoch <= horizon]:
             for run in self.tombstones.pop(epoch):
                 self.runs.unlink(run)
-        for author, inserts in list(self.inserts.items()):
-            del inserts[: bisect_right(inserts, horizon, key=lambda insert: epoch_of(insert[1]))]
-            if not inserts:
-                del self.inserts[author]
+        self.inserts = {author: inserts for author, inserts in self.inserts.items() if not inserts.settle(horizon)}
         return not (self.inserts or self.tombstones)
 
     def read(self) -> Any:
         return self.joined([run.content for run in self.runs if run.size])
 
     def exists(self) -> bool:
-        return self.runs.root.size > 0
+        return self.runs.size > 0
 
     def compact(self) -> bool:
-        return self.runs.root.size <= PAGE and not any(islice(self.runs, PACKED_ENTRIES, None))
+        return self.runs.size <= PAGE and not any(islice(self.runs, PACKED_ENTRIES, None))
 
     def dump(self) -> bytes:
-        return encode(([_StoredRun(run.author, run.start, run.end, run.content) for run in self.runs], self.inserts))
+        runs, run = [], self.runs.head.next
+        while run is not self.runs.head:
+            runs.append(_StoredRun(run.author, run.start, run.end, run.content))
+            run = run.next
+        return encode((runs, {author: inserts.dump() for author, inserts in self.inserts.items()}))
 
     @classmethod
     def load(cls, data: bytes) -> Self:
         stored, inserts = _decode(data)
-        sequence = cls(inserts=inserts)
+        sequence = cls(inserts={author: Inserts(each) for author, each in inserts.items()})
         authors: dict[str, str] = {}  # one string for all runs of an author
         for author, start, end, content in stored:
             run = Run(authors.setdefault(author, author), start, end, content, 0)
@@ -251,7 +266,8 @@ class Sequence(DataType):
         """The stamp of the later sibling of `insert` in whose subtree a run lies, if there is one."""
         # A descendant is later than its ancestor, and what is later than a new insert is concurrent, so unsettled.
         author, number, climbed = run.author, run.start, []
-        while inserts := self.inserts.get(author):
+        while author in self.inserts:
+            inserts = self.inserts[author].read()
             at = bisect_right(inserts, number, key=_first)
             ancestor = inserts[at - 1]
             if not at or ancestor[1] <= insert[1]:
@@ -279,7 +295,7 @@ class _SharedRuns(Shared[Sequence]):
     __slots__ = ()
 
     def __len__(self) -> int:
-        return self._state().runs.root.size
+        return self._state().runs.size
 
     def __iter__(self) -> Iterator[Any]:
         yield from self._state().read()
@@ -295,8 +311,12 @@ class _SharedRuns(Shared[Sequence]):
         return found if isinstance(index, slice) else found[0]
 
     def __delitem__(self, index: int | slice) -> None:
-        state = self._state()
-        if spans := state.spans(*_bounds(state, index)):
+        state = self._document.read(self._path)
+        if type(index) is int and 0 <= index < state.runs.size:
+            run, offset = state.runs.at(index)
+            number = run.start + offset
+            self._document.write(self._path, (((run.author, number, number + 1),),))
+        elif spans := state.spans(*_bounds(state, index)):
             self._document.write(self._path, (spans,))
 
     def clear(self) -> None:
@@ -312,11 +332,14 @@ class _SharedRuns(Shared[Sequence]):
     def _insert(self, index: int, content: Any) -> None:
         document = self._document
         state = document.read(self._path)
-        size = state.runs.root.size
+        size = state.runs.size
         if type(index) is not int or not 0 <= index <= size:
             index = slice(checked_integer(index, "an index"), None).indices(size)[0]
         if content:
-            document.write(self._path, state.insertion(index, content, document.origin, document.reserve(len(content))))
+            storage = document.storage
+            number = storage.serial
+            storage.serial = number + len(content)
+            document.write(self._path, state.insertion(index, content, document.origin, number))
 
 
 class SharedSequence(_SharedRuns):
@@ -382,7 +405,7 @@ class SharedText(_SharedRuns):
 
 
 def _bounds(state: Sequence, index: int | slice) -> tuple[int, int]:
-    size = state.runs.root.size
+    size = state.runs.size
     if type(index) is int and 0 <= index < size:
         return index, index + 1
     if isinstance(index, slice):

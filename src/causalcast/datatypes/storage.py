@@ -88,6 +88,9 @@ class Storage:
         self._head = _read_head(rows) if rows else Head()
         self._end = self._head.position.first
         self._dirty: set[str] = set()
+        self._large: dict[str, int] = {}
+        """The sizes of the stored values above `LARGE_ROW_BYTES`."""
+        self._log_rows: list[str] = []
         self._log_bytes = 0
         self._writes = 0
         self._operations = 0
@@ -97,6 +100,7 @@ class Storage:
         self._epoch, self._epoch_began = self.timeline.epoch, 0
         """The epoch at the last look, and `_log_bytes` when it was first seen; negative before the checkpoint."""
         self.serial = self._head.serial
+        """The first number that this member has never given to an element of a sequence."""
         if rows:
             self._load()
         else:
@@ -104,12 +108,18 @@ class Storage:
 
     def append(self, context: Context, batch: Batch, payload: bytes) -> None:
         """Record a batch that has been applied."""
-        rows, number = self._rows, self._end
-        rows[f"{_LOG}{number}"] = encode((context.origin, context.counter, context.missed, payload))
-        self._end = number + 1
-        rows[_END] = encode(self._end)
+        row = f"{_LOG}{self._end}"
+        self._rows[row] = encode((context.origin, context.counter, context.missed, payload))
+        self._log_rows.append(row)
+        self._end = end = self._end + 1
+        self._rows[_END] = encode(end)
         self._log_bytes += len(payload) + ROW_OVERHEAD_BYTES
-        self._count(context, batch)
+        self.timeline.record(context)
+        for path, operations in batch.steps:
+            self._operations += len(operations)
+            self._dirty.add(path[0] if path else operations[0][0])
+        if self.history and batch.steps:
+            self._writes += 1
         if self._operations >= UNPACKED_OPERATIONS:
             self._operations = 0
             self.root.compact()
@@ -126,8 +136,7 @@ class Storage:
         """Write a checkpoint if the log pays for it, or if it is cheap and the replica is at rest."""
         if self._log_bytes < (1 if at_rest else self._due_at) or (self.history and self._writes <= self.history):
             return
-        sizes = (len(self._stored(key) or b"") for key in self._dirty if self.root.holds(key))
-        cost = sum(size for size in sizes if size > LARGE_ROW_BYTES)
+        cost = sum(self._large[key] for key in self._large.keys() & self._dirty if self.root.holds(key))
         if self._epoch != self.timeline.epoch:
             self._epoch, self._epoch_began = self.timeline.epoch, self._log_bytes
         stalled = self._log_bytes - self._epoch_began >= STALLED_BYTES
@@ -139,16 +148,27 @@ class Storage:
 
     def checkpoint(self) -> None:
         """Rewrite the changed values, and drop the log that is not kept as history."""
-        head, root = self._head, self.root
-        for number in range((head.previous or head.position).first, head.position.first if self.history else self._end):
-            del self._rows[f"{_LOG}{number}"]
-        self._rows.pop(_END, None)
+        head, root, rows = self._head, self.root, self._rows
+        dropped = len(self._log_rows) - (self._end - head.position.first if self.history else 0)
+        for row in self._log_rows[:dropped]:
+            del rows[row]
+        del self._log_rows[:dropped]
+        rows.pop(_END, None)
         self._put(_PREVIOUS, encode({key: self._stored(key) for key in self._dirty}) if self.history else None)
         root.compact()
         for key in self._dirty:
-            for prefix, table in ((_PLAIN, root.plain), (_TAGGED, root.tagged)):
-                value = table.get(key)
-                self._put(prefix + key, value if value is None or isinstance(value, bytes) else value.dump())
+            if key in root.tagged:
+                value, row, other = root.tagged.get(key), _TAGGED + key, _PLAIN + key
+            else:
+                value, row, other = root.plain.get(key), _PLAIN + key, _TAGGED + key
+            content = value if value is None or isinstance(value, bytes) else value.dump()
+            if other in rows:
+                self._put(other, None)
+            self._put(row, content)
+            if content and len(content) > LARGE_ROW_BYTES:
+                self._large[key] = len(content)
+            elif key in self._large:
+                del self._large[key]
         head.previous = head.position if self.history else None
         head.position = Position(self._end, self.timeline.dump())
         head.serial = self.serial
@@ -203,25 +223,25 @@ class Storage:
                 checksum ^= _checksum(row, content)
         if checksum != self._head.checksum:
             raise _damaged("its checksum is wrong")
-        self.root.plain = {row[1:]: self._get(row) for row in self._rows if row.startswith(_PLAIN)}
-        self.root.tagged = {row[1:]: self._get(row) for row in self._rows if row.startswith(_TAGGED)}
-        self._end = (self._head.previous or self._head.position).first + records
+        for row in self._rows:
+            if row.startswith((_PLAIN, _TAGGED)):
+                table = self.root.plain if row[0] == _PLAIN else self.root.tagged
+                table[row[1:]] = content = self._get(row)
+                if len(content) > LARGE_ROW_BYTES:
+                    self._large[row[1:]] = len(content)
+        first = (self._head.previous or self._head.position).first
+        self._end = first + records
+        self._log_rows = [f"{_LOG}{number}" for number in range(first, self._end)]
         if self._rows.get(_END, encode(self._head.position.first)) != encode(self._end):
             raise _damaged("a part of its log is missing")
         for context, batch in self._log(self._head.position.first):
             _replay(self.root, context, batch)
-            self._count(context, batch)
+            self.timeline.record(context)
+            self._writes += bool(batch.steps)
+            self._dirty |= top_keys(batch)
             self.serial = max(self.serial, batch.serial)
         self.timeline.awaited.clear()  # their Stable events may have come before the restart
         self.root.compact()
-
-    def _count(self, context: Context, batch: Batch) -> None:
-        self.timeline.record(context)
-        if batch.steps:
-            self._writes += 1
-            for path, operations in batch.steps:
-                self._operations += len(operations)
-                self._dirty.add(path[0] if path else operations[0][0])
 
     def _log(self, first: int) -> Iterator[tuple[Context, Batch]]:
         for number in range(first, self._end):
@@ -234,8 +254,8 @@ class Storage:
 
     def _parts(self, row: str) -> list[str]:
         """The rows that hold a content. A full row is always followed by another."""
-        parts = [row] if row in self._rows else []
-        while parts and len(self._rows[parts[-1]]) == MAX_ROW_BYTES:
+        parts = [row]
+        while len(self._rows[parts[-1]]) == MAX_ROW_BYTES:
             parts.append(f"{_MORE}{len(parts)}{row}")
         return parts
 
@@ -244,15 +264,22 @@ class Storage:
         return content if len(content) < MAX_ROW_BYTES else b"".join(self._rows[part] for part in self._parts(row))
 
     def _put(self, row: str, content: bytes | None) -> None:
-        for part in self._parts(row):
-            self._head.checksum ^= _checksum(part, self._rows[part])
-            if content is None or part != row:
-                del self._rows[part]
+        rows, checksum = self._rows, self._head.checksum
+        if row in rows:
+            for part in self._parts(row):
+                checksum ^= _checksum(part, rows[part])
+                if content is None or part != row:
+                    del rows[part]
         if content is not None:
-            for start in range(0, len(content) + 1, MAX_ROW_BYTES):
-                part = f"{_MORE}{start // MAX_ROW_BYTES}{row}" if start else row
-                self._rows[part] = piece = content[start : start + MAX_ROW_BYTES]
-                self._head.checksum ^= _checksum(part, piece)
+            rows[row] = piece = content[:MAX_ROW_BYTES]
+            checksum ^= _checksum(row, piece)
+            number = 0
+            while len(piece) == MAX_ROW_BYTES:
+                number += 1
+                part = f"{_MORE}{number}{row}"
+                rows[part] = piece = content[number * MAX_ROW_BYTES : (number + 1) * MAX_ROW_BYTES]
+                checksum ^= _checksum(part, piece)
+        self._head.checksum = checksum
 
     def _write_head(self) -> None:
         self._rows[_HEAD] = bytes([VERSION]) + encode(self._head)

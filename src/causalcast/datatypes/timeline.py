@@ -16,6 +16,7 @@ from __future__ import annotations
 import base64
 import zlib
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING, Self, TypeAlias
 
@@ -147,19 +148,31 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
         return epoch <= self.horizon or counter <= self.counts.get(origin, 0)
 
 
-class Timeline(msgspec.Struct, array_like=True):
+class _StoredTimeline(msgspec.Struct, array_like=True):
+    clock: int = 0
+    epoch: int = 0
+    seen: dict[ProcessId, int] = {}
+    recent: dict[ProcessId, int] = {}
+    awaited: dict[ProcessId, int] = {}
+    began: dict[ProcessId, int] = {}
+
+
+@dataclass(slots=True)
+class Timeline:
     """The batches that a member has applied. Each costs O(members that wrote lately)."""
 
     clock: int = 0
     epoch: int = 0
-    seen: dict[ProcessId, int] = {}
+    seen: dict[ProcessId, int] = field(default_factory=dict)
     """The number of batches of each origin that ever wrote."""
-    recent: dict[ProcessId, int] = {}
+    recent: dict[ProcessId, int] = field(default_factory=dict)
     """The epoch of each origin's last batch, while that is beyond the horizon."""
-    awaited: dict[ProcessId, int] = {}
+    awaited: dict[ProcessId, int] = field(default_factory=dict)
     """Each origin's first batch in the current epoch. The epoch ends when one of them is stable."""
-    began: dict[ProcessId, int] = {}
+    began: dict[ProcessId, int] = field(default_factory=dict)
     """The clock of each origin's first batch. It tells apart two runs of a group that have the same names."""
+    _series: dict[ProcessId, bytes] = field(default_factory=dict, compare=False)
+    """`Context.series` of the origins that wrote in the current epoch. Only a cache."""
 
     @property
     def horizon(self) -> int:
@@ -174,16 +187,24 @@ class Timeline(msgspec.Struct, array_like=True):
     def begin(self, origin: ProcessId, now_us: int) -> Context:
         """The context of this member's next batch. Nothing may be recorded between this call and its sending."""
         clock = now_us if now_us > self.clock else self.clock + 1
-        return context_of(origin, self.seen.get(origin, 0) + 1, clock, self.epoch, {})
+        if origin not in self._series:
+            return context_of(origin, self.seen.get(origin, 0) + 1, clock, self.epoch, {})
+        counter, series = self.seen[origin] + 1, self._series[origin]
+        stamp = (clock << 48 | counter).to_bytes(_EPOCH_AT) + series
+        return Context(origin, counter, clock, self.epoch, {}, stamp, series)
 
     def context(self, tag: Tag, clock: int, epoch: int) -> Context:
         """The context of a delivered batch."""
-        missed = {}
+        author, missed = tag.origin, {}
         for origin in self.recent:
-            if origin != tag.origin and not tag.saw((origin, self.seen[origin])):
+            if origin != author and not tag.saw((origin, self.seen[origin])):
                 slot = tag.roster.slots.get(origin)
                 missed[origin] = 0 if slot is None else tag.counts[slot]
-        return context_of(tag.origin, tag.counter, clock, epoch, missed)
+        if epoch != self.epoch or author not in self._series:
+            return context_of(author, tag.counter, clock, epoch, missed)
+        series = self._series[author]
+        stamp = (clock << 48 | tag.counter).to_bytes(_EPOCH_AT) + series
+        return Context(author, tag.counter, clock, epoch, missed, stamp, series)
 
     def record(self, context: Context) -> None:
         """Count a batch as applied."""
@@ -191,13 +212,16 @@ class Timeline(msgspec.Struct, array_like=True):
         if context.clock > self.clock:  # noqa: PLR1730 - `max` takes five times as long
             self.clock = context.clock
         self.seen[origin] = context.counter
+        if epoch == self.epoch and origin in self.awaited:
+            return
         self.recent[origin] = epoch
         if context.counter == 1:
             self.began[origin] = context.clock
         if epoch > self.epoch:
             self._enter(epoch)
-        if origin not in self.awaited and epoch == self.epoch:
+        if epoch == self.epoch:
             self.awaited[origin] = context.counter
+            self._series[origin] = _series(epoch, origin)
 
     def stable(self, dot: RawDot) -> bool:
         """Note that a batch is stable, and return whether the horizon has moved."""
@@ -227,17 +251,17 @@ class Timeline(msgspec.Struct, array_like=True):
 
     def dump(self) -> bytes:
         """The timeline as bytes, for a restart or a joiner; neither can count on old `Stable` events."""
-        return msgspec.msgpack.encode(msgspec.structs.replace(self, awaited={}))
+        return msgspec.msgpack.encode(_StoredTimeline(self.clock, self.epoch, self.seen, self.recent, {}, self.began))
 
     @classmethod
     def load(cls, data: bytes) -> Self:
         """The inverse of `dump`. Raises `FormatError`."""
         try:
-            return msgspec.msgpack.decode(data, type=cls)
+            return cls(*msgspec.structs.astuple(msgspec.msgpack.decode(data, type=_StoredTimeline)))
         except (ValueError, msgspec.DecodeError) as error:
             raise FormatError(f"the stored timeline is damaged ({error}); join again with a new journal") from None
 
     def _enter(self, epoch: int) -> None:
         self.epoch = epoch
-        self.awaited = {}
+        self.awaited, self._series = {}, {}
         self.recent = {origin: last for origin, last in self.recent.items() if last > self.horizon}
