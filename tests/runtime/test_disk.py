@@ -77,6 +77,7 @@ def test_while_the_disk_hangs_the_loop_runs_and_nothing_leaves(tmp_path, disk, m
 
 def test_interval_waits_only_for_a_disk_that_is_far_behind(tmp_path, disk, monkeypatch):
     monkeypatch.setattr(journal_writer, "BEHIND_BYTES", 0)
+    monkeypatch.setattr(journal_writer, "KEPT_BYTES", 0)
 
     async def main():
         async with pair(tmp_path / "j", durability="interval") as (a, b):

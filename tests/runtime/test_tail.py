@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import random
 import resource
@@ -13,6 +14,7 @@ from concurrent.futures import Future
 from itertools import count, pairwise
 from time import sleep
 from typing import TYPE_CHECKING, Any, NamedTuple
+from unittest import mock
 
 import msgspec
 import pytest
@@ -42,6 +44,7 @@ SMALL = 512
 @pytest.fixture
 def _small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tail_module, "TAIL_BYTES", SMALL)
+    monkeypatch.setattr(journal_writer, "KEPT_BYTES", 5 * SMALL)
 
 
 @pytest.fixture
@@ -505,6 +508,35 @@ def test_a_disk_without_room_for_a_tail_is_found_at_once(tmp_path: Path) -> None
     # No sparse file: every block is there.
     assert tail_of(path).stat().st_blocks * 512 >= TAIL_BYTES
     again.close()
+
+
+@pytest.mark.usefixtures("_small", "_quick", "_stepped")
+@pytest.mark.parametrize("snapshots", [False, True])
+def test_the_tail_stays_bounded_and_inputs_move_only_without_snapshots(tmp_path, snapshots):
+    journal, moved = open_at(tmp_path / "j"), 0
+    for number in range(1, 1000):
+        journal.write_ahead(Broadcast(bytes(100), "", number))
+        if snapshots and not number % 10:
+            assert journal.replace(b"state")
+        mover(journal).stop()
+        moved += journal._file._execute("SELECT count(*) FROM log").fetchone()[0]
+    assert tail_of(journal.path).stat().st_size <= 16 * SMALL
+    assert bool(moved) != snapshots
+    journal.close()
+
+
+@pytest.mark.usefixtures("_small", "_quick", "_stepped")
+def test_a_tail_that_cannot_grow_goes_on_in_the_space_it_has(tmp_path):
+    journal = open_at(tmp_path / "j")
+    entries = [Broadcast(bytes(50), "", number) for number in range(100)]
+    with mock.patch("os.pwrite", side_effect=OSError(errno.ENOSPC, "No space left on device")):
+        for entry in entries:
+            journal.append(entry)
+            if not journal.commit():
+                mover(journal).stop()
+                assert journal.commit()
+    assert journal_again(tmp_path, "killed", files(tmp_path)).log == entries
+    journal.close()
 
 
 @pytest.mark.usefixtures("_small")

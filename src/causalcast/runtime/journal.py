@@ -232,6 +232,7 @@ class Journal:
         try:
             volume = self._tail.reserve(len(body))
         except OSError:
+            self._writer.move()  # the file may have free pages although the disk is full
             return False
         self._end_volume()
         self._tail.begin(volume)
@@ -243,7 +244,7 @@ class Journal:
         if volume is not None:
             self._tail.end(volume)
             self._bytes += volume.used
-            self._writer.move(volume)
+            self._writer.keep(volume)
 
     def _unwritable(self, result: str) -> JournalError:
         why = f" ({self.failure})" if self.failure else ""

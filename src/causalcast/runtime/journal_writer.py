@@ -1,7 +1,8 @@
 """The two threads of a journal: one syncs the tail, one moves full volumes and snapshots into the file.
 
 They are two so that no acknowledgement waits behind a large snapshot. A volume stays in the tail until the file that
-holds it is on the disk, so everything committed is in one of them at every moment.
+holds it is on the disk, so everything committed is in one of them at every moment. Most volumes are never moved: they
+stay in the tail until a snapshot replaces them.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import sqlite3
 import threading
+from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -16,7 +18,7 @@ from causalcast.runtime.disk import Worker
 from causalcast.runtime.journal_file import JournalError, explain
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Mapping, Sequence
     from concurrent.futures import Future
 
     from causalcast.runtime.journal_file import JournalFile
@@ -24,6 +26,9 @@ if TYPE_CHECKING:
 
 RETRY_S: Final = 0.25
 """Pause before a write that failed is tried again."""
+
+KEPT_BYTES: Final = 24 * 2**20
+"""Full volumes that stay in the tail for the next snapshot; beyond, the oldest is moved."""
 
 BEHIND_BYTES: Final = 32 * 2**20
 """Full volumes that wait to be moved; beyond, nothing is sent or acknowledged, which slows the senders down."""
@@ -41,6 +46,7 @@ class Writer:
         self._file = file
         self._tail = tail
         self._changed = threading.Condition()
+        self._kept: deque[Volume] = deque()
         self._waiting = 0
         """Bytes of the volumes that wait to be moved."""
         self._closing = False
@@ -65,11 +71,19 @@ class Writer:
 
     def moved(self) -> Future[None]:
         """Done when all volumes and snapshots that were handed over are in the file."""
-        return self._submit(lambda: None, None)
+        self.move()
+        return self._submit(lambda: None, ())
 
-    def move(self, volume: Volume) -> None:
-        """Move a volume that gets no more records into the file."""
-        self._submit(lambda: self._file.insert(volume.number, volume.records()), volume)
+    def keep(self, volume: Volume) -> None:
+        """Take over a volume that gets no more records."""
+        self._kept.append(volume)
+        self.move(KEPT_BYTES)
+
+    def move(self, leaving: int = 0) -> None:
+        """Move the oldest kept volumes into the file, until at most so many bytes are left."""
+        while sum(volume.size for volume in self._kept) > leaving:
+            volume = self._kept.popleft()
+            self._submit(partial(self._insert, volume), (volume,))
 
     def replace(
         self, volume: Volume | None, state: bytes, rows: Mapping[str, bytes | None], before: Callable[[], object] | None
@@ -82,22 +96,25 @@ class Writer:
                 before()
             self._file.replace(number, state, rows)
 
-        return self._submit(write, volume)
+        replaced = [*self._kept, volume] if volume is not None else [*self._kept]
+        self._kept.clear()
+        return self._submit(write, replaced)
 
     def close(self) -> Future[None]:
         """Finish the work, without retries, and release the files. The tail stays if it is still needed."""
         with self._changed:
             self._closing = True
             self._changed.notify_all()
+        self.move()
         done = self._mover.submit(partial(self._close, self._syncer.submit(lambda: None)))
         self._syncer.stop()
         self._mover.stop()
         return done
 
-    def _submit(self, write: Callable[[], None], volume: Volume | None) -> Future[None]:
+    def _submit(self, write: Callable[[], None], volumes: Sequence[Volume]) -> Future[None]:
         with self._changed:
-            self._waiting += volume.size if volume is not None else 0
-        return self._mover.submit(partial(self._write, write, volume))
+            self._waiting += sum(volume.size for volume in volumes)
+        return self._mover.submit(partial(self._write, write, volumes))
 
     # ------------------------------------------------------------------ in the threads
 
@@ -106,7 +123,10 @@ class Writer:
         with self._changed:
             self._changed.wait_for(lambda: not self.behind or self._closing)
 
-    def _write(self, write: Callable[[], None], volume: Volume | None) -> None:
+    def _insert(self, volume: Volume) -> None:
+        self._file.insert(volume.number, volume.records())
+
+    def _write(self, write: Callable[[], None], volumes: Sequence[Volume]) -> None:
         while not self._attempt(write):
             with self._changed:
                 self._changed.notify_all()
@@ -114,13 +134,13 @@ class Writer:
                     self._gave_up = True
                     raise JournalError(f"the journal {self._file.path} was closed while it could not be written")
                 self._changed.wait(RETRY_S)
-        if volume is not None:
+        if volumes:
             # Space that could not be wiped is not used again.
             with contextlib.suppress(OSError):
                 if not self._closing:
-                    self._tail.recycle(volume)
+                    self._tail.recycle(*volumes)
             with self._changed:
-                self._waiting -= volume.size
+                self._waiting -= sum(volume.size for volume in volumes)
                 self._changed.notify_all()
 
     def _attempt(self, write: Callable[[], None]) -> bool:

@@ -12,7 +12,7 @@ of its own (zero: free). A record is either of these:
 * a body: its length, its checksum, its bytes up to a whole word. The checksum goes on from the one before, over the
   takes in between and the bytes. The length is stored last, so a body is there as a whole or not at all.
 
-A full volume is copied into the journal's file while the next is written; then its extent is wiped, synced and free
+Once a full volume, or a snapshot that replaces it, is in the journal's file, its extent is wiped, synced and free
 again. Within one start of the machine the kernel has every store, so a wrong record is damage. After a restart, or on
 another machine, pages may be missing: they read as zeros, and the tail ends at the first.
 
@@ -39,6 +39,10 @@ if TYPE_CHECKING:
 
 _WRITTEN_BYTES: Final = 16 * 1024
 """From this size on, one system call costs less than a page fault for each page of a body."""
+_MAX_GROWTH: Final = 4
+"""The tail doubles, by at most so many times `TAIL_BYTES`: each extent takes a file descriptor."""
+_ZEROS: Final = memoryview(bytes(_MAX_GROWTH * TAIL_BYTES))
+"""Never written, so they take no memory."""
 _WORD: Final = 8
 _FIELDS: Final = struct.Struct("=8sQQQ")
 _HEADER: Final = struct.Struct("=8sQQQQQQ")
@@ -150,7 +154,7 @@ class Volume:
         self._torn = False
         return True
 
-    def _write(self, start: int, data: bytes) -> bool:
+    def _write(self, start: int, data: bytes | memoryview) -> bool:
         """Store by a system call where the mapping is sure to show it; returns whether all was stored."""
         try:
             return sys.platform == "linux" and os.pwrite(self._file, data, self._offset + start) == len(data)
@@ -180,11 +184,19 @@ class Volume:
         if self._torn:
             self._mend()
         self._words[self._place] = 0
+        self._release_pages()
 
     def wipe(self) -> None:
         """Make the extent free; its records must be kept elsewhere."""
         self._words[_VOLUME] = 0
-        self._bytes[_FIRST * _WORD : self._place * _WORD] = bytes(self.used)
+        end = self._place * _WORD
+        for start in range(_FIRST * _WORD, end, len(_ZEROS)):
+            zeros = _ZEROS[: end - start]
+            if not self._write(start, zeros):
+                self._bytes[start : start + len(zeros)] = zeros
+        self._release_pages()
+
+    def _release_pages(self) -> None:
         if sys.platform == "linux":
             # The page cache keeps the stores. Unmapped, the pages need not be write-protected one by one at the sync.
             self._map.madvise(mmap.MADV_DONTNEED)
@@ -229,11 +241,12 @@ class Tail:
     def reserve(self, length: int) -> Volume:
         """A free extent with room for a body of `length` bytes; the file grows if it has none. Raises `OSError`."""
         size = max(TAIL_BYTES, 1 << (length + (_FIRST + _PRELUDE + 2) * _WORD).bit_length())
+        most = max(size, min(sum(each.size for each in self._extents), _MAX_GROWTH * TAIL_BYTES))
         for volume in self._free:
-            if volume.size == size:
+            if size <= volume.size <= most:
                 self._free.remove(volume)
                 return volume
-        return self._grow(size)
+        return self._grow(most)
 
     def begin(self, volume: Volume) -> None:
         """Begin the next volume in a reserved extent."""
@@ -246,9 +259,10 @@ class Tail:
             volume.end()
             self._before = volume.used
 
-    def recycle(self, volume: Volume) -> None:
-        """Free the extent of a volume that is kept elsewhere. Raises `OSError`."""
-        volume.wipe()
+    def recycle(self, *volumes: Volume) -> None:
+        """Free the extents of volumes that are kept elsewhere. Raises `OSError`."""
+        for volume in volumes:
+            volume.wipe()
         # Or a loss of power could leave old takes behind new records.
         with self._sync_lock:
             try:
@@ -257,7 +271,7 @@ class Tail:
                 # The kernel reports a failed write once, and it may be one that the next `sync` answers for.
                 self._sync_failed = error
                 raise
-        self._free.append(volume)
+        self._free.extend(volumes)
 
     def sync(self) -> None:
         """Bring all stores so far to the disk. Raises `OSError`."""
