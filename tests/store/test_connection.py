@@ -100,9 +100,10 @@ def test_a_reply_that_would_fill_the_memory_is_an_error(site):
         site.client.mget(["large"] * 2000)
 
 
-def test_the_short_cut_for_get_and_set_changes_no_reply(site):
+def test_the_short_cut_for_frequent_commands_changes_no_reply(site):
     lines = ["get k", "GET k", "get", "set k 1", "SET k 22", "set k 3 pxat 1", "set k 4 ex 900", "incr k", "del k"]
     lines += ["sadd k x", "watch k", "multi", "exec", "exec", "select 1", "select 0", "get é", "set é 1"]
+    lines += ["INCR n", "incrby n -7", "incrby n 07", "incrby n", f"incrby n {2**62}", "set n x", "del n", "get n"]
     data = "\r\n".join(["flushall", *random.Random(1).choices(lines, k=2000), "quit\r\n"]).encode()
     found = []
     for threshold in (0, 10_000):

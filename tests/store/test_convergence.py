@@ -12,6 +12,7 @@ import pytest
 
 from causalcast.store.client import Wait
 from causalcast.store.data.cells import BytesCell
+from causalcast.store.data.keyspace import Keyspace
 from causalcast.store.data.rows import parse_field_row
 from causalcast.store.data.values import KINDS
 from tests.store.world import World
@@ -76,6 +77,34 @@ def test_sites_that_have_the_same_messages_are_equal_and_keep_no_metadata():
         world.settle()
         for node in world.nodes:
             assert (sorted(node.state), node.replica.keyspace.size) == (["!format", "!store", "!timeline"], 0), seed
+
+
+@pytest.mark.soak
+def test_counters_and_short_cuts_change_no_reply_and_no_content(monkeypatch):
+    def histories():
+        for _, rng, world in worlds(RUNS):
+            templates = ";".join([*rng.sample(GROUPS, 2), "del K;pexpire K T;pexpire K T;persist K"]).split(";")
+            templates += ["incr K"] * rng.choice((0, 10, 30))
+            history = []
+            for _ in range(150):
+                node, chance = rng.choice(world.nodes), rng.random()
+                if chance < 0.4:
+                    history.append(str(node(draw(rng, templates))))
+                    leases.update(bool(each.lease) for each in node.replica.keyspace.counters.values())
+                elif chance < 0.43:
+                    world.settle()
+                else:
+                    world.disturb(rng)
+                history.append((node.content(), dict(node.replica.keyspace.conflicts)))
+            yield history
+
+    leases = set()
+    quick = list(histories())
+    assert leases == {False, True}
+    for name in ("_add", "_assign"):
+        monkeypatch.setattr(Keyspace, name, lambda *_: False)
+    for seed, history in enumerate(histories()):
+        assert history == quick[seed], seed
 
 
 def play(rng, world, act):

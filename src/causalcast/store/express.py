@@ -1,12 +1,14 @@
-"""A short cut for runs of GET and plain SET, for which dispatch would cost more than the command."""
+"""A short cut for runs of GET, plain SET and INCR, for which dispatch would cost more than the command."""
 
 from __future__ import annotations
 
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
-from causalcast.store.data.operations import Put
+from causalcast.store.data.operations import NEVER, Put, Write
 from causalcast.store.data.replica import BATCH_BYTES
+from causalcast.store.data.values import WHOLE, String
+from causalcast.store.numbers import is_short_integer
 from causalcast.store.resp import encode
 from causalcast.store.table import COMMANDS
 
@@ -22,11 +24,19 @@ _SHORT_BYTES: Final = 1024
 _HEADS: Final = [b"$%d\r\n" % size for size in range(_SHORT_BYTES)]
 _GET: Final = frozenset((b"GET", b"get"))
 _SET: Final = frozenset((b"SET", b"set"))
+_INCR: Final = {b"INCR": 2, b"incr": 2, b"INCRBY": 3, b"incrby": 3}
+"""With the length of the request."""
 
 
 def _is_ordinary(client: Client) -> bool:
     special = client.subscribed or client.muted or client.queued is not None or client.engine.statistics.monitors
     return not special and client.authenticated and client.user.unrestricted
+
+
+def _room_for_writes(client: Client) -> int:
+    engine, replica = client.engine, client.engine.replica
+    allowed = engine.plain_writes and _is_ordinary(client) and (replica.context or engine.sites.has_room())
+    return MAX_RUN_BYTES if allowed and len(replica.batch) <= BATCH_BYTES else 0
 
 
 def _finish(client: Client, requests: deque[Arguments], name: bytes, count: int, began: float) -> int:
@@ -73,25 +83,51 @@ def _gets(client: Client, requests: deque[Arguments], output: bytearray) -> int:
 
 
 def _sets(client: Client, requests: deque[Arguments], output: bytearray) -> int:
-    engine = client.engine
-    if not (engine.plain_writes and _is_ordinary(client) and (engine.replica.context or engine.sites.has_room())):
+    if not (room := _room_for_writes(client)):
         return 0
-    letter, keys, began = client.db.letter, engine.replica.keyspace.keys, perf_counter()
-    puts, room = [], MAX_RUN_BYTES if len(engine.replica.batch) <= BATCH_BYTES else 0
+    letter, replica, began = client.db.letter, client.db.replica, perf_counter()
+    puts, keys, counters = [], replica.keyspace.keys, replica.keyspace.counters
     for args in requests:
         if len(args) != 3 or args[0] not in _SET:
             break
         name = letter + args[1].decode("latin-1")
         room -= len(name) + len(args[2])
-        if room < 0 or name in keys:
+        if room < 0 or name in keys or name in counters:
             break
         puts.append(Put(name, args[2]))
     if puts:
         client.wrote = True
-        engine.replica.put_all(puts)
+        replica.put_all(puts)
         output += b"+OK\r\n" * len(puts)
     return _finish(client, requests, b"set", len(puts), began)
 
 
-RUNS: Final = dict.fromkeys(_GET, _gets) | dict.fromkeys(_SET, _sets)
+def _increments(client: Client, requests: deque[Arguments], output: bytearray) -> int:
+    if not (room := _room_for_writes(client)):
+        return 0
+    db, word, count, began = client.db, requests[0][0], 0, perf_counter()
+    replica, keyspace, length = db.replica, db.replica.keyspace, _INCR[word]
+    end = len(replica.batch) + room
+    for args in requests:
+        if len(args) != length or args[0] != word or (length == 3 and not is_short_integer(args[2])):
+            break
+        name = db.letter + args[1].decode("latin-1")
+        if name in keyspace.keys or len(replica.batch) + len(name) > end:
+            break
+        row, amount = db.values.get(name), int(args[2]) if length == 3 else 1
+        write = Write(name, String.kind, None, (WHOLE, amount))
+        if not isinstance(row, bytes):
+            text, write.deadline = b"0", NEVER
+        elif not is_short_integer(text := row[row[0] :]) or (row[1] and db.deadlines[name] < replica.now):
+            break
+        elif row[1]:
+            write.lease = keyspace.lease(name)
+        keyspace.write(write, replica.emit(write))
+        output += b":%d\r\n" % (int(text) + amount)
+        client.wrote = True
+        count += 1
+    return _finish(client, requests, word.lower(), count, began)
+
+
+RUNS: Final = dict.fromkeys(_GET, _gets) | dict.fromkeys(_SET, _sets) | dict.fromkeys(_INCR, _increments)
 """Each answers requests from the front as `Engine.execute` would, while none is special, and returns how many."""

@@ -19,6 +19,8 @@ NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 NOT_FLOAT: Final = "ERR value is not a valid float"
 
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]*+").fullmatch
+is_short_integer: Final = re.compile(rb"0|-?[1-9][0-9]{0,17}+").fullmatch
+"""Whether bytes are an integer in canonical form, so short that the sum of two fits into 64 bits."""
 _DECIMAL: Final = re.compile(rb"[+-]?(\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d{1,4})?").fullmatch
 _INFINITY: Final = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE).fullmatch
 _EXACT: Final = decimal.Context(prec=decimal.MAX_PREC, Emax=decimal.MAX_EMAX)

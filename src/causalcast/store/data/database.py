@@ -127,7 +127,7 @@ class Database:
     def put(self, key: bytes, value: bytes, deadline: int = NEVER) -> None:
         """Replace a key by a string."""
         name = self.letter + key.decode("latin-1")
-        if name in self._keyspace.keys or self.notifying:
+        if self._keyspace.find(name) or self.notifying:
             self.replace(key, String, {WHOLE: value}, deadline)
         else:
             put = Put(name, value, deadline)
@@ -163,7 +163,7 @@ class Database:
         if name not in self.values:
             return False
         live = self.live(name)
-        if name in self._keyspace.keys:
+        if self._keyspace.find(name):
             self.replica.write(Write(name, ends=True))
         else:
             self._keyspace.put(Put(name), self.replica.emit(Put(name)))
@@ -180,8 +180,8 @@ class Database:
         """Remove all keys."""
         if self.values:
             keyspace, end = self._keyspace, Write("", ends=True)
-            names = (name for name in keyspace.unsettled if name[0] == self.letter)
-            flush = Flush(self.number, {name: sums for name in names if (sums := keyspace.keys[name].observed(end))})
+            keys = map(keyspace.find, [name for name in keyspace.unsettled if name[0] == self.letter])
+            flush = Flush(self.number, {key.name: sums for key in keys if key and (sums := key.observed(end))})
             keyspace.flush(flush, self.replica.emit(flush))
 
     def expire(self, key: bytes, deadline: int) -> None:

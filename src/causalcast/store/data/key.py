@@ -127,6 +127,17 @@ class Key:
         self.heads += ((context.stamp, kind),)
         self._edit(write, void, observed.get(kind, _NOTHING), context, changing)
 
+    def follow(self, kind: str, context: Context) -> bool:
+        """Make a write the only head, if it has seen the heads and replaces no deadline; returns whether it did."""
+        for stamp, _ in self.heads:
+            if not context.saw(stamp):
+                return False
+        for stated in self.deadlines:
+            if stated.kind != kind:
+                return False
+        self.heads = ((context.stamp, kind),)
+        return True
+
     def _replace_deadlines(self, write: Write, context: Context) -> None:
         kept, keeps = [], write.deadline is None or write.revives
         for each in self.deadlines:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import collections
 import heapq
-from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.store.data import rows
+from causalcast.store.data.counters import Counter, counter_for
 from causalcast.store.data.key import Deadline, Key
 from causalcast.store.data.operations import NEVER, Flush, Name, Put, Write, name_of
 from causalcast.store.data.storage import Storage
@@ -40,9 +41,11 @@ class Keyspace:
         """A heap with an entry for each deadline, no later than it. Stale entries are left to the reader."""
         self._timer_limit = _SPARE_TIMERS
         self.keys: dict[Name, Key] = {}
+        self.counters: dict[Name, Counter] = {}
+        """Their values are compact rows that the state does not hold yet."""
         self.unsettled: set[Name] = set()
         self.size = 0
-        self.conflicts: Counter[str] = Counter()
+        self.conflicts: collections.Counter[str] = collections.Counter()
         self.interest: set[Name] = set()
         """Names that clients watch or wait for. A write to one is noted in `touched`."""
         self.touched: list[Name] = []
@@ -77,6 +80,7 @@ class Keyspace:
         old: bytes | None = values.get(name)  # type: ignore[assignment]  # a Value has a Key
         if (
             name in self.keys
+            or name in self.counters
             or self.undo is not None
             or (context.missed and old and (stamp := rows.compact_stamp(old)) and not context.saw(stamp))
         ):
@@ -105,7 +109,13 @@ class Keyspace:
     def write(self, write: Write, context: Context) -> None:
         """Apply any change to a key."""
         name = write.name
-        key = self.keys.get(name) or self.expand(name)
+        key = self.keys.get(name)
+        if key is None:
+            if write.add and self._add(write, write.add[1], context):
+                return
+            key = self.expand(name)
+        elif write.assign and self._assign(key, write, write.assign, context):
+            return
         if self.undo is not None:
             self.undo.append(partial(self._restore, name, key.row()))
         if context.missed:
@@ -119,17 +129,79 @@ class Keyspace:
         if name in self.interest and (name in values or (existed and not write.expired)):
             self.touched.append(name)
 
+    def _add(self, write: Write, amount: int, context: Context) -> bool:
+        """A short cut for an addition to what is or can be a counter; returns whether it applied."""
+        if write.kind != String.kind or self.undo is not None:
+            return False
+        name = write.name
+        values, counter = self.values[name[0]], self.counters.get(name)
+        old: bytes | None = values.get(name)  # type: ignore[assignment]  # a Value has a Key
+        if counter is None:
+            if (counter := counter_for(write, old, context)) is None:
+                return False
+            self.counters[name] = counter
+            self.unsettled.add(name)
+            self.storage.delete(name)
+            self.size += KEY_OVERHEAD
+        elif write.deadline is not None or write.lease != counter.lease:
+            return False
+        if not counter.add(amount, context):
+            return False
+        if len(counter.heads) > 1:
+            self.conflicts["value"] += 1
+        row = values[name] = counter.header + b"%d" % counter.value
+        self.size += len(row) - len(old) if old else STRING_OVERHEAD + len(name) + len(row)
+        self.storage.changed_counters.add(counter)
+        if name in self.interest:
+            self.touched.append(name)
+        return True
+
+    def _assign(self, key: Key, write: Write, changes: dict[bytes, Any], context: Context) -> bool:
+        """A short cut for assignments that meet no conflict and keep type and deadline; returns whether it applied."""
+        name, kind, heads = key.name, write.kind, key.heads
+        if write.ends or write.observed or write.deadline is not None or self.undo is not None:
+            return False
+        if (part := key.parts.get(kind)) is None or not part.items or len(key.parts) > 1 or len(heads) > 1:
+            return False
+        if write.lease:
+            if write.lease not in key.leases:
+                return False
+            context = context.labelled(write.lease)
+        if not heads or heads[0][0] != context.stamp:
+            if not key.follow(kind, context):
+                return False
+            self.unsettled.add(name)
+            self.storage.changed_keys.add(name)
+        size, changed = part.size, self.storage.changed_fields
+        for field, value in changes.items():
+            changed.add((name, kind, field))
+            part.assign(field, value, None, context)
+        if not write.lease:
+            key.covered = False
+        if part.items:
+            key.size += (growth := part.size - size)
+            self.size += growth
+        else:
+            self._show(key)
+        if name in self.interest:
+            self.touched.append(name)
+        return True
+
     def flush(self, flush: Flush, context: Context) -> None:
         """End every key of a database."""
         letter = name_of(flush.database, b"")
         for name in self.values[letter].keys() | {name for name in self.unsettled if name[0] == letter}:
-            if name in self.keys:
+            if self.find(name):
                 self.write(Write(name, ends=True, observed=flush.observed.get(name)), context)
             else:
                 self.put(Put(name), context)
 
     def settle(self, name: Name, horizon: int) -> None:
         """Drop the stable metadata of a key, and make a settled string compact."""
+        if (counter := self.counters.get(name)) and counter.epoch < horizon:
+            self._forget_counter(name)
+            self.unsettled.discard(name)
+            self.storage.written[name] = self.values[name[0]][name] = counter.header + b"%d" % counter.value
         key = self.keys.get(name)
         if key is None or not key.settle(horizon, self.changing):
             return
@@ -147,8 +219,19 @@ class Keyspace:
         found = self.values[name[0]][name]
         return rows.compact_stamp(found) if isinstance(found, bytes) else max(self.keys[name].leases)
 
+    def find(self, name: Name) -> Key | None:
+        """The `Key` of a name, unless it is absent or a compact string. A counter becomes one."""
+        return self.expand(name) if name in self.counters else self.keys.get(name)
+
+    def _forget_counter(self, name: Name) -> None:
+        counter = self.counters.pop(name)
+        self.size -= KEY_OVERHEAD
+        self.storage.changed_counters.discard(counter)
+        self.storage.delete(counter.key_row)
+        self.storage.delete(counter.field_row)
+
     def expand(self, name: Name) -> Key:
-        """The `Key` for a name that has none, with the content of its compact row."""
+        """The `Key` for a name that has none, with the content of its counter or compact row."""
         key = self._key(name)
         self.unsettled.add(name)
         row = self.values[name[0]].get(name)
@@ -157,7 +240,14 @@ class Keyspace:
             key.size = STRING_OVERHEAD + len(name) + len(row)
             string = key.part(String.kind)
             string.show(WHOLE, row[row[0] :])
-            if stamp := rows.compact_stamp(row):
+            if counter := self.counters.get(name):
+                self._forget_counter(name)
+                key_row, field_row = counter.rows()
+                key.restore(key_row)
+                key.covered = bool(counter.lease)
+                string.restore(WHOLE, field_row, 0)
+                self._show(key)
+            elif stamp := rows.compact_stamp(row):
                 string.unsettled[WHOLE] = stamp
                 key.heads = ((stamp, String.kind),)
                 key.deadlines = (Deadline(stamp, String.kind, rows.compact_deadline(row), of_set=True),)

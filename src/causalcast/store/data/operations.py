@@ -6,7 +6,7 @@ else needs a new format, which may be written only once every site has announced
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, final
 
 import msgspec
 
@@ -43,6 +43,7 @@ class _Operation(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     pass
 
 
+@final
 class Put(_Operation, tag=0):
     """SET, or DEL if `value` is `None`: the short form of a `Write` that ends a key."""
 
@@ -51,6 +52,7 @@ class Put(_Operation, tag=0):
     deadline: int = NEVER
 
 
+@final
 class Write(_Operation, tag=1):
     """Any change to one key; `Key` gives it its meaning."""
 

@@ -31,7 +31,7 @@ class Repair:
         self._had: dict[bytes, Any] = {}
         self._spared: dict[bytes, int] = {}
         """By field, the additions that the expiry leaves."""
-        key = replica.keyspace.keys.get(expiry.name)
+        key = replica.keyspace.find(expiry.name)
         if key is None or (shown := key.shown()) is None:
             return
         shown.refresh()
@@ -56,6 +56,7 @@ class Repair:
     def writes(self, most_bytes: int) -> Iterator[Write]:
         """The writes to make once the expiry's whole batch is applied, each of about `most_bytes` or one field."""
         name, keyspace = self._expiry.name, self._replica.keyspace
+        keyspace.find(name)  # a new counter is no SET, and does not beat a repair
         shown = keyspace.values[name[0]].get(name)
         if isinstance(shown, bytes):
             return

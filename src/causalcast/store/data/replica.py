@@ -12,6 +12,7 @@ from causalcast.store.data import places, rows
 from causalcast.store.data.keyspace import Keyspace
 from causalcast.store.data.operations import FORMAT, Flush, Put, Write, pack, unpack
 from causalcast.store.data.repair import Repair
+from causalcast.store.data.values import String
 from causalcast.store.errors import StoreError, TooLargeError
 
 if TYPE_CHECKING:
@@ -80,7 +81,7 @@ class Replica:
         return self.context or self.begin()
 
     def put_all(self, puts: list[Put]) -> None:
-        """Apply own puts and add them to the batch. They must be small together, and their names must have no `Key`."""
+        """Apply own puts and add them to the batch. They must be small together, and replace no `Key` or counter."""
         batch, context, apply = self.batch, self.begin(), self.keyspace.put
         for put in puts:
             _encode_into(put, batch, -1)
@@ -89,7 +90,8 @@ class Replica:
 
     def write(self, write: Write) -> None:
         """Apply an own write and add it to the batch. Raises `TooLargeError` before anything changes."""
-        if key := self.keyspace.keys.get(write.name):
+        adds = write.add and write.kind == String.kind  # which removes nothing of a counter
+        if key := self.keyspace.keys.get(write.name) if adds else self.keyspace.find(write.name):
             write.observed = key.observed(write)
         self.keyspace.write(write, self.emit(write))
 
@@ -133,9 +135,9 @@ class Replica:
         context = self.timeline.context(tag, batch.clock, batch.epoch)
         signals = []
         for operation in batch.operations:
-            if isinstance(operation, Put):
+            if type(operation) is Put:
                 keyspace.put(operation, context)
-            elif isinstance(operation, Write):
+            elif type(operation) is Write:
                 if operation.expired and context.missed:
                     self.repairs.append(Repair(self, operation, context))
                 keyspace.write(operation, context)

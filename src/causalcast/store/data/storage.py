@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+import collections
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -15,6 +15,7 @@ from causalcast.store.data.values import KINDS, Value
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, MutableMapping
 
+    from causalcast.store.data.counters import Counter
     from causalcast.store.data.key import Key
 
 SPARE_PATCH_ROWS: Final = 1000
@@ -35,7 +36,8 @@ class Storage:
         """Rows that `save` will pass to the state together."""
         self.changed_keys: set[Name] = set()
         self.changed_fields: set[_Field] = set()
-        self._patch_rows: Counter[_Field] = Counter()
+        self.changed_counters: set[Counter] = set()
+        self._patch_rows: collections.Counter[_Field] = collections.Counter()
 
     def load(self, row_names: Iterable[str], key: Callable[[Name], Key], horizon: int) -> None:
         """Read rows into the keys that `key` finds or makes."""
@@ -69,7 +71,7 @@ class Storage:
 
     def save(self) -> None:
         """Write the rows of what has changed."""
-        if not (self.written or self.changed_keys or self.changed_fields):
+        if not (self.written or self.changed_keys or self.changed_fields or self.changed_counters):
             return
         keys, written = self._keys, self.written
         for name in self.changed_keys:
@@ -87,10 +89,17 @@ class Storage:
             if self._patch_rows:
                 for number in range(self._patch_rows.pop(at, 0)):
                     del self._state[rows.patch_row(number, *at)]
+        for counter in self.changed_counters:
+            written[counter.key_row], written[counter.field_row] = counter.rows()
         self._state.update(written)
         written.clear()
         self.changed_keys.clear()
         self.changed_fields.clear()
+        self.changed_counters.clear()
+
+    def detach(self) -> None:
+        """Leave the state alone from now on: for a forked process, whose writes must go nowhere."""
+        self._state = {}
 
     def delete(self, row_name: str) -> None:
         """Remove a row, if there is one."""
