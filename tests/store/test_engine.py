@@ -54,18 +54,6 @@ def test_a_script_past_a_limit_is_ended_and_leaves_nothing(node, body):
     assert (node.content(), node("eval 'return 1' 0")) == (before, 1)
 
 
-def test_an_endless_script_that_is_retried_gets_little_time(node, monkeypatch):
-    node("config set script-time-limit 100")
-    poll = "eval", b"while not redis.call('get', KEYS[1]) do end return 1", b"1"
-    assert "after script-time-limit (100 ms)" in str(node(*poll, b"a"))
-    assert "after 2 ms" in str(node(*poll, b"b"))
-    node("set b 1")
-    assert node(*poll, b"b") == 1
-    monkeypatch.setattr("causalcast.store.lua.runner.PROBATION_S", 0)
-    node("config set script-time-limit 20")
-    assert all("after script-time-limit (20 ms)" in str(node(*poll, b"a")) for _ in range(2))
-
-
 def test_the_rehearsal_of_a_pattern_ends_where_lua_does():
     lua, rng, matches = LuaRuntime(), random.Random(1), 0
     find = lua.eval("string.find")

@@ -31,6 +31,8 @@ class Wait(NamedTuple):
 
     start: Callable[[], Coroutine[Any, Any, Reply]]
     at_once: Reply = None
+    finite: bool = False
+    """It ends by itself, so a client that has sent its last byte still gets the reply."""
 
 
 class Client:
@@ -52,6 +54,8 @@ class Client:
         self.queued_bytes = 0
         self.doomed = False
         """A command could not be queued, so EXEC will fail."""
+        self.patient = False
+        """Its request gets no trial: it has had one, or is a transaction with a command that no rollback undoes."""
         self.watched: dict[Name, bool] = {}
         """Whether each watched key existed at WATCH."""
         self.disturbed = False

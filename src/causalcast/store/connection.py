@@ -52,7 +52,7 @@ class Connection(Client, asyncio.Protocol):
 
     # With those of `Client` there are over 30 attributes, and CPython would look each up in a dict of its own.
     __slots__ = (
-        "_closing", "_congested", "_ended", "_input", "_loop", "_output", "_parser", "_paused", "_requests",
+        "_closing", "_congested", "_ended", "_finite", "_input", "_loop", "_output", "_parser", "_paused", "_requests",
         "_scheduled", "_site", "_task", "_timed_out", "_timer", "_transport", "_waits_in", "held",
     )  # fmt: skip
 
@@ -69,6 +69,7 @@ class Connection(Client, asyncio.Protocol):
         self._requests: deque[Arguments] = deque()
         self._output = bytearray()
         self._waits_in: Arguments | None = None
+        self._finite = False
         self._task: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._timed_out = self._closing = self._congested = self._scheduled = self._ended = self._paused = False
@@ -158,9 +159,9 @@ class Connection(Client, asyncio.Protocol):
                 self._run_soon()
             elif self._parser.error and self._waits_in is None:
                 self._fail(self._parser.error)
-            elif self._ended:
+            elif self._ended and not self._finite:
                 self.close()
-        elif self._ended and self._waits_in is not None:
+        elif self._ended and self._waits_in is not None and not self._finite:
             self.close()
         if self.wrote or self._closing or self._site.unsaved():
             self._site.answer_soon(self)
@@ -198,6 +199,7 @@ class Connection(Client, asyncio.Protocol):
 
     def _take(self, reply: Reply) -> None:
         """Go on with the result of a command that waits or has waited."""
+        self._finite = isinstance(reply, Wait) and reply.finite
         if isinstance(reply, Wait):
             self.engine.waiting.unblock(self)
             self._task = self._loop.create_task(self._await(reply))

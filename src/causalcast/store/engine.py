@@ -24,6 +24,7 @@ from causalcast.store.errors import AbortError, ReplyError, TooLargeError
 from causalcast.store.homes import Homes
 from causalcast.store.info import describe_client
 from causalcast.store.lua.runner import Scripts
+from causalcast.store.lua.trial import Trials
 from causalcast.store.numbers import integer
 from causalcast.store.pubsub import PubSub
 from causalcast.store.reclaiming import Eviction
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 
 BASE_MEMORY: Final = 1024
 LEAST_SLOW_S: Final = 0.001
-"""With a lower threshold of the slow log, GET and SET are timed one by one too."""
+"""With a lower threshold of the slow log, GET, SET and INCR are timed one by one too."""
 RETRY_S: Final = 0.005
 """How often a command that waits for room or for the end of a pause looks again."""
 LONG_REPLAY_S: Final = 0.02
@@ -107,6 +108,7 @@ class Engine:
         self.eviction = Eviction(self)
         self.homes = Homes(self, homes)
         self.scripts = Scripts(self)
+        self.trials = Trials(self)
         self.cursors = Cursors()
         self.statistics: Statistics = Statistics()
         self.clients: dict[int, Client] = {}
@@ -173,6 +175,8 @@ class Engine:
             return self.reject(client, entry, error)
         if entry.replicates:
             client.wrote = True
+        if entry.runs_scripts and client.id:
+            return self.trials.call(client, entry, args)
         return self.call(client, entry, args)
 
     def _screen(self, client: Client, entry: Command, args: Arguments) -> Reply:
@@ -193,6 +197,7 @@ class Engine:
             if client.queued_bytes > self.config.client_query_buffer_limit:
                 raise ReplyError("ERR the transaction exceeds client-query-buffer-limit; split it")
             client.queued.append(args)
+            client.patient |= entry.local
             return "QUEUED"
         steps = [(entry, args)]
         if entry.name == "exec":
@@ -359,7 +364,7 @@ class Engine:
 
     def end_transaction(self, client: Client) -> bool:
         """Leave MULTI; returns whether the watched keys were left alone."""
-        client.queued, client.queued_bytes, client.doomed = None, 0, False
+        client.queued, client.queued_bytes, client.doomed, client.patient = None, 0, False, False
         return self.waiting.unwatch(client)
 
     def release(self, client: Client) -> None:

@@ -33,6 +33,10 @@ class TooLargeError(AbortError):
         )
 
 
+class OverrunError(Exception):
+    """A script has passed its allowance, and its request is rolled back for a trial. The text names the script."""
+
+
 def shown(data: bytes) -> str:
     """A client's bytes for the text of an error, cut as Redis cuts them."""
     return data[:128].decode("latin-1")

@@ -19,7 +19,8 @@ from causalcast import Tag, member_name
 from causalcast.store.acl import User
 from causalcast.store.client import Block, Client, Wait
 from causalcast.store.data.operations import Answer, Forward
-from causalcast.store.errors import AbortError, ReplyError, shown
+from causalcast.store.errors import AbortError, OverrunError, ReplyError, shown
+from causalcast.store.lua.trial import POLL_S
 from causalcast.store.patterns import matcher
 from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, encode
 
@@ -35,11 +36,6 @@ def _user(rules: tuple[bytes, ...]) -> User:
     return User(b"forwarded", rules)
 
 
-def _is_local(entry: Command) -> bool:
-    """Whether a command is about this connection or this server, and would mean something else at a home."""
-    return entry.name == "select" or ("noscript" in entry.flags and not entry.categories & {"scripting", "blocking"})
-
-
 class Homes:
     """The patterns of `--home`, of which the first that matches decides, and the requests under way."""
 
@@ -51,6 +47,7 @@ class Homes:
         # Answers to an earlier process of this site may still come.
         self._numbers = itertools.count(secrets.randbits(62))
         self._asked: dict[int, asyncio.Future[tuple[Answer, Tag, int]]] = {}
+        self.on_trial: set[asyncio.Task[None]] = set()
 
     def of(self, key: bytes) -> str | None:
         """The home of a key."""
@@ -83,7 +80,7 @@ class Homes:
         engine.require_writable()
         commands, watched = [engine.scripts.portable(entry, args) for entry, args in steps], None
         if client.queued is not None:
-            if any(map(_is_local, (entry for entry, _ in steps))):
+            if any(entry.local for entry, _ in steps):
                 raise ReplyError(f"ERR a transaction that runs at {home} cannot change the connection or the server")
             watched = {name: engine.holder(name).digest(name) for name in client.watched}
             if not engine.end_transaction(client):
@@ -119,10 +116,11 @@ class Homes:
         if (future := self._asked.get(answer.number)) and not future.done():
             future.set_result((answer, tag, wall_ms))
 
-    def serve(self, request: Forward, origin: str) -> None:
+    def serve(self, request: Forward, origin: str, *, tried: bool = False) -> None:
         """Run a request as its home."""
         engine, answer = self._engine, Answer(origin, request.number, None)
         engine.follow_up()
+        engine.scripts.hurried = not tried
         try:
             with engine.atomic():
                 if engine.replica.now <= request.not_after_ms:
@@ -133,6 +131,31 @@ class Homes:
                 engine.replica.emit(answer)
         except ReplyError as error:
             engine.replica.emit(Answer(origin, request.number, encode(error)))
+        except OverrunError as overrun:
+            task = asyncio.create_task(self._serve_after_trial(request, origin, str(overrun)))
+            self.on_trial.add(task)
+            task.add_done_callback(self.on_trial.discard)
+        finally:
+            engine.scripts.hurried = False
+
+    async def _serve_after_trial(self, request: Forward, origin: str, script: str) -> None:
+        engine, refusal = self._engine, None
+        try:
+            # Otherwise the trials of requests whose clients have given up could pile up.
+            async with asyncio.timeout(engine.config.home_timeout / 1000):
+                await engine.trials.require_end(partial(self._run, request, origin), script)
+                while not engine.sites.has_room():
+                    await asyncio.sleep(POLL_S)
+        except TimeoutError:
+            return
+        except AbortError as error:
+            refusal = encode(error)
+        if refusal is None:
+            self.serve(request, origin, tried=True)
+        elif engine.sites.has_room():
+            engine.replica.emit(Answer(origin, request.number, refusal))
+        engine.follow_up()
+        engine.sites.soon()
 
     def _run(self, request: Forward, origin: str) -> Reply:
         engine = self._engine

@@ -87,7 +87,7 @@ def _persistence(engine: Engine) -> dict[str, Any]:
 
 def _stats(engine: Engine) -> dict[str, Any]:
     statistics = engine.statistics
-    counted_events = ("total_connections_received", "rejected_connections", "forwarded_commands")
+    counted_events = ("total_connections_received", "rejected_connections", "forwarded_commands", "total_forks")
     return {name: statistics.events[name] for name in counted_events} | {
         "total_commands_processed": sum(usage.calls for usage in statistics.commands.values()),
         "expired_keys": sum(db.expired for db in engine.databases),

@@ -46,6 +46,11 @@ class Command:
         self.run = run
         self.writes = "write" in self.flags
         self.replicates = self.writes or "may_replicate" in self.flags
+        self.runs_scripts = name == "exec" or "scripting" in self.categories
+        self.local = name in {"select", "script|flush"} or (
+            "noscript" in self.flags and not self.categories & {"scripting", "blocking"}
+        )
+        """It is about the connection or the server: no rollback undoes it, and no home can run it."""
         self.subcommands: dict[bytes, Command] = {}
 
     def keys(self, arguments: Arguments) -> Arguments:

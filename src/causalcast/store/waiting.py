@@ -33,7 +33,7 @@ class Waiting:
 
     def watch(self, client: Client, name: Name) -> None:
         """Begin to watch a key."""
-        client.watched.setdefault(name, client.db.live(name))
+        client.watched.setdefault(name, self._engine.holder(name).live(name))
         self._enter(self._watchers, name, client)
 
     def unwatch(self, client: Client) -> bool:

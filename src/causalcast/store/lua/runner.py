@@ -17,7 +17,7 @@ from lupa.lua51 import LuaError, LuaRuntime, lua_type
 from causalcast.store.client import Block, Client
 from causalcast.store.data.keyspace import LIBRARIES
 from causalcast.store.data.operations import key_of
-from causalcast.store.errors import AbortError, ReplyError, shown
+from causalcast.store.errors import AbortError, OverrunError, ReplyError, shown
 from causalcast.store.info import REDIS_VERSION
 from causalcast.store.lua.conversion import from_lua, to_lua
 from causalcast.store.lua.libraries import BAD_INPUT, BIT, STRUCT, Budget, Codecs, text_of
@@ -34,10 +34,10 @@ logger = logging.getLogger("causalcast")
 MAX_MEMORY_BYTES: Final = 256 * 2**20
 MAX_CACHED_SCRIPTS: Final = 10_000
 """The oldest goes first; its clients get NOSCRIPT and load it again."""
-PROBATION_S: Final = 60.0
-PROBATION_SHARE: Final = 0.02
-"""A script that has run out of time gets this share of the limit for `PROBATION_S`. No command runs beside a script,
-so clients that retry an endless one would otherwise stop the site."""
+ALLOWANCE_S: Final = 0.02
+"""CPU time after which a script goes to trial. One that has ended there gets twice the time that it took."""
+SHORT_ALLOWANCE_S: Final = 0.002
+"""The same for a script that has passed its allowance and has not ended in a trial since: many clients may retry it."""
 _INSTRUCTIONS_PER_CHECK: Final = 1000
 _FLAGS: Final = {b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"}
 _NAME: Final = re.compile(rb"\w+").fullmatch
@@ -98,6 +98,8 @@ class Scripts:
         self._engine = engine
         self._run = _Run(None)
         self._registered: dict[bytes, Script] = {}
+        self.hurried = False
+        """While this is set, a script that passes its allowance raises `OverrunError`."""
         self.reset()
 
     def reset(self) -> None:
@@ -105,8 +107,7 @@ class Scripts:
         self.cache: dict[bytes, Script] = {}
         self._libraries: dict[bytes, Library] = {}
         self._lua: Any = None
-        self._probation: dict[tuple[bytes, int], float] = {}
-        """By script and the limit that it has passed: the monotonic time at which it gets the whole limit again."""
+        self._allowances: dict[bytes, float] = {}
 
     def memory(self) -> int:
         """Bytes that the interpreter holds."""
@@ -243,9 +244,9 @@ class Scripts:
 
     def _execute(self, script: Script, run: _Run, keys: Arguments, arguments: Arguments) -> Reply:
         lua, limit, now = self._lua, self._engine.config.script_time_limit, time.monotonic()
-        on_probation = self._probation.get((script.name, limit), now) > now
-        seconds = limit / 1000 * (PROBATION_SHARE if on_probation else 1)
-        self._run, run.cpu_limit, run.next_check = run, time.thread_time() + seconds, now + seconds
+        allowance, began = self._allowances.get(script.name, ALLOWANCE_S), time.thread_time()
+        seconds = min(allowance, limit / 1000) if self.hurried else limit / 1000
+        self._run, run.cpu_limit, run.next_check = run, began + seconds, now + seconds
         self._codecs.reset()
         tables = lua.table_from(keys), lua.table_from(arguments)
         try:
@@ -255,26 +256,29 @@ class Scripts:
             ok, result, where = False, b"not enough memory", b""
         finally:
             lua.set_max_memory(0)
-        if run.timed_out and on_probation:
-            raise AbortError(
-                f"ERR Script killed after {seconds * 1000:g} ms, because it passed script-time-limit in the last "
-                f"{PROBATION_S:g} s; nothing was written"
-            )
         if run.timed_out:
-            self._probation = {each: until for each, until in self._probation.items() if until > now}
-            self._probation[script.name, limit] = time.monotonic() + PROBATION_S
+            self._allow(script, SHORT_ALLOWANCE_S)
+            if seconds < limit / 1000:
+                raise OverrunError(shown(script.name))
             logger.warning("script %s was killed after script-time-limit (%d ms)", shown(script.name), limit)
             raise AbortError(f"ERR Script killed after script-time-limit ({limit} ms); nothing was written")
         if run.abort:
             raise run.abort
         if not ok and result == b"not enough memory":
             raise AbortError(f"ERR the script needs more than {MAX_MEMORY_BYTES} bytes of memory; nothing was written")
+        if not self.hurried:
+            self._allow(script, max(allowance, ALLOWANCE_S, 2 * (time.thread_time() - began)))
         reply = from_lua(result, run.client is not None and run.client.resp3, Budget())
         if ok:
             return reply
         if not isinstance(reply, ReplyError):
             reply = f"ERR {reply.decode('latin-1') if isinstance(reply, bytes) else 'unknown error'}"
         return ReplyError(f"{reply} script: {shown(script.name)}, on {shown(where)}.")
+
+    def _allow(self, script: Script, seconds: float) -> None:
+        self._allowances[script.name] = seconds
+        if len(self._allowances) > MAX_CACHED_SCRIPTS:
+            del self._allowances[next(iter(self._allowances))]
 
     # Called from Lua
 

@@ -1,0 +1,136 @@
+"""Trials: finding out whether a long script ends, while the site serves its other clients.
+
+No command runs beside a script, and Lua 5.1 cannot suspend one. So a script that passes its short allowance is rolled
+back, and its request runs in a forked copy of the process, whose writes go nowhere. Only a request that ends there runs
+again at the site.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import mmap
+import os
+import signal
+import warnings
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NoReturn
+
+from causalcast.store.client import Wait
+from causalcast.store.errors import AbortError, OverrunError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.store.client import Client
+    from causalcast.store.engine import Engine
+    from causalcast.store.resp import Arguments, Reply
+    from causalcast.store.table import Command
+
+logger = logging.getLogger("causalcast")
+
+POLL_S: Final = 0.005
+PATIENCE: Final = 30
+"""A copy ends after so many times `script-time-limit` by the clock: it may have inherited a held lock."""
+_MAX_ERROR_BYTES: Final = 1024
+
+
+class Trials:
+    """The trials of a site, one at a time. Each stops the site for a fork, which is O(memory)."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._turn = asyncio.Lock()
+
+    def call(self, client: Client, entry: Command, args: Arguments) -> Reply:
+        """`Engine.call` for a request that may run scripts. If one takes long, the result is a `Wait`."""
+        engine = self._engine
+        queued, watched = client.queued, client.watched
+        engine.scripts.hurried = not client.patient
+        try:
+            return engine.call(client, entry, args)
+        except OverrunError as overrun:
+            client.queued = queued
+            for name in watched:
+                engine.waiting.watch(client, name)
+            return Wait(partial(self._retry, client, entry, args, str(overrun)), finite=True)
+        finally:
+            engine.scripts.hurried = False
+
+    async def _retry(self, client: Client, entry: Command, args: Arguments, script: str) -> Reply:
+        engine = self._engine
+        try:
+            await self.require_end(partial(engine.call, client, entry, args), script)
+        except AbortError:
+            usage = engine.statistics.commands[entry]
+            usage.calls += 1
+            usage.failed += 1
+            if client.queued is not None:
+                engine.end_transaction(client)
+            raise
+        client.patient = True
+        try:
+            return engine.execute(client, args)
+        finally:
+            client.patient = False
+
+    async def require_end(self, request: Callable[[], object], script: str) -> None:
+        """Raise the `AbortError` that `request` meets in a copy of the process. Without a copy there is no verdict."""
+        async with self._turn:
+            self._engine.statistics.events["total_forks"] += 1
+            try:
+                error = await self._verdict(request)
+            except OSError as failure:
+                logger.warning("script %s runs without a trial, and other clients wait: %s", script, failure)
+                return
+        if error:
+            logger.warning("script %s was refused after a trial: %s", script, error)
+            raise AbortError(error)
+
+    async def _verdict(self, request: Callable[[], object]) -> str:
+        with mmap.mmap(-1, _MAX_ERROR_BYTES) as shared:
+            with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of threads: see `PATIENCE`
+                child = os.fork()
+            if not child:
+                self._run_in_copy(request, shared)
+            try:
+                await _ended(child)
+            except asyncio.CancelledError:
+                os.kill(child, signal.SIGKILL)
+                await _ended(child)
+                raise
+            return shared.read().rstrip(b"\0").decode("latin-1")
+
+    def _run_in_copy(self, request: Callable[[], object], shared: mmap.mmap) -> NoReturn:
+        engine = self._engine
+        try:
+            _isolate(PATIENCE * (engine.config.script_time_limit // 1000 + 1))
+            engine.statistics.monitors.clear()
+            engine.replica.keyspace.storage.detach()
+            with engine.atomic():  # nothing is sent or journaled within
+                request()
+        except AbortError as error:
+            shared.write(str(error).encode("latin-1", "replace")[:_MAX_ERROR_BYTES])
+        finally:
+            os._exit(0)
+
+
+async def _ended(child: int) -> None:
+    with contextlib.suppress(ChildProcessError):  # where SIGCHLD is ignored
+        while not os.waitpid(child, os.WNOHANG)[0]:
+            await asyncio.sleep(POLL_S)
+
+
+def _isolate(seconds: int) -> None:
+    """Part a forked process from its parent's ports, files and signals, and bound its life."""
+    gc.disable()  # a collection would copy every page
+    logging.disable()
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGALRM):
+        signal.signal(number, signal.SIG_DFL)
+    signal.alarm(seconds)
+    os.closerange(0, max(map(int, os.listdir("/dev/fd"))) + 1)
+    with contextlib.suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_bytes(b"1000")  # if memory runs out, Linux ends the copy first
