@@ -93,7 +93,27 @@ def test_a_state_refuses_what_no_journal_could_hold() -> None:
     for key, value, error in ((1, b"", TypeError), ("a", "text", TypeError), ("\ud800", b"", ValueError)):
         with pytest.raises(error):
             state[key] = value
+        with pytest.raises(error):
+            state.record({key: value})
     assert not state
+
+
+def test_delegated_rows_reach_joiners_and_the_journal_but_not_the_mapping(tmp_path):
+    async def main():
+        async with counters(tmp_path) as members:
+            a = await members.open("a")
+            a.state.update(stays=b"1", goes=b"2")
+            own = dict(a.state)
+            a.state.delegate(own.items)
+            own["new"] = own.pop("goes")
+            a.state.record({"goes": None, "new": b"2"})
+            assert (dict(a.state), a.state.recording) == ({}, True)
+            b = await members.open("b", a)
+            members.kill(a)
+            a = await members.open("a")
+            assert dict(a.state) == dict(b.state) == {"stays": b"1", "new": b"2"}
+
+    run(main())
 
 
 @pytest.mark.parametrize("killed", [False, True])

@@ -107,6 +107,23 @@ def test_counters_and_short_cuts_change_no_reply_and_no_content(monkeypatch):
         assert history == quick[seed], seed
 
 
+@pytest.mark.soak
+def test_rows_that_are_copied_under_writes_make_an_equal_site():
+    for seed in range(RUNS):
+        rng, world = random.Random(seed), World(2, unjournaled={0, 2})
+        templates = ";".join([*rng.sample(GROUPS, 2), "del K;pexpire K T"]).split(";")
+        for _ in range(3):
+            contact = rng.choice(world.nodes)
+            for step in range(60):
+                rng.choice(world.nodes)(draw(rng, templates)) if rng.random() < 0.5 else world.disturb(rng)
+                if step > 40:
+                    contact.give_some(rng.randrange(2))
+            world.join(contact)
+            assert world.nodes[-1].content() == contact.content(), seed
+        world.exchange()
+        assert all(node.content() == contact.content() for node in world.nodes), seed
+
+
 def play(rng, world, act):
     world.whole = rng.random() < 0.5
     for _ in range(120):

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from causalcast import Tag
+from itertools import islice
+
+from causalcast import State, Tag
 from causalcast.model import Roster
+from causalcast.runtime.state import Copy, Table
 from causalcast.store.acl import Users
 from causalcast.store.client import Client
 from causalcast.store.config import Config
@@ -16,23 +19,47 @@ from causalcast.store.resp import words
 ROSTER = Roster(tuple("abcde"))
 
 
+def changed(rows, changes):
+    for name, row in changes.items():
+        rows.pop(name, None) if row is None else rows.update({name: row})
+    return rows
+
+
 class Node:
     def __init__(self, world, slot, state, counts):
         self.world, self.slot, self.state, self.counts = world, slot, state, counts
         self.name, self.skew = ROSTER.names[slot], 0
         self.unstable = []
+        self.journaled = slot not in world.unjournaled
         self.start()
 
     def start(self):
         # Rows come back in no particular order.
-        self.state = dict(sorted(self.state.items(), reverse=self.world.now % 2 == 0))
-        self.replica = Replica(self.name, self.state, self.world.payload_limit, "test")
+        self.table, self.giving = Table(), None
+        self.table.load(sorted(self.state.items(), reverse=self.world.now % 2 == 0))
+        self.table.on_change = (lambda: None) if self.journaled else None
+        self.replica = Replica(self.name, State(self.table), self.world.payload_limit, "test")
         self.engine = Engine(self.replica, self, Config(), Users())
         self.client = Client(self.engine, self.engine.users.default)
 
     def restart(self):
         self.flush()
+        if not self.journaled:
+            self.state = self.give()
         self.start()
+
+    def give_some(self, count):
+        """Begin or continue a copy for a joiner."""
+        if self.giving is None:
+            self.giving = (copy := Copy(self.table)), copy.rows(), {}
+        self.giving[2].update(islice(self.giving[1], count))
+
+    def give(self):
+        self.give_some(None)
+        self.flush()
+        (copy, _, rows), self.giving = self.giving, None
+        copy.close()
+        return changed(rows, copy.changed)
 
     def others(self):
         return [node.name for node in self.world.nodes if node is not self]
@@ -54,6 +81,7 @@ class Node:
             self.unstable.append(tag)
             self.replica.sent()
         self.replica.save()
+        changed(self.state, self.table.drain())
 
     def __call__(self, line, *more):
         self.replica.now = self.world.now + self.skew
@@ -111,7 +139,8 @@ class Node:
 
 
 class World:
-    def __init__(self, size=1, payload_limit=2**24):
+    def __init__(self, size=1, payload_limit=2**24, unjournaled=()):
+        self.unjournaled = unjournaled
         self.now, self.whole, self.payload_limit = 1_700_000_000_000, True, payload_limit
         self.never_settling = set()
         self.logs = [[] for _ in ROSTER.names]
@@ -119,8 +148,7 @@ class World:
 
     def join(self, contact):
         """Add a site with the rows of its contact."""
-        contact.flush()
-        self.nodes.append(Node(self, len(self.nodes), dict(contact.state), list(contact.counts)))
+        self.nodes.append(Node(self, len(self.nodes), contact.give(), list(contact.counts)))
 
     def exchange(self):
         for node in self.nodes:

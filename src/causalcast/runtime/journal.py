@@ -263,6 +263,8 @@ class Journal:
     def _sync_when_due(self) -> None:
         self._sync_timer = None
         if not self.closed:
+            if self._volume is not None:
+                self._volume.release_pages()
             self._synced()
 
     async def durable(self) -> None:

@@ -8,7 +8,7 @@ from threading import get_ident
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
 SHARDS: Final = 256
 """Dicts that a state is spread over, so that no resize and no copy stops the event loop for long."""
@@ -26,6 +26,8 @@ class Table:
     def __init__(self) -> None:
         self.shards: list[dict[str, bytes]] = [{} for _ in range(SHARDS)]
         self._thread = get_ident()
+        self.delegated: Callable[[], Iterable[tuple[str, bytes]]] = tuple
+        """Gives the rows that the application holds."""
         self.copies: list[Copy] = []
         self.changed: Changes = {}
         """Since the journal's last record."""
@@ -46,7 +48,7 @@ class Table:
     def write(self, key: str, value: bytes | None) -> None:
         """Set a row, or delete one that is there. O(open copies)."""
         if get_ident() != self._thread:
-            raise RuntimeError(f"{key!r} cannot be changed from this thread: use the event loop that opened the group")
+            raise _wrong_thread(key)
         if self.on_change is not None:
             if not self.changed:
                 self.on_change()
@@ -59,14 +61,16 @@ class Table:
         else:
             shard[key] = value
 
-    def write_all(self, rows: dict[str, bytes]) -> None:
-        """Set one row or more."""
-        self.write(*next(iter(rows.items())))  # checks the thread, and tells of the change
+    def record(self, rows: Mapping[str, bytes | None]) -> None:
+        """Track the change of one row or more, without setting them."""
+        if get_ident() != self._thread:
+            raise _wrong_thread(next(iter(rows)))
         if self.on_change is not None:
+            if not self.changed:
+                self.on_change()
             self.changed.update(rows)
         for copy in self.copies:
             copy.changed.update(rows)
-        self.load(rows.items())
 
     def drain(self) -> Changes:
         """The changes for the journal's next record."""
@@ -87,9 +91,10 @@ class Copy:
         table.copies.append(self)
 
     def rows(self) -> Iterator[tuple[str, bytes]]:
-        """All rows, each as it is when its shard's turn comes."""
+        """All rows, each as it is when its turn comes."""
         for shard in self._table.shards:
             yield from shard.copy().items()
+        yield from self._table.delegated()  # last, since rows may be delegated meanwhile
 
     def changes(self) -> Iterator[tuple[str, bytes | None]]:
         """The rows that have changed since the copy began, or since the last call."""
@@ -114,12 +119,12 @@ class State(MutableMapping[str, bytes]):
     Setting raises `TypeError` for other types, and `ValueError` for a key that is no UTF-8 or a row above 512 MiB.
     """
 
-    __slots__ = ("_shards", "_write", "_write_all")
+    __slots__ = ("_shards", "_table", "_write")
 
     def __init__(self, table: Table) -> None:
         self._shards = table.shards
         self._write = table.write
-        self._write_all = table.write_all
+        self._table = table
 
     def __getitem__(self, key: str) -> bytes:
         return self._shards[hash(key) % SHARDS][key]
@@ -130,9 +135,8 @@ class State(MutableMapping[str, bytes]):
     def __setitem__(self, key: str, value: bytes) -> None:
         if type(key) is not str or type(value) is not bytes:
             raise TypeError(f"a state maps str to bytes, not {type(key).__name__} to {type(value).__name__}")
-        size = len(key if key.isascii() else key.encode()) + len(value)
-        if size > ROW_BYTES:
-            raise ValueError(f"the row {key[:80]!r} has {size:,} bytes, above the limit of {ROW_BYTES:,}; split it")
+        if len(key if key.isascii() else key.encode()) + len(value) > ROW_BYTES:
+            raise _too_large(key, value)
         self._write(key, value)
 
     def __delitem__(self, key: str) -> None:
@@ -154,10 +158,47 @@ class State(MutableMapping[str, bytes]):
         typed = type(rows) is dict and {*map(type, rows)} == {str} and {*map(type, rows.values())} == {bytes}
         keys = "".join(rows) if typed and not more else ""
         if keys and keys.isascii() and len(keys) + sum(map(len, rows.values())) <= ROW_BYTES:
-            self._write_all(rows)
+            self._table.record(rows)
+            self._table.load(rows.items())
         else:
             super().update(rows, **more)
 
     def clear(self) -> None:
         for key in list(self):
             self._write(key, None)
+
+    def delegate(self, rows: Callable[[], Iterable[tuple[str, bytes]]]) -> None:
+        """Leave the present rows to a program that has built its own structures from them; call this once, in `load`.
+
+        They leave this mapping and its memory, but not the journal. The program tells of their changes by `record`.
+        `rows()` gives them for a joiner, and is read over many turns of the event loop: it may give a row that changes
+        meanwhile in any version, or not at all. Keys that are set in the mapping later must be different ones.
+        """
+        self._table.delegated = rows
+        for shard in self._shards:
+            shard.clear()
+
+    @property
+    def recording(self) -> bool:
+        """Whether a journal or a joiner needs changes now. If not, `record` may be left out."""
+        return self._table.on_change is not None or bool(self._table.copies)
+
+    def record(self, changes: Mapping[str, bytes | None]) -> None:
+        """Pass changes of delegated rows to the journal and to joiners; `None` deletes. Raises as setting does."""
+        if wrong := {*map(type, changes)} - {str} | {*map(type, changes.values())} - {bytes, type(None)}:
+            raise TypeError(f"changes map str to bytes or None; {wrong.pop().__name__} is out of place")
+        if len("".join(changes).encode()) + sum(map(len, filter(None, changes.values()))) > ROW_BYTES:
+            for key, value in changes.items():
+                if len(key.encode()) + len(value or b"") > ROW_BYTES:
+                    raise _too_large(key, value or b"")
+        if changes:
+            self._table.record(changes)
+
+
+def _too_large(key: str, value: bytes) -> ValueError:
+    size = len(key.encode()) + len(value)
+    return ValueError(f"the row {key[:80]!r} has {size:,} bytes, above the limit of {ROW_BYTES:,}; split it")
+
+
+def _wrong_thread(key: str) -> RuntimeError:
+    return RuntimeError(f"{key!r} cannot be changed from this thread: use the event loop that opened the group")

@@ -184,7 +184,7 @@ class Volume:
         if self._torn:
             self._mend()
         self._words[self._place] = 0
-        self._release_pages()
+        self.release_pages()
 
     def wipe(self) -> None:
         """Make the extent free; its records must be kept elsewhere."""
@@ -194,9 +194,10 @@ class Volume:
             zeros = _ZEROS[: end - start]
             if not self._write(start, zeros):
                 self._bytes[start : start + len(zeros)] = zeros
-        self._release_pages()
+        self.release_pages()
 
-    def _release_pages(self) -> None:
+    def release_pages(self) -> None:
+        """Take the extent out of the process's resident memory, until it is next written."""
         if sys.platform == "linux":
             # The page cache keeps the stores. Unmapped, the pages need not be write-protected one by one at the sync.
             self._map.madvise(mmap.MADV_DONTNEED)

@@ -15,14 +15,15 @@ from causalcast.store.data.storage import Storage
 from causalcast.store.data.values import WHOLE, String, Value
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, MutableMapping
+    from collections.abc import Callable, Iterator
 
+    from causalcast import State
     from causalcast.datatypes.timeline import Context
 
 DATABASES: Final = 16
 LIBRARIES: Final = DATABASES
 """A database that no client can select. It holds the libraries of functions."""
-STRING_OVERHEAD: Final = 160
+STRING_OVERHEAD: Final = 130
 KEY_OVERHEAD: Final = 800
 """Estimated bytes of memory beside the data, for a compact string and for any other key."""
 _SPARE_TIMERS: Final = 1024
@@ -31,7 +32,7 @@ _SPARE_TIMERS: Final = 1024
 class Keyspace:
     """The keys of all databases. It knows no time: an expired key is here until an operation removes it."""
 
-    def __init__(self, state: MutableMapping[str, bytes], horizon: int) -> None:
+    def __init__(self, state: State, horizon: int) -> None:
         self._state = state
         letters = [name_of(number, b"") for number in range(LIBRARIES + 1)]
         self.values: dict[str, dict[Name, bytes | Value]] = {letter: {} for letter in letters}
@@ -42,7 +43,7 @@ class Keyspace:
         self._timer_limit = _SPARE_TIMERS
         self.keys: dict[Name, Key] = {}
         self.counters: dict[Name, Counter] = {}
-        """Their values are compact rows that the state does not hold yet."""
+        """Their values are compact rows that are not stored yet."""
         self.unsettled: set[Name] = set()
         self.size = 0
         self.conflicts: collections.Counter[str] = collections.Counter()
@@ -73,6 +74,19 @@ class Keyspace:
                 self.unsettled.add(key.name)
         self.storage.changed_keys.clear()
 
+    def all_rows(self) -> Iterator[tuple[str, bytes]]:
+        """The rows for a joiner. The first copies the names of all keys; then keys may change between any two."""
+        # Hidden keys are among the unsettled ones. The others come twice, which does no harm.
+        for names in [*map(list, self.values.values()), list(self.unsettled)]:
+            while names:
+                name = names.pop()
+                if key := self.keys.get(name):
+                    yield from self.storage.rows_of(key)
+                elif counter := self.counters.get(name):
+                    yield from zip((counter.key_row, counter.field_row), counter.rows(), strict=True)
+                elif isinstance(row := self.values[name[0]].get(name), bytes):
+                    yield name, row
+
     def put(self, put: Put, context: Context) -> None:
         """Apply a SET or DEL. Unless there is a conflict, this only replaces a compact row."""
         name, value = put.name, put.value
@@ -93,7 +107,7 @@ class Keyspace:
             if old is None:
                 return
             del values[name]
-            self.storage.delete(name)
+            self.storage.written[name] = None
             self.size -= STRING_OVERHEAD + len(name) + len(old)
         else:
             if context.stamp is not self._header_stamp:
@@ -141,7 +155,7 @@ class Keyspace:
                 return False
             self.counters[name] = counter
             self.unsettled.add(name)
-            self.storage.delete(name)
+            self.storage.written[name] = None
             self.size += KEY_OVERHEAD
         elif write.deadline is not None or write.lease != counter.lease:
             return False
@@ -227,8 +241,7 @@ class Keyspace:
         counter = self.counters.pop(name)
         self.size -= KEY_OVERHEAD
         self.storage.changed_counters.discard(counter)
-        self.storage.delete(counter.key_row)
-        self.storage.delete(counter.field_row)
+        self.storage.written[counter.key_row] = self.storage.written[counter.field_row] = None
 
     def expand(self, name: Name) -> Key:
         """The `Key` for a name that has none, with the content of its counter or compact row."""
@@ -236,7 +249,7 @@ class Keyspace:
         self.unsettled.add(name)
         row = self.values[name[0]].get(name)
         if isinstance(row, bytes):
-            self.storage.delete(name)
+            self.storage.written[name] = None
             key.size = STRING_OVERHEAD + len(name) + len(row)
             string = key.part(String.kind)
             string.show(WHOLE, row[row[0] :])

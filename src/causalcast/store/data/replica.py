@@ -16,9 +16,9 @@ from causalcast.store.data.values import String
 from causalcast.store.errors import StoreError, TooLargeError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, MutableMapping
+    from collections.abc import Iterator
 
-    from causalcast import Tag
+    from causalcast import State, Tag
     from causalcast.datatypes.timeline import Context
     from causalcast.store.data.operations import Name, Operation, Signal
 
@@ -31,7 +31,7 @@ _encode_into: Final = msgspec.msgpack.Encoder().encode_into
 class Replica:
     """The key space of one site, on the rows of `state`. The open batch must be sent before another is received."""
 
-    def __init__(self, identity: str, state: MutableMapping[str, bytes], payload_limit: int, new_id: str) -> None:
+    def __init__(self, identity: str, state: State, payload_limit: int, new_id: str) -> None:
         if not state:
             state[rows.FORMAT_ROW] = b"%d" % FORMAT
             state[rows.STORE_ROW] = new_id.encode()
@@ -47,6 +47,9 @@ class Replica:
         self.store_id = state[rows.STORE_ROW].decode()
         self.timeline = Timeline.load(state[rows.TIMELINE_ROW])
         self.keyspace = Keyspace(state, self.timeline.horizon)
+        own = {name: state[name] for name in (rows.FORMAT_ROW, rows.STORE_ROW, rows.TIMELINE_ROW)}
+        state.delegate(self.keyspace.all_rows)
+        state.update(own)
         self.now = 0
         """This site's clock in milliseconds, as its host last set it."""
         self.value_limit = payload_limit - 2 * BATCH_BYTES

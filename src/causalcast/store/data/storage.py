@@ -13,8 +13,9 @@ from causalcast.store.data.operations import Name
 from causalcast.store.data.values import KINDS, Value
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, MutableMapping
+    from collections.abc import Callable, Iterable, Iterator
 
+    from causalcast import State
     from causalcast.store.data.counters import Counter
     from causalcast.store.data.key import Key
 
@@ -24,16 +25,16 @@ _Field = tuple[Name, str, bytes]
 
 
 class Storage:
-    """A row for each field, so that a write costs what it changes.
+    """A row for each field, so that a write costs what it changes. Rows are not kept in memory.
 
     A patch gets a row of its own until its field is next written whole. Otherwise each SETBIT would write its whole
     bitmap, and, while a site is away, all the patches before it.
     """
 
-    def __init__(self, state: MutableMapping[str, bytes], keys: dict[Name, Key]) -> None:
+    def __init__(self, state: State, keys: dict[Name, Key]) -> None:
         self._state, self._keys = state, keys
-        self.written: dict[str, bytes] = {}
-        """Rows that `save` will pass to the state together."""
+        self.written: dict[str, bytes | None] = {}
+        """Rows that `save` will pass to the state together; `None` deletes."""
         self.changed_keys: set[Name] = set()
         self.changed_fields: set[_Field] = set()
         self.changed_counters: set[Counter] = set()
@@ -66,7 +67,7 @@ class Storage:
             return
         batch = context.origin, context.counter, context.clock, context.epoch, context.missed
         row = msgspec.msgpack.encode((patch, label_of(context.stamp), *batch))
-        self._state[rows.patch_row(self._patch_rows[at], *at)] = row
+        self.written[rows.patch_row(self._patch_rows[at], *at)] = row
         self._patch_rows[at] += 1
 
     def save(self) -> None:
@@ -74,35 +75,36 @@ class Storage:
         if not (self.written or self.changed_keys or self.changed_fields or self.changed_counters):
             return
         keys, written = self._keys, self.written
-        for name in self.changed_keys:
-            if (key := keys.get(name)) is not None and (row := key.row()):
-                written[rows.KEY_MARK + name] = row
-            else:
-                self.delete(rows.KEY_MARK + name)
-        for at in self.changed_fields:
-            name, kind, field = at
-            part = keys[name].parts.get(kind) if name in keys else None
-            if part is not None and (row := part.row(field)):
-                written[rows.field_row(name, kind, field)] = row
-            else:
-                self.delete(rows.field_row(name, kind, field))
-            if self._patch_rows:
-                for number in range(self._patch_rows.pop(at, 0)):
-                    del self._state[rows.patch_row(number, *at)]
-        for counter in self.changed_counters:
-            written[counter.key_row], written[counter.field_row] = counter.rows()
-        self._state.update(written)
+        for at in self.changed_fields if self._patch_rows else ():
+            for number in range(self._patch_rows.pop(at, 0)):
+                written[rows.patch_row(number, *at)] = None
+        if self._state.recording:
+            for name in self.changed_keys:
+                written[rows.KEY_MARK + name] = keys[name].row() if name in keys else None
+            for name, kind, field in self.changed_fields:
+                written[rows.field_row(name, kind, field)] = self._field(name, kind, field)
+            for counter in self.changed_counters:
+                written[counter.key_row], written[counter.field_row] = counter.rows()
+            self._state.record(written)
         written.clear()
         self.changed_keys.clear()
         self.changed_fields.clear()
         self.changed_counters.clear()
 
-    def detach(self) -> None:
-        """Leave the state alone from now on: for a forked process, whose writes must go nowhere."""
-        self._state = {}
+    def rows_of(self, key: Key) -> Iterator[tuple[str, bytes]]:
+        """The rows of a key for a joiner, each as it is when its turn comes."""
+        name = key.name
+        parts = [(each.kind, each.fields()) for each in key.parts.values()]
+        if row := key.row():
+            yield rows.KEY_MARK + name, row
+        for kind, fields in parts:
+            while fields:
+                at = name, kind, fields.pop()
+                if at in self._patch_rows:
+                    self.changed_fields.add(at)  # this row includes its patches, so their own rows must go
+                if row := self._field(*at):
+                    yield rows.field_row(*at), row
 
-    def delete(self, row_name: str) -> None:
-        """Remove a row, if there is one."""
-        self.written.pop(row_name, None)
-        if row_name in self._state:
-            del self._state[row_name]
+    def _field(self, name: Name, kind: str, field: bytes) -> bytes | None:
+        key = self._keys.get(name)
+        return key.parts[kind].row(field) if key is not None and kind in key.parts else None

@@ -5,6 +5,7 @@ A new type is a subclass of `Value` with a letter of its own in `KINDS`; replica
 
 from __future__ import annotations
 
+from itertools import filterfalse
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import msgspec
@@ -19,8 +20,8 @@ if TYPE_CHECKING:
     from causalcast.datatypes.cell import Cell
     from causalcast.datatypes.timeline import Context, Stamp
 
-FIELD_OVERHEAD: Final = 300
-"""Estimated bytes of memory for a field beside its data, which it holds twice: here and in its row."""
+FIELD_OVERHEAD: Final = 150
+"""Estimated bytes of memory for a field beside its data."""
 WHOLE: Final = b""
 """The only field of a string."""
 
@@ -48,6 +49,10 @@ class Value:
     def plain(self) -> Any:
         """The content without metadata, in an order that is the same at every site."""
         return sorted(self.items.items())
+
+    def fields(self) -> list[bytes]:
+        """All fields that have a row, shown or not."""
+        return [*self.items, *filterfalse(self.items.__contains__, self.unsettled)]
 
     def cell(self, field: bytes) -> Cell:
         """The cell of a field, to be changed and then passed on to `show`."""
@@ -175,7 +180,7 @@ class Value:
 
 
 def _size(field: bytes, value: Any) -> int:
-    return FIELD_OVERHEAD + 2 * (len(field) + (len(value) if type(value) is bytes else 8))
+    return FIELD_OVERHEAD + len(field) + (len(value) if type(value) is bytes else 8)
 
 
 class String(Value):

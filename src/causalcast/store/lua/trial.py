@@ -109,7 +109,6 @@ class Trials:
         try:
             _isolate(PATIENCE * (engine.config.script_time_limit // 1000 + 1))
             engine.statistics.monitors.clear()
-            engine.replica.keyspace.storage.detach()
             with engine.atomic():  # nothing is sent or journaled within
                 request()
         except AbortError as error:
