@@ -31,18 +31,20 @@ def course(seed: int) -> list[object]:
 
         def log_event(self, host: Any, event: Any) -> None:
             tag = event.message.tag if isinstance(event, Delivered) else getattr(event, "tag", None)
-            work = host.process.ordering.operations
-            seen.append((host.name, self.queue.now, event, tag and (tag.context, tag.counts), work))
+            tcb = host.process.ordering
+            seen.append((host.name, self.queue.now, event, tag and (tag.context, tag.counts), tcb.operations))
+            if len(seen) % 101 == 0:
+                seen.append((tcb.describe(), tcb.words(), tcb.tables(), tcb.unstable, [*map(tcb.pending, self.hosts)]))
 
     draw = random.Random(seed)
     delay, interval, thinking = (Uniform(0, draw.choice([2, 40, 400]) * NS_PER_MS) for _ in range(3))
     nodes, messages = draw.choice([(3, 140), (5, 20), (5, 20), (13, 3)])  # lanes widen at 128
     plain = Broadcasts(messages, interval, senders=draw.choice([2, None]), burst=draw.choice([1, 1, 3]))
     simulator: Any = Watched(
-        STACKS["tcb"],
+        STACKS["tcb" if seed % 5 != 1 else draw.choice(["tcb-plumtree", "vcube-tree-tcb"])],
         process_names(nodes),
         plain if seed % 5 else Publications(2, messages, interval),
-        network=Network(delay, fifo=draw.random() < 0.5),
+        network=Network(delay, fifo=seed % 5 == 1 or draw.random() < 0.5),
         thinking=draw.choice([None, thinking]),
         seed=seed,
     )
@@ -52,11 +54,14 @@ def course(seed: int) -> list[object]:
 
 @pytest.mark.parametrize("seed", range(RUNS))
 def test_sharing_changes_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tcb_sharing, "MOST_PASTS", 64)
     monkeypatch.setattr(tcb_sharing, "FEWEST_MEMBERS", 1)
+    monkeypatch.setattr(tcb_sharing, "TIDY_ROUNDS", seed % 2)
+    if seed % 3 == 0:
+        monkeypatch.setattr(tcb_sharing, "MOST_DOTS", 5 + seed % 40)
     together = course(seed)
     monkeypatch.setattr(tcb_sharing, "FEWEST_MEMBERS", 100)
-    assert together == course(seed)
+    for shared, alone in zip(together, course(seed), strict=True):
+        assert shared == alone
 
 
 @pytest.mark.parametrize(("name", "shares"), [("latency", True), ("operations", True), ("cpu", False)])

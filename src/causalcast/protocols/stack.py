@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, cast
 import msgspec
 
 from causalcast.model import ProtocolViolationError, SnapshotError, UnsupportedByStackError
+from causalcast.protocols.dissemination.direct import Direct
 from causalcast.protocols.dissemination.relay import Relay, RelayState
 from causalcast.protocols.layers import BaseProcess
 from causalcast.protocols.topics import TOPIC_TIMER, Topics, any_of, topic_of
@@ -184,8 +185,18 @@ class StackProcess(BaseProcess):
 
     @property
     def receiver(self) -> Callable[[ProcessId, WireMessage], None]:
-        """What a host may call instead of `receive`: one layer, where it takes all messages of the stack."""
-        return self.receive
+        """What a host may call instead of `receive`, to pass by layers that would only hand a message on."""
+        if type(self.dissemination) is not Direct or type(self).receive is not StackProcess.receive:
+            return self.receive
+        kinds, upward = self.ordering.wire_types, self.dissemination.upward
+
+        def receive(sender: ProcessId, message: Any) -> None:
+            if type(message) in kinds and message.origin == sender:
+                upward(message)
+            else:
+                self.receive(sender, message)
+
+        return receive
 
     def pending(self, origin: ProcessId) -> int:
         pending, topics = self.ordering.pending(origin), self._topics

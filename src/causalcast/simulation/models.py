@@ -6,7 +6,7 @@ of `portable`, so they are the same on every machine.
 
 from __future__ import annotations
 
-from math import sqrt
+from math import floor, sqrt
 from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
 
 import msgspec
@@ -65,13 +65,13 @@ class Uniform(Model, frozen=True, tag="uniform"):
     def draw(self, random: Random, tick_ns: int = 1) -> int:
         first = -(-self.low_ns // tick_ns)
         choices = max(self.high_ns // tick_ns - first, 0) + 1
-        return (first + int(choices * random.random())) * tick_ns
+        return (first + floor(choices * random.random())) * tick_ns
 
     def draw_many(self, random: Random, tick_ns: int, count: int) -> list[int]:
         first = -(-self.low_ns // tick_ns)
         choices = max(self.high_ns // tick_ns - first, 0) + 1
         uniform = random.random
-        return [(first + int(choices * uniform())) * tick_ns for _ in range(count)]
+        return [(first + floor(choices * uniform())) * tick_ns for _ in range(count)]
 
 
 class Normal(Model, frozen=True, tag="normal"):

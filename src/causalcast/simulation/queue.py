@@ -38,14 +38,17 @@ class TimeQueue:
 
     def push_each(self, times_ns: Iterable[int], calls: Iterable[Call], first: Any, second: Any) -> None:
         """Make each of `calls` with the same arguments at the time in its place of `times_ns`."""
-        buckets = self._buckets
+        buckets, times, now = self._buckets, self._times, self.now
         find = buckets.get
         for time, call in zip(times_ns, calls, strict=True):
             bucket = find(time)
-            if bucket is None:
-                self._open(time, [call, first, second])
-            else:
+            if bucket is not None:
                 bucket += call, first, second
+            elif time > now:
+                buckets[time] = [call, first, second]
+                heappush(times, time)
+            else:
+                self._open(time, [call, first, second])
 
     def push_evenly(self, time_ns: int, step_ns: int, calls: Iterable[Call], first: Any, second: Any) -> None:
         """Make the first of `calls` at `time_ns`, and each other one `step_ns` after the one before it."""

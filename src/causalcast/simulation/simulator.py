@@ -26,6 +26,7 @@ from causalcast.model import (
     Tag,
     Unsubscribed,
 )
+from causalcast.protocols import STACKS
 from causalcast.protocols.ordering.tcb_sharing import sharing
 from causalcast.protocols.stack import Stack, StackProcess
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
@@ -189,7 +190,8 @@ class Simulator:
 
     def _sharing(self, stack: Stack) -> Stack:
         """`stack` with processes that share work which is the same at all of them."""
-        return sharing(stack, len(self.members)) if type(stack) is Stack else stack
+        # A user's layer under `TCB` might change messages, which processes that share would not notice.
+        return sharing(stack, len(self.members)) if STACKS.get(stack.name) == stack else stack
 
     def run(self, *, until_ns: int | None = None, progress: Callable[[Simulator], None] | None = None) -> Counters:
         """Run until nothing is left to happen, or `until_ns`; `progress` is called now and then. Once a simulator.

@@ -11,6 +11,7 @@ Source of the technique: Knuth, The Art of Computer Programming, volume 4A, sect
 from __future__ import annotations
 
 import struct
+from functools import lru_cache
 from sys import byteorder
 from typing import TYPE_CHECKING, Final
 
@@ -105,6 +106,12 @@ class Lanes:
         """In each lane the smaller count."""
         larger = ((one | self.guard) - other) & self.guard
         return one ^ ((one ^ other) & (larger - (larger >> (self.width - 1))))
+
+
+@lru_cache(maxsize=8)
+def narrowest(size: int) -> Lanes:
+    """The lanes with which vectors of `size` counts begin. They never change, so processes share them."""
+    return Lanes(size)
 
 
 class Minima:

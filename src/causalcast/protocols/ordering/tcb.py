@@ -40,7 +40,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.model import Delivered, Message, ProtocolViolationError, RawDot, Stable, Tag
 from causalcast.protocols.ordering.idle import Idle
-from causalcast.protocols.ordering.lanes import Lanes, Minima
+from causalcast.protocols.ordering.lanes import Lanes, Minima, narrowest
 from causalcast.protocols.ordering.meter import Meter
 from causalcast.protocols.ordering.tcb_graph import (
     DELIVERED,
@@ -103,7 +103,7 @@ class TCB:
         self._heard: list[tuple[int, ...]] = [self._stable] * size
         """For each slot, the past of the latest message or phantom of that member that counts here."""
         self._meter = Meter()
-        self._lanes = Lanes(size)
+        self._lanes = narrowest(size)
         self._all_have = self._minima()
         self._pending = [0] * size
         self._phantoms: dict[int, Phantom] = {}
@@ -430,13 +430,17 @@ class TCB:
 
     # ------------------------------------------------------------------ what the host and the laboratory ask
 
+    def _nodes(self) -> dict[RawDot, Node]:
+        """The graph, to be read only."""
+        return self._graph
+
     def pending(self, origin: ProcessId) -> int:
         """Messages of `origin` received and not delivered."""
         return self._pending[self._roster.slot(origin)]
 
     def tables(self) -> dict[str, int]:
         """The sizes of what must be empty at rest."""
-        return {"graph": len(self._graph), "phantoms": len(self._phantoms)}
+        return {"graph": len(self._nodes()), "phantoms": len(self._phantoms)}
 
     def stable_count(self, origin: ProcessId) -> int:
         """How many messages of `origin` are stable here."""
@@ -450,11 +454,11 @@ class TCB:
     @property
     def graph_size(self) -> int:
         """Nodes in the graph, slots included."""
-        return len(self._graph)
+        return len(self._nodes())
 
     def words(self) -> int:
         """See `words_of`."""
-        return words_of(self._graph)
+        return words_of(self._nodes())
 
     def entries(self, message: BroadcastMessage) -> int:
         """The dots of its context."""
@@ -471,7 +475,7 @@ class TCB:
         The bits of a delivered dot name the members that were not heard yet to have it; of a stable one there are none.
         """
         others = [heard for slot, heard in enumerate(self._heard) if slot != self._my_slot]
-        return lines_of(self._graph, self._roster, others, self._my_slot)
+        return lines_of(self._nodes(), self._roster, others, self._my_slot)
 
     # ------------------------------------------------------------------ recovery
 
@@ -483,7 +487,7 @@ class TCB:
                 self._taken,
                 self._idle.news,
                 self._phantoms_sent,
-                graph_state(self._graph.values(), self._roster),
+                graph_state(self._nodes().values(), self._roster),
                 self._delivered,
                 self._deliveries,
                 self._stable,

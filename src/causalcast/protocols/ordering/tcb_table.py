@@ -1,0 +1,112 @@
+"""The graph of dots that the simulated processes of one `tcb` group hold between them; see `tcb_sharing`.
+
+Dots are numbered in the order of their broadcasts, and a set of dots is an integer with a bit for each. Dots that all
+processes have freed are dropped from the low end, so sets are as long as the window of unstable dots.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from causalcast.model import Message, Tag
+from causalcast.protocols.ordering.tcb_graph import Phantom, TaggedMessage
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId, Roster
+
+NOT_RECEIVED, WAITS = -2, -1
+"""The places of a dot that is not delivered."""
+
+
+class Entry(msgspec.Struct, eq=False, gc=False):
+    """A dot of the table. `bit`, `causes`, `needs` and `past` are sets."""
+
+    slot: int
+    bit: int
+    causes: int
+    """Its context."""
+    needs: int
+    """Its context and its origin's previous dot."""
+    past: int
+    """Itself and all that happened before it."""
+    places: list[int]
+    """For each process, its place in the order of delivery there."""
+    delivery: Message
+    tag: Tag
+    message: TaggedMessage
+
+
+class Table:
+    """The dots that some process has not freed."""
+
+    def __init__(self, roster: Roster) -> None:
+        self.entries: list[Entry] = []
+        """By the number of their bit."""
+        self.dots: dict[ProcessId, dict[int, Entry]] = {name: {} for name in roster}
+        """The same by origin and counter."""
+        self._of_slot = [0] * len(roster)
+        self._dropped = [0] * len(roster)
+        self._phantoms: dict[ProcessId, tuple[Phantom, int, int]] = {}
+        self._vectors: dict[int, tuple[int, ...]] = {}
+
+    def add(self, message: TaggedMessage, tag: Tag) -> Entry:
+        """Enter a message that is being broadcast."""
+        own, slot, bit = self.dots[tag.origin], tag.roster.slots[tag.origin], 1 << len(self.entries)
+        causes, past = self._derive(message)
+        needs = causes | own[tag.counter - 1].bit if own else causes
+        places, delivery = [NOT_RECEIVED] * len(self.dots), Message(message.payload, tag)
+        entry = own[tag.counter] = Entry(slot, bit, causes, needs, past | bit, places, delivery, tag, message)
+        self.entries.append(entry)
+        self._of_slot[slot] |= bit
+        return entry
+
+    def of_phantom(self, phantom: Phantom) -> tuple[Phantom, int, int]:
+        """A phantom with its context and its past, which are kept for its other receivers."""
+        known = self._phantoms.get(phantom.origin)
+        if known is None or known[0] is not phantom:
+            known = self._phantoms[phantom.origin] = phantom, *self._derive(phantom)
+        return known
+
+    def _derive(self, message: TaggedMessage | Phantom) -> tuple[int, int]:
+        dots, causes, past = self.dots, 0, 0
+        for origin, counter in message.context:
+            if (entry := dots[origin].get(counter)) is not None:
+                causes |= entry.bit
+                past |= entry.past
+        return causes, past
+
+    def members(self, dots: int) -> list[Entry]:
+        """The entries of a set, the latest first."""
+        entries, found = self.entries, []
+        while dots:
+            entry = entries[dots.bit_length() - 1]
+            found.append(entry)
+            dots ^= entry.bit
+        return found
+
+    def count(self, past: int, slot: int) -> int:
+        """How many dots of one member a past has, the dropped ones included."""
+        return self._dropped[slot] + (past & self._of_slot[slot]).bit_count()
+
+    def vector(self, past: int) -> tuple[int, ...]:
+        """A past as a version vector."""
+        if past not in self._vectors:
+            self._vectors[past] = tuple(self.count(past, slot) for slot in range(len(self.dots)))
+        return self._vectors[past]
+
+    def drop(self, count: int) -> None:
+        """Drop the oldest dots. Every set that is held elsewhere must be shifted by as many bits."""
+        for entry in self.entries:
+            entry.bit >>= count
+            entry.causes >>= count
+            entry.needs >>= count
+            entry.past >>= count
+        for entry in self.entries[:count]:
+            del self.dots[entry.tag.origin][entry.tag.counter]
+            self._dropped[entry.slot] += 1
+        del self.entries[:count]
+        self._of_slot = [dots >> count for dots in self._of_slot]
+        self._phantoms.clear()
+        self._vectors.clear()
