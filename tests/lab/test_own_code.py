@@ -12,13 +12,15 @@ import pyarrow.parquet as pq
 import pytest
 
 from causalcast.cli.app import _run
-from causalcast.lab import export, latex, records
+from causalcast.lab import export, latex, records, spare
 from causalcast.lab.estimate import interval
 from causalcast.lab.experiment import load, parse
 from causalcast.lab.grid import Run, runs
 from causalcast.lab.metrics import PROBES, Histogram, metrics_of
 from causalcast.lab.sweep import Folders
 from causalcast.lab.task import execute, measure
+from causalcast.model import Roster, Tag
+from causalcast.protocols import STACKS
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:
@@ -99,10 +101,79 @@ def test_a_standard_probe_more_needs_no_run_and_nothing_measured_is_lost(tmp_pat
     often, seldom = asking("memory = { every = 1 }"), asking("memory = { every = 3 }")
     execute(often, tmp_path, None)
     assert held(asking("traffic = {}\nreach = {}\nlatency = {}"))
+    assert held(asking("operations = {}\nmemory = { every = 10 }"))
     assert not held(seldom)
     execute(seldom, tmp_path, None)
     words: Any = [records.read(tmp_path, run.key, run.marks.values()).measured["words"] for run in (often, seldom)]
     assert [each.count for each in words] == [9, 3]
+
+
+MORE_PROBES = """
+class Seen(Calls):
+    def begin(self, simulator): self.hosts = simulator.hosts
+    def result(self): return {"calls": len(self.hosts["p0"].process.dissemination.seen)}
+class AtOne(Calls):
+    at = frozenset({1})
+    def sent(self, *_): pass
+    def received(self, *_): self.calls += 1
+class Active(Calls):
+    def begin(self, simulator): simulator.queue.push(0, simulator.hosts["p0"].broadcast, b"", "")
+class Raising(Calls):
+    def taken(self, process, event): raise KeyError
+class Needy(Calls):
+    def __init__(self, option): pass
+class Listing(Calls):
+    def result(self): return {"calls": [1]}
+class Draft(Probe): pass
+"""
+
+
+def test_own_probes_are_spares_too_and_cannot_spoil_the_run(folder: Path, tmp_path: Path) -> None:
+    (folder / "calls.py").write_text(OWN_PROBE + MORE_PROBES)
+    text = (folder / "fanout.toml").read_text()
+
+    def asking(name: str) -> Run:
+        (folder / "fanout.toml").write_text(text.replace("[probes]", f'[probes]\n"calls.py:{name}" = {{}}'))
+        return first(folder)
+
+    assert execute(asking("Calls"), tmp_path, None) is None
+    for run in map(asking, ("Calls", "Seen", "AtOne")):
+        kept = records.read(tmp_path, run.key, run.marks.values())
+        assert plain(kept) == plain(measure(run._replace(standard={})))
+    for run in map(asking, ("Active", "Raising", "Listing")):
+        assert not records.holds(tmp_path, run.key, run.marks.values())
+    assert "Listing.result has a list under 'calls'" in str(execute(asking("Listing"), tmp_path, None))
+
+
+def plain(record: records.Record) -> dict[str, object]:
+    return {metric: getattr(each, "counts", each) for metric, each in record.measured.items()}
+
+
+@pytest.mark.parametrize("name", STACKS)
+def test_spare_probes_change_no_run(name: str) -> None:
+    stack = STACKS[name]
+    recovery = ", recover_after_ns = 9000000" if stack.recovers else ""
+    text = f"""{HEAD}probes = {{ latency = {{}}, traffic = {{}}, tables = {{}} }}
+    [run]
+    stack = "{name}"
+    nodes = 8
+    until_ns = 2000000000
+    {'overlay = "random:3"' if stack.session_links else ""}
+    faults = [{{ fault = "crash", process = "@2", at_ns = 15000000{recovery} }}]
+    workload = {{ workload = "broadcasts", messages = 2 }}"""
+    watched, bare = (runs(parse(text.encode(), "f"), "f", all_probes=each)[0] for each in (None, False))
+    assert watched.standard
+    assert not bare.standard
+    assert plain(measure(watched)) == plain(measure(bare))
+
+
+def test_a_spare_probe_that_takes_most_of_the_run_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(spare, "process_time", iter([0, 0, 1, 10, 13, 14, 30]).__next__)
+    memory, dropped = spare.Spare("memory"), []
+    for _ in range(3):
+        memory.broadcast("p0", Tag("p0", 1, (), (), Roster(())))
+        dropped.append(memory.failed)
+    assert dropped == [False, False, True]
 
 
 SCENES = {
@@ -148,7 +219,7 @@ def test_every_probe_leaves_out_the_warm_up_and_says_which_metrics_are_distribut
 def test_all_probes_at_once_measure_what_each_does_alone(stack: str, tmp_path: Path) -> None:
     workload, names = SCENES[stack]
 
-    def asking(name: str, **options: Any) -> Run:
+    def asking(name: str) -> Run:
         text = f"""{HEAD}probes = {{ {name} = {{}} }}
         [run]
         stack = "{stack}"
@@ -156,18 +227,15 @@ def test_all_probes_at_once_measure_what_each_does_alone(stack: str, tmp_path: P
         warmup_ns = 25000000
         network = {{ transmission_ns = 1000000 }}
         workload = {{ workload = "{workload}", messages = 10, interval = "constant:10" }}"""
-        return runs(parse(text.encode(), "f"), "f", **options)[0]
+        return runs(parse(text.encode(), "f"), "f")[0]
 
-    everything = asking("latency", all_probes=True)
+    everything = asking("latency")
     assert execute(everything, tmp_path, None) is None
     assert not records.holds(tmp_path, everything.key, everything.standard.values())
     for run in map(asking, set(names.split()) - {"cpu", "links"}):
         assert records.holds(tmp_path, run.key, run.marks.values())
-        kept, alone = (
-            {metric: getattr(each, "counts", each) for metric, each in record.measured.items()}
-            for record in (records.read(tmp_path, run.key, run.marks.values()), measure(run))
-        )
-        assert kept == alone
+        kept = records.read(tmp_path, run.key, run.marks.values())
+        assert plain(kept) == plain(measure(run._replace(standard={})))
 
 
 def test_reach_counts_those_who_were_there_throughout(tmp_path: Path) -> None:

@@ -109,8 +109,13 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         int, typer.Option(min=0, max=MOST_CPU_SECONDS, metavar="SECONDS", help="A run fails after so long; 0: never.")
     ] = 3600,
     all_probes: Annotated[
-        bool, typer.Option("--all-probes", help="New runs keep all probes that fit, so naming one later is free.")
-    ] = False,
+        bool | None,
+        typer.Option(
+            "--all-probes/--named-probes",
+            help="Keep all probes that fit, so naming one later repeats no run. The default for your own files.",
+            show_default=False,
+        ),
+    ] = None,
 ) -> None:
     """Run an experiment: one Spark task for each combination of its grid and seed.
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import functools
 import hashlib
+import inspect
 import itertools
 import re
 from pathlib import Path
@@ -21,8 +22,9 @@ from causalcast.lab.aliases import current_name
 from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.experiment import current_names, rooted
 from causalcast.lab.metrics import MetricOptionsError, arguments, probe, probe_class
+from causalcast.lab.metrics.base import is_timed
 from causalcast.lab.observe import prepare
-from causalcast.lab.spare import ALL_PROBES, STANDARD_PROBES
+from causalcast.lab.spare import spare_names
 from causalcast.lab.spec import RunSpec
 from causalcast.model import CausalcastError
 from causalcast.protocols import stack
@@ -87,27 +89,28 @@ def runs(
     *,
     quick: bool = False,
     seeds: Sequence[int] | None = None,
-    all_probes: bool = False,
+    all_probes: bool | None = None,
 ) -> list[Run]:
-    """All tasks of a sweep. Raises `ExperimentInvalidError`, naming `file`, if one of them cannot be run."""
+    """All tasks of a sweep. Raises `ExperimentInvalidError`, naming `file`, if one of them cannot be run.
+
+    `all_probes`: whether spare probes watch the runs; by default they do in the user's own experiments.
+    """
     made = code.library_digest(code.SIMULATING + code.MEASURING * bool(experiment.calculate))
-    # Published experiments have the probes they need, and more would disturb the times that `cpu` takes.
-    bundled = current_name(file) in current_names()
-    standard: Sequence[str] = () if bundled or "cpu" in experiment.probes or not experiment.run else STANDARD_PROBES
-    if all_probes:
-        if "cpu" in experiment.probes or not experiment.run:
-            raise ExperimentInvalidError(
-                file, "--all-probes needs a [run] without the probe cpu, which it would disturb"
-            )
-        standard = ALL_PROBES
+    possible = bool(experiment.run) and not any(is_timed(probe_class(name)) for name in experiment.probes)
+    if all_probes and not possible:
+        raise ExperimentInvalidError(file, "--all-probes needs a [run] without the probe cpu, which it would disturb")
+    if all_probes is None:  # published experiments have the probes they need
+        all_probes = possible and current_name(file) not in current_names()
+    spare_mark = functools.cache(lambda name: _mark(name, {}))
     tasks = []
     for cell in cells(experiment, quick=quick):
         spec, probes = _resolve(experiment, cell, file)
         marks = {name: _mark(name, options) for name, options in probes.items()}
-        spare = {name: _mark(name, {}) for name in standard if name not in probes}
         protocol = _protocol(spec)
         own = set(protocol if spec is not None and ":" in spec.stack else ())
         own.update(source for name in probes if ":" in name for source in _probe_code(name))
+        names = spare_names(sorted(source.module for source in own)) if all_probes else ()
+        spare = {name: spare_mark(name) for name in names if spare_mark(name) != marks.get(name)}
         course = _digest(made, code.digest_of(each.text for each in protocol), cell, spec, experiment.calculate)
         for seed in seeds if seeds is not None else seeds_of(experiment, quick=quick):
             key = _digest(course, seed)
@@ -146,7 +149,9 @@ def _digest(*parts: object) -> str:
 
 def _mark(name: str, options: Mapping[str, Any]) -> str:
     own = code.digest_of(each.text for each in _probe_code(name))
-    return _digest(name, options, own, code.library_digest(code.MEASURING))
+    defaults = {each.name: each.default for each in inspect.signature(probe_class(name)).parameters.values()}
+    given = {option: value for option, value in options.items() if repr(value) != repr(defaults.get(option))}
+    return _digest(name, given, own, code.library_digest(code.MEASURING))
 
 
 def _probe_code(name: str) -> tuple[code.Source, ...]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, fields, replace
 from typing import TYPE_CHECKING, Any
 
+from causalcast.lab.metrics.base import is_timed
 from causalcast.protocols import Stack, stack
 from causalcast.simulation import Simulator, process_names
 
@@ -50,13 +51,16 @@ class ObservedSimulator(Simulator):
         if not isinstance(stack, _ObservedStack):
             return super()._sharing(stack)
         # A probe of CPU time must see each process do all of its work.
-        timed = any(not metric.repeats for probe in stack.probes for metric in probe.metrics)
+        timed = any(is_timed(type(probe)) for probe in stack.probes)
         return stack if timed else replace(stack, chosen=super()._sharing(stack.chosen))
 
     def observe(self, probes: Sequence[Probe]) -> None:
         """Tell these probes from now on, beginning with the beginning."""
         for probe in probes:
             probe.begin(self)
+        if isinstance(self.stack, _ObservedStack):
+            for watchers in self.stack.watchers.values():
+                watchers.update()  # spare probes that do not fit have just found that out
         self._sent = [probe.sent for probe in probes if probe.wants("sent")]
         self._broadcast = [probe.broadcast for probe in probes if probe.wants("broadcast")]
         self._published = [probe.published for probe in probes if probe.wants("published")]
@@ -80,6 +84,20 @@ class ObservedSimulator(Simulator):
             tell(host.name, event)
 
 
+class _Watchers:
+    """The hooks of some probes, shared by all processes at which just these look."""
+
+    def __init__(self, probes: Sequence[Probe]) -> None:
+        self._probes = probes
+        self.update()
+
+    def update(self) -> None:
+        """Ask the probes what they want to see."""
+        self.received, self.handled, self.delivered, self.stable = (
+            [getattr(probe, hook) for probe in self._probes if probe.wants(hook)] for hook in _AT_PROCESSES
+        )
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _ObservedStack(Stack):
     """A stack whose processes are wrapped where a probe looks."""
@@ -87,66 +105,68 @@ class _ObservedStack(Stack):
     chosen: Stack
     numbers: dict[ProcessId, int]
     probes: tuple[Probe, ...]
+    watchers: dict[tuple[int, ...], _Watchers]
 
     def process(self, port: Port, roster: Roster) -> Any:
         number = self.numbers.get(port.name)
         here = [probe for probe in self.probes if probe.at is None or number in probe.at]
         if not here:
             return self.chosen.process(port, roster)
-        return _ObservedProcess(self.chosen.process(_ObservedPort(port, here), roster), port.name, here)
+        key = tuple(map(id, here))
+        watchers = self.watchers.get(key) or self.watchers.setdefault(key, _Watchers(here))
+        return _ObservedProcess(self.chosen.process(_ObservedPort(port, watchers), roster), port.name, watchers)
 
 
 def _observed(chosen: Stack, names: Sequence[ProcessId], probes: Sequence[Probe]) -> Stack:
     watching = tuple(probe for probe in probes if any(map(probe.wants, _AT_PROCESSES)))
     same: dict[str, Any] = {field.name: getattr(chosen, field.name) for field in fields(Stack)}
     return _ObservedStack(
-        chosen=chosen, numbers={name: number for number, name in enumerate(names)}, probes=watching, **same
+        chosen=chosen, numbers={name: number for number, name in enumerate(names)}, probes=watching, watchers={}, **same
     )
 
 
 class _ObservedPort:
     """A port that tells what a protocol queues for its application."""
 
-    def __init__(self, port: Port, probes: Sequence[Probe]) -> None:
+    def __init__(self, port: Port, watchers: _Watchers) -> None:
         self._port = port
-        self._name = port.name
-        self._delivered = [probe.delivered for probe in probes if probe.wants("delivered")]
-        self._stable = [probe.stable for probe in probes if probe.wants("stable")]
+        self._watchers = watchers
+        self.name, self.send, self.now_ns = port.name, port.send, port.now_ns  # too frequent for `__getattr__`
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._port, name)
 
     def deliver(self, message: Message) -> None:
-        for tell in self._delivered:
-            tell(self._name, message)
+        for tell in self._watchers.delivered:
+            tell(self.name, message)
         self._port.deliver(message)
 
     def stable(self, tag: Tag, *topic: str) -> None:
-        for tell in self._stable:
-            tell(self._name, tag)
+        for tell in self._watchers.stable:
+            tell(self.name, tag)
         self._port.stable(tag, *topic)
 
 
 class _ObservedProcess:
     """A process that tells when it begins and ends to handle a message."""
 
-    def __init__(self, process: Process, name: ProcessId, probes: Sequence[Probe]) -> None:
+    def __init__(self, process: Process, name: ProcessId, watchers: _Watchers) -> None:
         self._process = process
         self._name = name
         self._receive = process.receive
-        self._received: list[Callable[[ProcessId, ProcessId, WireMessage], None]] = [
-            probe.received for probe in probes if probe.wants("received")
-        ]
-        self._handled = [probe.handled for probe in probes if probe.wants("handled")]
+        self._watchers = watchers
+        for frequent in ("take", "ordering"):
+            if hasattr(process, frequent):
+                setattr(self, frequent, getattr(process, frequent))
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._process, name)
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        for begin in self._received:
+        for begin in self._watchers.received:
             begin(self._name, sender, message)
         try:
             self._receive(sender, message)
         finally:
-            for end in self._handled:
+            for end in self._watchers.handled:
                 end(self._name)

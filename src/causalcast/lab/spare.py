@@ -2,41 +2,77 @@
 
 from __future__ import annotations
 
+import contextlib
+import sys
+from time import process_time
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import PROBES, Probe, probe
+from causalcast.lab.metrics.base import checked, is_timed
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     from causalcast.lab.metrics import Measured
+    from causalcast.model import ProcessId, Tag
+    from causalcast.simulation import Simulator
 
-_NEVER_FAILING: Final = ("latency", "reach", "traffic", "comings", "tables")
-STANDARD_PROBES: Final = (*_NEVER_FAILING, "redundancy", "entries")
-"""Those that are not made for one family of stacks. They watch each run of one's own experiment."""
-ALL_PROBES: Final = tuple(name for name in PROBES if name not in {"cpu", "links"})
-"""`cpu` would time the other probes, and `links` needs an option."""
+FREE_SECONDS: Final = 2.0
+"""Beyond this CPU time, a spare probe is dropped if its samples at broadcasts take longer than the rest of the run."""
 
-_HOOKS: Final = ("begin", "broadcast", "published", "sent", "received", "handled", "delivered", "stable", "taken")
+_NEVER_FAILING: Final = ("latency", "reach", "traffic", "pings")
+"""Their hooks are called without a guard, which would cost as much as they do."""
+_HOOKS: Final = ("published", "sent", "received", "handled", "delivered", "stable", "taken", "reset")
+
+
+def spare_names(modules: Iterable[str]) -> list[str]:
+    """The library's probes and those that these imported modules define, without the timed ones."""
+    kinds = dict(PROBES)
+    for module in modules:
+        for name, kind in getattr(sys.modules.get(module), "__dict__", {}).items():
+            if isinstance(kind, type) and kind.__module__ == module and Probe in kind.__mro__:
+                kinds[f"{module}:{name}"] = kind
+    names = []
+    for name, kind in kinds.items():
+        with contextlib.suppress(AttributeError, TypeError):  # a base class or a draft, without usable metrics
+            names += [] if is_timed(kind) else [name]
+    return names
 
 
 class Spare(Probe):
-    """A probe without options that is dropped, not the run, if it does not fit the stack. It then measures nothing."""
+    """A probe with its default options that is dropped, not the run, if it raises. It then measures nothing."""
 
     metrics = ()
 
     def __init__(self, name: str) -> None:
-        self._probe = probe(name, {})
         self.failed = False
-        for hook in (*_HOOKS, "reset"):
-            method = getattr(self._probe, hook)
-            setattr(self, hook, method if name in _NEVER_FAILING else self._guarded(method))
+        self._own = name not in PROBES
+        self._began, self._spent = process_time(), 0.0
+        self._probe: Probe = self._guarded(probe)(name, {})
+        if not self.failed:
+            self.at = self._probe.at
+            for hook in _HOOKS:
+                method = getattr(self._probe, hook)
+                setattr(self, hook, method if name in _NEVER_FAILING else self._guarded(method))
 
     def wants(self, hook: str) -> bool:
         return not self.failed and self._probe.wants(hook)
 
+    def begin(self, simulator: Simulator) -> None:
+        if not self.failed:
+            self._guarded(self._probe.begin)(_to_read(simulator) if self._own else simulator)
+
+    def broadcast(self, process: ProcessId, tag: Tag) -> None:
+        # Here `memory` walks all unstable messages, which is quadratic in a long burst.
+        before = process_time()
+        self._guarded(self._probe.broadcast)(process, tag)
+        now = process_time()
+        self._spent += now - before
+        self.failed |= self._spent > max(FREE_SECONDS, (now - self._began) / 2)
+
     def result(self) -> Mapping[str, Measured]:
-        return self._guarded(self._probe.result)() or {}
+        return self._guarded(lambda: checked(self._probe))() or {}
 
     def _guarded(self, method: Callable[..., Any]) -> Callable[..., Any]:
         def call(*arguments: object) -> Any:
@@ -49,3 +85,25 @@ class Spare(Probe):
                 return None
 
         return call
+
+
+class _View:
+    """Some attributes of an object, to be read."""
+
+    def __init__(self, target: object, *names: str, **parts: object) -> None:
+        vars(self).update(parts, _target=target, _names=names)
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in self._names:
+            raise MeasurementError(f"a probe that is not named cannot use {name!r}")
+        return getattr(self._target, name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        raise MeasurementError(f"a probe that is not named cannot set {name!r}")
+
+
+def _to_read(simulator: Simulator) -> _View:
+    """The simulator without the means to schedule, send or draw: code that nobody asked for must not change a run."""
+    hosts = {name: _View(host, "name", "process", "now_ns") for name, host in simulator.hosts.items()}
+    plain = ("counters", "ended", "members", "network", "roster", "seed", "stack")
+    return _View(simulator, *plain, hosts=hosts, queue=_View(simulator.queue, "now"))

@@ -14,6 +14,7 @@ import msgspec
 from causalcast.lab import records
 from causalcast.lab.code import importable
 from causalcast.lab.metrics import CALCULATIONS, ENDED, arguments, probe
+from causalcast.lab.metrics.base import checked
 from causalcast.lab.observe import prepare
 from causalcast.lab.spare import Spare
 from causalcast.model.loading import describe
@@ -52,7 +53,7 @@ def measure(run: Run, trace: TraceSink | None = None) -> records.Record:
         simulator = prepare(run.spec, run.seed, [*asked.values(), *standard.values()], trace)
         simulator.run(until_ns=run.spec.until_ns)
         measured[ENDED.name] = simulator.ended
-        by_probe |= {mark: dict(each.result()) for mark, each in asked.items()}
+        by_probe |= {mark: checked(each) for mark, each in asked.items()}
         for mark, each in standard.items():
             found = dict(each.result())
             if not each.failed:

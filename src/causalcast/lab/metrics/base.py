@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from numbers import Real
 from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
 
 import msgspec
 
+from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 
 if TYPE_CHECKING:
@@ -98,6 +100,25 @@ class Probe(Hooks, ABC):
         """Whether it overrides this method."""
         own: Any = getattr(type(self), hook)
         return own is not getattr(Hooks, hook)
+
+
+def is_timed(kind: type[Probe]) -> bool:
+    """Whether a probe measures the machine, so that other probes and shared work would disturb it."""
+    return not all(metric.repeats for metric in kind.metrics)
+
+
+def checked(probe: Probe) -> dict[str, Measured]:
+    """The result of a probe. Raises `MeasurementError` on one that cannot be stored."""
+    found: dict[Any, Any] = dict(probe.result())
+    for name, value in found.items():
+        if not isinstance(name, str) or not isinstance(value, Real | str | Histogram | None):
+            raise MeasurementError(
+                f"{type(probe).__name__}.result has a {type(value).__name__} under {name!r}: "
+                "give each metric's name a number, a text, a Histogram or None"
+            )
+        if isinstance(value, Histogram) and not all(isinstance(each, float | int | Real) for each in value.counts):
+            raise MeasurementError(f"{type(probe).__name__}.result: the Histogram {name!r} must count numbers")
+    return {name: float(value) if isinstance(value, Real) else value for name, value in found.items()}
 
 
 def numbers(value: Sequence[int] | None) -> frozenset[int] | None:
