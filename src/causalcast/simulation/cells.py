@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 
@@ -16,6 +16,8 @@ from causalcast.simulation.steps import (
 )
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.model import ProcessId
     from causalcast.model.properties import Entry
     from causalcast.protocols.port import Timer
@@ -25,6 +27,19 @@ Post: TypeAlias = tuple[int, int, int]
 """Receiver's slot, sender's slot, number of the message."""
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
+_Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
+
+
+class Memo(dict[_Key, _Value]):
+    """The values of a function, each computed when it is first looked up. A hit costs no call."""
+
+    def __init__(self, compute: Callable[[_Key], _Value]) -> None:
+        self._compute = compute
+
+    def __missing__(self, key: _Key) -> _Value:
+        value = self[key] = self._compute(key)
+        return value
 
 
 class Mail:

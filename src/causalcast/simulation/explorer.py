@@ -21,152 +21,43 @@ do not commute, and are taken for dependent.
 **Draws.** Each outcome of a discrete random draw is a step of its own (see `draws`). What cannot be enumerated comes
 from the seed, and the outcome of the search then says `one_draw` and not `exhausted`.
 
-**Reduction.** In each state only the steps of some processes S are followed, if the processes outside of S, left to
-themselves, can never send S anything that would enable a step there, nor take a step that does not commute with what S
-can do now. Where links keep order, a message behind another one enables nothing. Those
-steps are a persistent set (Godefroid 1996): whatever the others do before the first step of a process of S adds to the
-ends of its inboxes at most, so that first step is one that is enabled now, and it is independent of all that the others
-did. The smallest such S that can move is taken; whether the others can still send is found out by walking all that
-they can do, which is exact, and remembered. Every step uses something up, so there is no cycle and hence no step
-ignored for ever; then a search by persistent sets reaches every state without successors, through a schedule of every
-class of equivalent schedules that end in one (the proof is by induction on the length: the first step from S in any
-such schedule can be moved to its front). A breach of P1, P3, P4 or P5 is a matter of one process's own history and of
-the past and the audience of what is in it. That is the same in all equivalent schedules, and every history is the
-beginning of one in a complete schedule, so none is missed; what must hold at last (P2, P6, P7, P8) is judged in the
-states without successors, and none of those is missed.
-`tests/simulation/test_explorer.py` compares with a plain walk of `World` over every interleaving.
+**Reduction.** Of steps that are independent only some orders are followed; `reduction` argues that nothing is missed.
 """
 
 from __future__ import annotations
 
+import gc
 import time
 from array import array
-from dataclasses import dataclass, field
-from itertools import combinations, pairwise, product
+from dataclasses import dataclass
+from functools import partial
+from operator import attrgetter, getitem
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from causalcast.model import Roster
 from causalcast.model.properties import History, breaches, further
-from causalcast.simulation.cells import Allotment, Mail, Move, Post, Told
+from causalcast.simulation.case import Case
+from causalcast.simulation.cells import Allotment, Mail, Memo, Post
 from causalcast.simulation.local import ClockReadError, Member, Promptness
 from causalcast.simulation.properties import ERROR, End, Violation, judge_end
-from causalcast.simulation.steps import Closed, Draw, Duplicate, Fire, Join, Lose, Receive, Step
+from causalcast.simulation.reduction import Reduction
+from causalcast.simulation.steps import Closed, Draw, Duplicate, Fire, Lose, Receive, Step
 from causalcast.simulation.truth import Truth
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Sequence
 
-    from causalcast.protocols import Stack
-    from causalcast.simulation.properties import TableSizes
 
-_LETS_IN: Final = frozenset({"join", "subscribe"})
-_SENDS: Final = frozenset({"broadcast"})
-_NEWS: Final = ((_SENDS, _LETS_IN), (_LETS_IN, _SENDS))
-"""Kinds of log entries, and those with which they do not commute: who was there when something was broadcast."""
-
-SILENCE_LIMIT: Final = 20_000
-"""States looked at to find out that some processes will never send to the others: timers that come again may have no
-end of them. After that they are taken to send, which is always safe.
-"""
+__all__ = ["DEFAULT_LIMIT", "Case", "Found", "Outcome", "Promptness", "explore"]
 
 DEFAULT_LIMIT: Final = 2_000_000
 """States after which a search gives up and says so."""
 
+_YOUNG_ONLY: Final = (5_000, 1_000)
+"""The garbage collector's thresholds during a search."""
+
 Composite: TypeAlias = tuple[int, ...]
 """A state of the case: the cell of each process, then the number of the truth."""
-
-
-@dataclass(frozen=True, slots=True)
-class Case:
-    """What to explore."""
-
-    stack: Stack
-    names: tuple[str, ...]
-    """All processes; those whose script begins with `Join` are absent until then."""
-    broadcasts: int | tuple[int, ...]
-    """Of all members from the start together, in turn; with `anyone`, in every way to share them out among all
-    processes; or how many of each. At any time.
-    """
-    anyone: bool = False
-    fifo: bool = False
-    """Links keep order, as session links always do. Otherwise whatever is in flight on a link may come next."""
-    duplicates: int | tuple[int, ...] = 0
-    """How many messages in flight are repeated, at most; or how many on the way to each."""
-    crashes: int | tuple[int, ...] = 0
-    """How many processes crash, at most; or which, as 0 or 1 for each. Where the stack suspects, all others are told so
-    by what comes on their links behind all that was sent.
-    """
-    restarts: int | tuple[int, ...] = 0
-    """How many times a process restarts, at most; or how many times each. Where the stack recovers."""
-    breaks: int | tuple[int, ...] = 0
-    """How many session links break, at most; or how many of those that each keeps."""
-    suspicions: int | tuple[int, ...] = 0
-    """How many times a process takes another for crashed, at most; or how many times each does."""
-    scripts: Mapping[str, tuple[Told, ...]] = field(default_factory=dict)
-    """What processes are told to do, in this order, each step at any time; a broadcast without payload gets one."""
-    prompt: Promptness = Promptness.NONE
-    """Which events applications take at once; a restriction, which makes larger cases possible."""
-    timers: int | None = None
-    """How often each timer of a process comes due, at most; a restriction, without which a case whose timers come
-    again for ever has no end.
-    """
-    properties: frozenset[str] | None = None
-    """What to check; what the stack promises if `None`."""
-    sizes: TableSizes | None = None
-    """For P7."""
-    lossy_crashes: bool = False
-    """Whether what a crashed process had in flight may be lost, for each receiver from any message on: a crash in the
-    middle of a broadcast. On session links that is always so.
-    """
-    seed: int = 0
-    """For the draws that cannot be enumerated; see `Outcome.one_draw`."""
-    slow_timers: bool = False
-    """Whether timers come due only while no message can arrive: a restriction to links that are faster than timers.
-    Steps of different processes then depend on each other, so every interleaving is followed.
-    """
-
-    @property
-    def checked(self) -> frozenset[str]:
-        """The properties to check: P7 only with `sizes`, and where time is not cut short, which empties tables; that a
-        process fails is always a finding.
-        """
-        checked = (self.stack.promises if self.properties is None else self.properties) | {ERROR}
-        return checked if self.sizes is not None and self.timers is None else checked - {"P7"}
-
-    @property
-    def joiners(self) -> tuple[str, ...]:
-        """Those who are absent at the start."""
-        return tuple(name for name, steps in self.scripts.items() if steps and isinstance(steps[0], Join))
-
-    @property
-    def members(self) -> tuple[str, ...]:
-        """Those who are there from the start."""
-        joiners = self.joiners
-        return tuple(name for name in self.names if name not in joiners)
-
-    def deals(self) -> Iterator[tuple[Allotment, ...]]:
-        """Every way to share out broadcasts and faults, one allotment per process in order of name."""
-        names, members = Roster(self.names).names, Roster(self.members).names
-        broadcasts = self.broadcasts
-        if isinstance(broadcasts, int) and not self.anyone:
-            turns, rest = divmod(broadcasts, max(len(members), 1))
-            dealt = {name: turns + (place < rest) for place, name in enumerate(members)}
-            broadcasts = tuple(dealt.get(name, 0) for name in names)
-        shared = (broadcasts, self.duplicates, self.crashes, self.restarts, self.breaks, self.suspicions)
-        scripts = tuple(tuple(self.scripts.get(name, ())) for name in names)
-        for deal in product(*(_shares(total, len(names)) for total in shared)):
-            if max(deal[2]) <= 1:
-                yield tuple(map(Allotment, *deal, scripts, (self.timers,) * len(names)))
-
-
-def _shares(total: int | tuple[int, ...], number: int) -> Iterator[tuple[int, ...]]:
-    """Every way to share `total` things among `number`; just one if they are shared out already."""
-    if isinstance(total, tuple):
-        yield total
-        return
-    for bars in combinations(range(total + number - 1), number - 1):
-        ends = (-1, *bars, total + number - 1)
-        yield tuple(after - before - 1 for before, after in pairwise(ends))
 
 
 class Found(NamedTuple):
@@ -263,6 +154,21 @@ class _Layer(NamedTuple):
     """Place among the moves of its process, times the number of processes, plus the slot of the process."""
 
 
+_Option: TypeAlias = tuple[int, int, int, tuple[Post, ...], bool]
+"""A move for the inner loop: slot, place among the moves, next cell, posts, and whether there is anything to judge."""
+
+
+class _Options(NamedTuple):
+    """The moves of one cell; for `Case.slow_timers` also those that fire no timer, and whether one is a reception."""
+
+    every: list[_Option]
+    untimed: list[_Option]
+    receives: bool
+
+
+_receives: Final = attrgetter("receives")
+
+
 class _Search:
     def __init__(
         self,
@@ -279,7 +185,6 @@ class _Search:
         self.case = case
         self.outcome = outcome
         self.limit = limit
-        self.reduce = reduce and not case.slow_timers
         self.progress = progress
         self.on_end = on_end
         roster = Roster(case.names)
@@ -305,20 +210,18 @@ class _Search:
             )
             for name in roster.names
         ]
-        self.slots = tuple(range(len(roster)))
-        self.groups = [
-            (group, tuple(slot for slot in self.slots if slot not in group))
-            for size in range(1, len(roster))
-            for group in combinations(self.slots, size)
-        ]
         self.checked = case.checked
         self.tags_checked = "P4" in self.checked
         self.truths: list[Truth] = [Truth.start(case.stack, founders)]
         self.truth_numbers = {self.truths[0].key: 0}
-        self.judged: dict[tuple[int, int, int, int], tuple[int, tuple[Violation, ...]]] = {}
-        self.silent: dict[tuple[int, ...], bool] = {}
-        self.opened: dict[frozenset[tuple[int, int]], int] = {}
-        self.keeps_order = case.fifo and not case.stack.session_links and not lossy_crashes
+        self.judged = Memo(self._judge)
+        self.reduction = None
+        if reduce and not case.slow_timers:
+            keeps_order = case.fifo and not case.stack.session_links and not lossy_crashes
+            self.reduction = Reduction(
+                self.members, keeps_order=keeps_order, changing=self.truths[0].present is not None
+            )
+        self.options = [Memo(partial(self._options, member)) for member in self.members]
         self.histories: dict[object, tuple[Violation, ...]] = {}
         self.trail: list[tuple[array[int], array[int]]] = []
 
@@ -326,8 +229,14 @@ class _Search:
 
     def run_all(self) -> None:
         """Every schedule of the case."""
-        for deal in self.case.deals():
-            self.run(deal)
+        # Processes that were run are young cyclic garbage. All else lives to the end, and is not worth a second look.
+        thresholds = gc.get_threshold()
+        gc.set_threshold(*_YOUNG_ONLY)
+        try:
+            for deal in self.case.deals():
+                self.run(deal)
+        finally:
+            gc.set_threshold(*thresholds)
 
     def run(self, deal: Sequence[Allotment]) -> None:
         """Every schedule of one deal."""
@@ -350,141 +259,78 @@ class _Search:
             cells.append(cell)
             posts.extend(sent)
         for receiver, sender, message in posts:
-            cells[receiver] = self.members[receiver].post(cells[receiver], sender, message)
+            cells[receiver] = self.members[receiver].posted[cells[receiver], sender, message]
         return (*cells, 0)
 
+    def _options(self, member: Member, cell: int) -> _Options:
+        moves = member.moves[cell]
+        every = [
+            (member.slot, place, move.cell, move.posts, bool(move.entries) or move.failure is not None)
+            for place, move in enumerate(moves)
+        ]
+        if not self.case.slow_timers:
+            return _Options(every, every, receives=False)
+        untimed = [each for each, move in zip(every, moves, strict=True) if not isinstance(move.input.step, Fire)]
+        return _Options(every, untimed, any(isinstance(move.input.step, Receive) for move in moves))
+
+    def _to_follow(self, state: Composite) -> list[_Option]:
+        """The moves that the search takes in `state`; none if nobody can move."""
+        followed: list[_Option] = []
+        if self.reduction is not None:
+            for slot in self.reduction.to_follow(state):
+                followed += self.options[slot][state[slot]].every
+            return followed
+        options = [*map(getitem, self.options, state)]
+        timers_wait = any(map(_receives, options))
+        for each in options:
+            followed += each.untimed if timers_wait else each.every
+        return followed
+
     def _next(self, layer: _Layer) -> _Layer:
-        outcome, members, number = self.outcome, self.members, len(self.members)
-        after = _Layer([], [], array("L"), array("L"))
+        outcome, number = self.outcome, len(self.members)
+        posted = [member.posted for member in self.members]
+        after = states, counts, parents, moves = _Layer([], [], array("L"), array("L"))
         places: dict[Composite, int] = {}
         for index, (state, schedules) in enumerate(zip(layer.states, layer.schedules, strict=True)):
-            slots = self._to_follow(state)
-            if not slots:
+            followed = self._to_follow(state)
+            if not followed:
                 outcome.schedules += schedules
                 self._judge_end(state, index)
                 if self.on_end is not None:
                     self.on_end(self._schedule(index))
-            timers_wait = self.case.slow_timers and any(
-                isinstance(move.input.step, Receive) for slot in slots for move in members[slot].moves(state[slot])
-            )
-            for slot in slots:
-                for place, move in enumerate(members[slot].moves(state[slot])):
-                    if timers_wait and isinstance(move.input.step, Fire):
-                        continue
-                    outcome.steps += 1
-                    target = self._after(state, slot, move)
-                    if move.entries or move.failure is not None:
-                        truth, found = self._judge(slot, state[slot], place, state[-1])
-                        target[-1] = truth
-                        if self.further:
-                            found += self._judge_further(target, finished=False)
-                        if found:
-                            raise _ViolatedError(Found(found[0], self._schedule(index, (slot, place))))
-                    key = tuple(target)
-                    known = places.get(key)
-                    if known is None:
-                        places[key] = len(after.states)
-                        after.states.append(key)
-                        after.schedules.append(schedules)
-                        after.parents.append(index)
-                        after.moves.append(place * number + slot)
-                    else:
-                        after.schedules[known] += schedules
-            if outcome.states + len(after.states) > self.limit:
+            for slot, place, cell, posts, judged in followed:
+                outcome.steps += 1
+                target = [*state]
+                target[slot] = cell
+                for receiver, sender, message in posts:
+                    target[receiver] = posted[receiver][target[receiver], sender, message]
+                if judged:
+                    target[-1], found = self.judged[slot, state[slot], place, state[-1]]
+                    if self.further:
+                        found += self._judge_further(target, finished=False)
+                    if found:
+                        raise _ViolatedError(Found(found[0], self._schedule(index, (slot, place))))
+                key, fresh = tuple(target), len(states)
+                known = places.setdefault(key, fresh)
+                if known == fresh:
+                    states.append(key)
+                    counts.append(schedules)
+                    parents.append(index)
+                    moves.append(place * number + slot)
+                else:
+                    counts[known] += schedules
+            if outcome.states + len(states) > self.limit:
                 raise _LimitError
-        outcome.states += len(after.states)
+        outcome.states += len(states)
         return after
-
-    def _after(self, state: Composite, slot: int, move: Move, without: tuple[int, ...] = ()) -> list[int]:
-        """The state after a move; processes `without` a cell in it get no messages."""
-        target = list(state)
-        target[slot] = move.cell
-        for receiver, sender, message in move.posts:
-            if receiver not in without:
-                target[receiver] = self.members[receiver].post(target[receiver], sender, message)
-        return target
-
-    # ------------------------------------------------------------------ reduction
-
-    def _to_follow(self, state: Composite) -> tuple[int, ...]:
-        """The processes whose steps are a persistent set; empty if nobody can move."""
-        movable = tuple(slot for slot in self.slots if self.members[slot].moves(state[slot]))
-        if not self.reduce or len(movable) < 2:
-            return movable
-        for group, others in self.groups:
-            followed = tuple(slot for slot in group if slot in movable)
-            if followed and len(followed) < len(movable) and self._silent_towards(group, others, state):
-                return followed
-        return movable
-
-    def _open_to(self, group: tuple[int, ...], others: tuple[int, ...], state: Composite) -> frozenset[tuple[int, int]]:
-        """Receivers of the group and senders of the others, such that the next message would enable a step."""
-        cells = {slot: self.members[slot].cells[state[slot]] for slot in group}
-        return frozenset(
-            (receiver, sender)
-            for receiver, cell in cells.items()
-            for sender in others
-            if not self.keeps_order or not cell.inbox[sender]
-        )
-
-    def _conflicts(self, group: tuple[int, ...], state: Composite) -> int:
-        """Which of `_NEWS` must not come from others before the group moves: a bit for each."""
-        if self.truths[0].present is None:
-            return 0
-        moves = (move for slot in group for move in self.members[slot].moves(state[slot]))
-        kinds = {entry.kind for move in moves for entry in move.entries}
-        return sum(bit for bit, (_, conflicting) in enumerate(_NEWS, 1) if kinds & conflicting)
-
-    def _silent_towards(self, group: tuple[int, ...], others: tuple[int, ...], state: Composite) -> bool:
-        """Whether the others, left to themselves, can never send to the group."""
-        conflicts = self._conflicts(group, state)
-        opened = self._open_to(group, others, state)
-        here = (conflicts, self.opened.setdefault(opened, len(self.opened)))
-        start = (*(state[slot] if slot in others else -1 for slot in self.slots), *here)
-        news: frozenset[str] = frozenset().union(*(kinds for bit, (kinds, _) in enumerate(_NEWS, 1) if conflicts & bit))
-        known = self.silent.get(start)
-        if known is not None:
-            return known
-        seen = {start}
-        todo = [start]
-        while todo:
-            if len(seen) > SILENCE_LIMIT:
-                self.silent[start] = False
-                return False
-            at = todo.pop()
-            for slot in others:
-                for move in self.members[slot].moves(at[slot]):
-                    if any((receiver, slot) in opened for receiver, _, _ in move.posts) or (
-                        news and any(entry.kind in news for entry in move.entries)
-                    ):
-                        self.silent[start] = False
-                        return False
-                    after = tuple(self._after(at, slot, move, group))
-                    if after not in seen:
-                        known = self.silent.get(after)
-                        if known is False:
-                            self.silent[start] = False
-                            return False
-                        seen.add(after)
-                        if known is None:
-                            todo.append(after)
-        # All that was seen can do no more than the start can.
-        self.silent.update(dict.fromkeys(seen, True))
-        return True
 
     # ------------------------------------------------------------------ judgement
 
-    def _judge(self, slot: int, cell: int, place: int, truth_number: int) -> tuple[int, tuple[Violation, ...]]:
+    def _judge(self, key: tuple[int, int, int, int]) -> tuple[int, tuple[Violation, ...]]:
         """The truth after a move that the application sees, and what the move breaks."""
-        key = (slot, cell, place, truth_number)
-        known = self.judged.get(key)
-        if known is None:
-            move = self.members[slot].moves(cell)[place]
-            known = self.judged[key] = self._judge_anew(slot, move, truth_number)
-        return known
-
-    def _judge_anew(self, slot: int, move: Move, truth_number: int) -> tuple[int, tuple[Violation, ...]]:
+        slot, cell, place, truth_number = key
         member = self.members[slot]
+        move = member.moves[cell][place]
         if move.failure is not None:
             return truth_number, (Violation(ERROR, member.name, move.failure),)
         account = member.states[move.before].account
@@ -537,10 +383,10 @@ class _Search:
             for sender, in_flight in enumerate(member.cells[self.start[slot]].inbox)
         }
         steps: list[Step] = []
-        state = self.start
+        state = list(self.start)
         slots = {member.name: member.slot for member in self.members}
         for slot, place in reversed(path):
-            move = self.members[slot].moves(state[slot])[place]
+            move = self.members[slot].moves[state[slot]][place]
             step = move.input.step
             if isinstance(step, Receive | Duplicate):
                 # An inbox without order says which message; the world wants to know where it is.
@@ -555,11 +401,12 @@ class _Search:
             if move.input.draws:
                 steps.append(Draw(self.members[slot].name, move.input.draws))
             steps.append(step)
+            state[slot] = move.cell
             for receiver, sender, message in move.posts:
+                state[receiver] = self.members[receiver].posted[state[receiver], sender, message]
                 # On durable links the mark of a crash is the explorer's own: a world has none.
                 if self.case.stack.session_links or not isinstance(self.mail.messages[message], Closed):
                     links[sender, receiver].append(message)
-            state = tuple(self._after(state, slot, move))
         return tuple(steps)
 
     def _arrive(self, messages: list[int], place: int) -> None:

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.model import Roster, Stable, UnsupportedByStackError
 from causalcast.protocols import Stack, WireMessage
-from causalcast.simulation.cells import Allotment, Cell, Edge, Input, Mail, Move, Post, State
+from causalcast.simulation.cells import Allotment, Cell, Edge, Input, Mail, Memo, Move, Post, State
 from causalcast.simulation.draws import Choices, Draws
 from causalcast.simulation.feeding import Fed, InFlight, RefusedError, WorldPort, arrivals, feed
 from causalcast.simulation.properties import Account, grown, left_over, rows
@@ -121,8 +121,10 @@ class Member:
         self._edges: dict[tuple[int, type, Input], list[Edge]] = {}
         """With the type of the step: as tuples, steps of different types can be equal."""
         self._cells: dict[Cell, int] = {}
-        self._moves: dict[int, tuple[Move, ...]] = {}
-        self._posted: dict[tuple[int, int, int], int] = {}
+        self.moves = Memo(self._find_moves)
+        """By cell, every step that this process can take there."""
+        self.posted = Memo(self._post)
+        """By cell, sender and message, the cell once that message is in flight towards it."""
 
     # ------------------------------------------------------------------ cells
 
@@ -135,25 +137,12 @@ class Member:
         state = self._state(-1, None, process, port, account, 0, ())
         return self._cell(Cell(state, ((),) * len(self._roster), allotment)), posts
 
-    def post(self, cell: int, sender: int, message: int) -> int:
-        """The cell once a message of `sender` is in flight towards it."""
-        key = (cell, sender, message)
-        known = self._posted.get(key)
-        if known is None:
-            before = self.cells[cell]
-            known = cell
-            at = self.states[before.state]
-            if not at.crashed and not at.retired:
-                known = self._cell(before._replace(inbox=self._with(before.inbox, sender, message)))
-            self._posted[key] = known
-        return known
-
-    def moves(self, cell: int) -> tuple[Move, ...]:
-        """Every step that this process can take in `cell`."""
-        known = self._moves.get(cell)
-        if known is None:
-            known = self._moves[cell] = tuple(self._find_moves(cell))
-        return known
+    def _post(self, key: tuple[int, int, int]) -> int:
+        cell, sender, message = key
+        state, inbox, left = self.cells[cell]
+        if self.states[state].crashed or self.states[state].retired:
+            return cell
+        return self._cell(Cell(state, self._with(inbox, sender, message), left))
 
     def _find_moves(self, number: int) -> list[Move]:
         cell = self.cells[number]
@@ -234,7 +223,7 @@ class Member:
 
     def _take(self, cell: Cell, each: Input, inbox: tuple[tuple[int, ...], ...], left: Allotment) -> Iterator[Move]:
         # A message in another place of the inbox is the same input.
-        step = each.step._replace(place=0) if isinstance(each.step, Receive) else each.step
+        step = each.step._replace(place=0) if isinstance(each.step, Receive) and each.step.place else each.step
         for edge in self._outcomes(cell.state, Input(step, each.message)):
             if self.states[edge.state].retired:
                 target = self._cell(Cell(edge.state, ((),) * len(self._roster), Allotment()))
