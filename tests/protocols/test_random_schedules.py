@@ -26,17 +26,16 @@ TWINS = {entry.name for entry in TWIN_STACKS}
 
 NAMES = ("ann", "bob", "cat", "dan", "eve", "fay")
 
+CHOICES = st.builds(lambda fewer, drawn: drawn[fewer:], st.integers(0, 80), st.binary(min_size=80, max_size=80))
+"""One draw for a whole schedule: a draw for each step costs more than the step."""
 
-def run(stack_name: str, data: st.DataObject, *, fifo: bool) -> World:
-    """A schedule of up to 80 steps that Hypothesis draws, then everything else in a fixed order."""
-    members = data.draw(st.integers(2, 6), label="members")
+
+def run(stack_name: str, members: int, broadcasts: int, choices: bytes, *, fifo: bool) -> World:
+    """A step for each of the `choices`, then everything else in a fixed order."""
     world = World(stack(stack_name), NAMES[:members])
-    broadcasts = data.draw(st.integers(1, 14), label="broadcasts")
-    for _ in range(data.draw(st.integers(0, 80), label="steps")):
+    for byte in choices:
         steps = world.enabled(fifo=fifo)
-        choice = data.draw(
-            st.integers(0, len(steps) + (members if broadcasts else 0) - 1 if steps or broadcasts else 0)
-        )
+        choice = byte % (len(steps) + (members if broadcasts else 0) or 1)
         if choice < len(steps):
             world.do(steps[choice])
         elif broadcasts:
@@ -49,10 +48,10 @@ def run(stack_name: str, data: st.DataObject, *, fifo: bool) -> World:
 
 @pytest.mark.parametrize("fifo", [True, False], ids=["fifo", "reordering"])
 @pytest.mark.parametrize("name", DURABLE)
-@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
-@given(data=st.data())
-def test_promises_hold_under_every_drawn_schedule(name: str, fifo: bool, data: st.DataObject) -> None:
-    world = run(name, data, fifo=fifo)
+@settings(max_examples=200, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+@given(case=st.tuples(st.integers(2, 6), st.integers(1, 14), CHOICES))
+def test_promises_hold_under_every_drawn_schedule(name: str, fifo: bool, case: tuple[int, int, bytes]) -> None:
+    world = run(name, *case, fifo=fifo)
     assert violations(world.logs, STACKS[name].promises) == []
 
 
@@ -63,7 +62,7 @@ def seeded(
     draw = random.Random(seed)
     names = NAMES[:members]
     world = World(stack(stack_name), names)
-    while broadcasts or world.enabled(fifo=False):
+    while broadcasts or not world.quiescent:
         steps = world.enabled(fifo=draw.random() < 0.5)
         if draw.random() < late:
             steps = [step for step in steps if not isinstance(step, Take)] or steps

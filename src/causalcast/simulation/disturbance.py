@@ -6,7 +6,7 @@ Runs without any of that do not pass through here.
 from __future__ import annotations
 
 import random
-from collections import deque
+from collections import defaultdict, deque
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -55,7 +55,7 @@ class Disturbances:
         self._expired: list[Block] = []
         """Those of them that have lasted so long that session links have ended."""
         self._held: dict[tuple[ProcessId, ProcessId], list[Copy]] = {}
-        self._awaited: dict[tuple[ProcessId, ProcessId], deque[int]] = {}
+        self._awaited: dict[tuple[ProcessId, ProcessId], deque[int]] = defaultdict(deque)
         """Of FIFO links, the numbers of copies that have not come through, in order."""
         self._reaches: dict[ProcessId, tuple[ProcessId, ...]] = {}
         """Of processes that crashed in the middle of a broadcast, the receivers that still get their copies."""
@@ -117,6 +117,10 @@ class Disturbances:
     ) -> None:
         """Put a copy for each destination on its way, to arrive at the time in its place of `times`."""
         network = self._simulator.network
+        if self._losses is None and not network.duplication and not self._journal.records:
+            for place, receiver in enumerate(destinations):
+                self._launch(self._copy(sender, receiver, message), times[place])
+            return
         for receiver, time in zip(destinations, times, strict=True):
             copy = self._copy(sender, receiver, message)
             arrival = (
@@ -140,8 +144,8 @@ class Disturbances:
 
     def _launch(self, copy: Copy, time_ns: int) -> None:
         if self._simulator.network.fifo:
-            self._awaited.setdefault((copy.sender, copy.receiver), deque()).append(copy.number)
-        if self._stops(copy.sender, copy.receiver):
+            self._awaited[copy.sender, copy.receiver].append(copy.number)
+        if self._blocks and self._stops(copy.sender, copy.receiver):
             self._hold(copy)
         else:
             self._simulator.queue.push(time_ns, self._arrive, copy)

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
-from causalcast.model import Event, MembershipChanged, Roster
+import msgspec
+
+from causalcast.model import Event, MembershipChanged, ProcessId, Roster
+from causalcast.protocols import WireMessage
 from causalcast.simulation import world
 from causalcast.simulation.host import SimulatedHost
 from causalcast.simulation.models import InvalidModelError
@@ -12,12 +15,12 @@ from causalcast.simulation.models import InvalidModelError
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from causalcast.model import ProcessId, Tag
-    from causalcast.protocols import Timer, WireMessage
+    from causalcast.model import Tag
+    from causalcast.protocols import Timer
     from causalcast.simulation.queue import Call
 
 
-class Copy(NamedTuple):
+class Copy(msgspec.Struct, frozen=True, gc=False):
     """One message on its way to one process; numbers rise in the order in which copies were sent."""
 
     sender: ProcessId
@@ -140,7 +143,8 @@ class DisturbedHost(SimulatedHost):
     def arrive(self, copy: Copy, _: None) -> None:
         """A message arrives."""
         if self._can(self.arrive, copy):
-            self.journal.write_arrival(copy)
+            if self.journal.records:
+                self.journal.write_arrival(copy)
             self.process.receive(copy.sender, copy.message)
 
     def run(self, call: Callable[[], None], _: None) -> None:
@@ -201,7 +205,8 @@ class DisturbedHost(SimulatedHost):
         super().preset(topic, subscribers)
 
     def take(self) -> None:
-        self.journal.write(world.Take(self.name))
+        if self.journal.records:
+            self.journal.write(world.Take(self.name))
         super().take()
 
     def broadcast(self, payload: bytes, topic: str = "") -> Tag:
@@ -217,14 +222,11 @@ class Journal:
 
     def __init__(self, record: Callable[[world.Step], None] | None) -> None:
         self._record = record
+        self.records = record is not None
+        """Whether anybody wants the steps."""
         self._in_flight: dict[tuple[ProcessId, ProcessId], list[int]] = {}
         self._repeated: list[tuple[Copy, Copy]] = []
         """Copies and their duplicates, made during the present step: in a world, a step of their own after it."""
-
-    @property
-    def records(self) -> bool:
-        """Whether anybody wants the steps."""
-        return self._record is not None
 
     def sent(self, copy: Copy, duplicate: Copy | None) -> None:
         """The present step sends `copy`, and its link repeats it as `duplicate`."""

@@ -69,8 +69,10 @@ class Uniform(Model, frozen=True, tag="uniform"):
 
     def draw_many(self, random: Random, tick_ns: int, count: int) -> list[int]:
         first = -(-self.low_ns // tick_ns)
-        choices = max(self.high_ns // tick_ns - first, 0) + 1
+        choices = self.high_ns // tick_ns - first + 1  # 0 if no multiple lies between, which also draws `first`
         uniform = random.random
+        if count == 1:
+            return [(first + floor(choices * uniform())) * tick_ns]
         return [(first + floor(choices * uniform())) * tick_ns for _ in range(count)]
 
 

@@ -25,7 +25,7 @@ from __future__ import annotations
 from itertools import permutations
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from causalcast.model import IncomparableTagsError, NotAMemberError
+from causalcast.model import IncomparableTagsError, NotAMemberError, Roster
 from causalcast.model.properties import Entry, History, breaches, further
 from causalcast.simulation.steps import topic_of
 from causalcast.simulation.truth import GROUP, Truth
@@ -241,7 +241,9 @@ class Account:
         return found
 
     def _tags(self, message: MessageId, tag: Tag, truth: Truth) -> list[Violation]:
-        found = []
+        found: list[Violation] = []
+        if type(tag.roster) is Roster and self.tags.get((message, tag.context, tag.counts)) is tag:
+            return found  # it was compared with each other tag when the later of the two came; only a `View` changes
         given = ((other, tag) for (other, _, _), tag in self.tags.items() if topic_of(other) == topic_of(message))
         for other, its_tag in (*given, (message, tag)):
             for (a, tag_a), (b, tag_b) in permutations(((message, tag), (other, its_tag))):

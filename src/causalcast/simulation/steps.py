@@ -182,6 +182,8 @@ ApplicationStep = Broadcast | Join | Leave | Suspect | Trust | Subscribe | Unsub
 """What a process is told to do from outside of the group."""
 
 Step = ApplicationStep | Receive | Take | Fire | Duplicate | Crash | Restart | Break | Lose | Draw
+_WithPeer = Join | Suspect | Trust | Break
+_OnLink = Receive | Duplicate | Lose
 
 
 class Closed(NamedTuple):
@@ -198,14 +200,13 @@ class Closed(NamedTuple):
 
 def parties(step: Step) -> tuple[ProcessId, ...]:
     """Every process that the step names."""
-    match step:
-        case Receive(sender, receiver) | Duplicate(sender, receiver) | Lose(sender, receiver):
-            return sender, receiver
-        case Join(process, other) | Suspect(process, other) | Trust(process, other) | Break(process, other):
-            return process, other
+    if isinstance(step, _OnLink):
+        return step.sender, step.receiver
+    if isinstance(step, _WithPeer):
+        return step.process, step[1]
     return (step.process,)
 
 
 def actor(step: Step) -> ProcessId:
     """The process that takes the step."""
-    return step.receiver if isinstance(step, Receive | Duplicate | Lose) else step.process
+    return step.receiver if isinstance(step, _OnLink) else step.process

@@ -18,6 +18,7 @@ crashed, is lost.
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, cast
 
 from causalcast.model import CausalcastError, Event, ProcessId, Roster, Tag, UnsupportedByStackError
@@ -79,6 +80,7 @@ __all__ = [
 
 REORDERING_WINDOW = 4
 """Of how many messages in flight on one link `World.enabled` lets any arrive next."""
+_ALWAYS_SUPPORTED = frozenset({Receive, Take, Fire})
 
 
 class ImpossibleStepError(CausalcastError, ValueError):
@@ -147,22 +149,25 @@ class World:
         """
         window = 1 if fifo else REORDERING_WINDOW
         steps: list[Step] = []
-        for (sender, receiver), items in self.in_flight.items():
-            if items and receiver not in self.absent:
-                steps.extend(Receive(sender, receiver, place) for place in self._arrivals(sender, receiver, window))
+        for link, items in self.in_flight.items():
+            if not items or link[1] in self.absent:
+                continue
+            if self.stack.session_links:
+                steps += [Receive(*link, place) for place in self._arrivals(*link)]
+            else:
+                steps += _receptions(link, window)[: len(items)]
         for name, port in self.ports.items():
             if name in self.crashed or name in self.absent:
                 continue
             if port.queue:
                 steps.append(Take(name))
-            steps.extend(Fire(name, timer) for timer in port.timers)
+            if port.timers:
+                steps += [Fire(name, timer) for timer in port.timers]
         return steps
 
-    def _arrivals(self, sender: ProcessId, receiver: ProcessId, window: int) -> Sequence[int]:
-        items = self.in_flight[sender, receiver]
-        if self.stack.session_links:
-            return arrivals(items, sender in self.ports[receiver].connected)
-        return range(min(len(items), 1 if sender == receiver else window))
+    def _arrivals(self, sender: ProcessId, receiver: ProcessId) -> Sequence[int]:
+        """The places of a session link from which something can arrive next."""
+        return arrivals(self.in_flight[sender, receiver], sender in self.ports[receiver].connected)
 
     def possible(self, step: Step) -> str | None:
         """Why `step` cannot be taken now; `None` if it can.
@@ -202,6 +207,8 @@ class World:
     def unsupported(self, step: Step) -> str | None:
         """Why no process of this stack can ever take `step`; `None` if one can."""
         stack = self.stack
+        if type(step) in _ALWAYS_SUPPORTED:
+            return None
         match step:
             case Join() | Leave() if not stack.dynamic:
                 return f"the members of {stack.name!r} are fixed"
@@ -223,7 +230,7 @@ class World:
         items = self.in_flight[sender, receiver]
         if not 0 <= place < len(items):
             return f"of {len(items)} messages from {sender!r} to {receiver!r} none has place {place}"
-        if self.stack.session_links and place not in self._arrivals(sender, receiver, 1):
+        if self.stack.session_links and place not in self._arrivals(sender, receiver):
             return f"what has place {place} from {sender!r} to {receiver!r} cannot arrive next"
         return None
 
@@ -295,16 +302,29 @@ class World:
     @property
     def quiescent(self) -> bool:
         """Whether nothing is left to do but `ApplicationStep`s and faults."""
-        return not self.enabled(fifo=True)
+        return self._first_enabled() is None
 
     def settle(self, *, limit: int = 1_000_000) -> None:
         """Take enabled steps until none is left; raises `RuntimeError` after `limit` steps."""
         for _ in range(limit):
-            steps = self.enabled(fifo=True)
-            if not steps:
+            step = self._first_enabled()
+            if step is None:
                 return
-            self.do(steps[0])
-        raise RuntimeError(f"still busy after {limit:,} steps; first of what is left: {steps[0]}")
+            self.do(step)
+        raise RuntimeError(f"still busy after {limit:,} steps; first of what is left: {step}")
+
+    def _first_enabled(self) -> Step | None:
+        if not self.stack.session_links:
+            for link, items in self.in_flight.items():
+                if items and link[1] not in self.absent:
+                    return _receptions(link, 1)[0]
+        return next(iter(self.enabled(fifo=True)), None)
+
+
+@lru_cache(maxsize=4096)
+def _receptions(link: tuple[ProcessId, ProcessId], window: int) -> tuple[Receive, ...]:
+    """The steps that a full durable link offers. What a process sends to itself keeps its order."""
+    return tuple(Receive(*link, place) for place in range(1 if link[0] == link[1] else window))
 
 
 def _message(item: InFlight | None) -> WireMessage | None:
