@@ -112,7 +112,8 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         bool | None,
         typer.Option(
             "--all-probes/--named-probes",
-            help="Keep all probes that fit, so naming one later repeats no run. The default for your own files.",
+            help="Keep all probes that fit, so naming one later repeats no run. Your own files do, unless you give "
+            "--named-probes.",
             show_default=False,
         ),
     ] = None,

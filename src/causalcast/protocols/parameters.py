@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import inspect
+import re
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -16,6 +17,9 @@ if TYPE_CHECKING:
     from causalcast.protocols.stack import Stack
 
 LAYERS: Final = ("membership", "dissemination", "ordering")
+_WORD: Final = re.compile(r"""(["']).*?(?<!\\)\1|=\s*(?P<word>[^\W\d][\w-]*)(?=\s*[,)])""")
+"""A value that is a bare word, such as `push-pull` or `global`; or a quoted text, which is passed over."""
+_CONSTANTS: Final = {"true": True, "True": True, "false": False, "False": False, "None": None}
 
 
 def split(text: str) -> tuple[str, dict[str, Any]]:
@@ -24,18 +28,17 @@ def split(text: str) -> tuple[str, dict[str, Any]]:
         return text, {}
     name, _, rest = text.rpartition("(")
     try:
-        call = ast.parse(f"stack({rest}", mode="eval").body
+        call = ast.parse(f"stack({_WORD.sub(_quoted, rest)}", mode="eval").body
         if not isinstance(call, ast.Call) or call.args:
             raise ValueError
-        return name, {str(keyword.arg): _value(keyword.value) for keyword in call.keywords}
+        return name, {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
     except (SyntaxError, ValueError, TypeError):
         raise LoadError(f"{text!r} does not have the form NAME(key=value, ...), with numbers or words") from None
 
 
-def _value(node: ast.expr) -> object:
-    if isinstance(node, ast.Name):
-        return {"true": True, "false": False}.get(node.id, node.id)
-    return ast.literal_eval(node)
+def _quoted(found: re.Match[str]) -> str:
+    word = found["word"]
+    return found[0] if word is None else f"={_CONSTANTS.get(word, word)!r}"
 
 
 def configured(stack: Stack, values: Mapping[str, Any]) -> Stack:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from causalcast.model.loading import describe
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from causalcast.simulation.simulator import Simulator
 
@@ -37,6 +37,13 @@ def noting_failures(simulator: Simulator) -> Iterator[None]:
                 f"seed {simulator.seed}"
             )
         raise
+
+
+def listed(destinations: Iterable[str]) -> list[str]:
+    """The destinations of a `send` as a list. Raises `TypeError` on one name, which would be read letter by letter."""
+    if isinstance(destinations, str):
+        raise TypeError(f"send takes several destinations: write [{destinations!r}]")
+    return list(destinations)
 
 
 def failure_text(error: BaseException) -> str | None:

@@ -31,6 +31,7 @@ from causalcast.model import (
     Unsubscribed,
 )
 from causalcast.simulation.draws import Choices, Draws
+from causalcast.simulation.failure import listed
 from causalcast.simulation.steps import (
     Break,
     Broadcast,
@@ -110,6 +111,7 @@ class WorldPort:
     def send(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         if self.gone:
             return
+        destinations = listed(destinations)
         if not self.epochs:
             self._carry(self.name, destinations, message)
             return

@@ -7,6 +7,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Protocol
 
 from causalcast.model import Delivered, Event, MembershipChanged, Message, ProcessId, Roster, Stable, Tag
+from causalcast.simulation.failure import listed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -69,6 +70,8 @@ class SimulatedHost:
         return self._simulator.queue.now
 
     def send(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
+        if type(destinations) is not tuple and type(destinations) is not list:
+            destinations = listed(destinations)
         self._simulator.send(self.name, destinations, message)
 
     def deliver(self, message: Message) -> None:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from causalcast.model.properties import is_further
 from causalcast.protocols import stack as stack_named
-from causalcast.simulation.properties import SAFETY, Violation
+from causalcast.simulation.properties import ERROR, SAFETY, Violation
 from causalcast.simulation.schedule import SETTLE_LIMIT, Replay, Schedule, remaining
 from causalcast.simulation.steps import Closed, Duplicate, Receive, Step, parties
 from causalcast.simulation.world import ImpossibleStepError
@@ -84,6 +84,12 @@ class _Attempt:
             self._settle(max((named.number for named in self.steps), default=0) + 1)
             self.broken = next(iter(self.replay.judge({self._property}, self._sizes)), None)
         return self
+
+    def breaks_as(self, other: _Attempt) -> bool:
+        """Whether it breaks the property too, and for an error, with an exception of the same type."""
+        if self.broken is None or other.broken is None:
+            return False
+        return self._property != ERROR or self.broken.detail.split(":")[0] == other.broken.detail.split(":")[0]
 
     def _settle(self, number: int) -> None:
         for number_now, step in enumerate(remaining(self.replay.world), number):
@@ -161,9 +167,13 @@ def shrink(
         for name in (*processes.members, *processes.joiners):
             fewer = processes.without(name)
             if fewer.members and spent < effort:
-                attempt = _Attempt(stack, fewer, prop, sizes, fifo).run(_without(best.steps, name))
+                try:
+                    attempt = _Attempt(stack, fewer, prop, sizes, fifo)
+                except Exception:  # the protocol cannot start without this member
+                    continue
+                attempt.run(_without(best.steps, name))
                 spent += len(attempt.steps)
-                if attempt.broken is not None:
+                if attempt.breaks_as(best):
                     best, processes, smaller = attempt, fewer, True
         size = max(len(best.steps) // 2, 1)
         while size:
@@ -172,7 +182,7 @@ def shrink(
                 steps = [*best.steps[:start], *best.steps[start + size :]]
                 attempt = _Attempt(stack, processes, prop, sizes, fifo).run(steps)
                 spent += len(attempt.steps)
-                if attempt.broken is not None and len(attempt.steps) < len(best.steps):
+                if attempt.breaks_as(best) and len(attempt.steps) < len(best.steps):
                     best, smaller = attempt, True
                 else:
                     start += size

@@ -11,6 +11,7 @@ import random
 from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import islice
+from math import ceil
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
 
 import msgspec
@@ -281,9 +282,9 @@ class Simulator:
             self.ready.pop().drain()
 
     def time_after(self, delay_ns: int) -> int:
-        """The first tick at or after `delay_ns` from now."""
+        """The first tick at or after `delay_ns` from now. As on sockets, that may be a float, or negative."""
         tick = self.network.tick_ns
-        return -(-(self.queue.now + delay_ns) // tick) * tick
+        return -(-(self.queue.now + (ceil(delay_ns) if delay_ns > 0 else 0)) // tick) * tick
 
     def send(self, sender: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         """Put one shared message on its way to each destination."""
