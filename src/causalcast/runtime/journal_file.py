@@ -29,9 +29,9 @@ OLDEST_FORMAT: Final = 2
 PAGE_BYTES: Final = 16 * 1024
 """Of a new file. SQLite makes two system calls for each page of a volume."""
 WAL_BYTES: Final = 16 * 2**20
-"""Size of SQLite's write-ahead log at which it is brought into the file: about as much as is written
-until a snapshot takes its place, so that most is written once.
-"""
+"""Size of SQLite's write-ahead log at which it is brought into the file."""
+CACHE_KIB: Final = 8 * 1024
+"""SQLite's pages in memory during a write. Changed rows lie scattered, and a page that leaves is written twice."""
 APPLICATION: Final = int.from_bytes(b"caus", "big")
 ROWS_AT_ONCE: Final = 2_048
 """Rows in one statement. After each statement the writing thread queues for the interpreter behind the event loop."""
@@ -204,6 +204,7 @@ class JournalFile:
         if self._wal < 0:
             self._wal = os.open(f"{self.path.resolve()}-wal", os.O_RDONLY)
         sync_data(self._wal)
+        self._execute("PRAGMA shrink_memory")
 
     def close(self) -> None:
         """Release the file and its lock."""
@@ -272,6 +273,7 @@ def _connect(path: Path) -> sqlite3.Connection:
         connection.execute("PRAGMA checkpoint_fullfsync = ON")
         connection.execute("BEGIN EXCLUSIVE")
         connection.execute("COMMIT")
+        connection.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
         (page,) = connection.execute("PRAGMA page_size").fetchone()
         connection.execute(f"PRAGMA wal_autocheckpoint = {WAL_BYTES // page}")
         if connection.execute("PRAGMA application_id").fetchone() == (APPLICATION,):

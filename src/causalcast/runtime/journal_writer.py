@@ -27,11 +27,11 @@ if TYPE_CHECKING:
 RETRY_S: Final = 0.25
 """Pause before a write that failed is tried again."""
 
-KEPT_BYTES: Final = 24 * 2**20
+KEPT_BYTES: Final = 40 * 2**20
 """Full volumes that stay in the tail for the next snapshot; beyond, the oldest is moved."""
 
-BEHIND_BYTES: Final = 32 * 2**20
-"""Full volumes that wait to be moved; beyond, nothing is sent or acknowledged, which slows the senders down."""
+BEHIND_BYTES: Final = 64 * 2**20
+"""Full volumes that wait to be moved or replaced; beyond, nothing is sent or acknowledged, which slows the senders down."""
 
 OVERRUN_BYTES: Final = 256 * 2**20
 """Beyond this many, even a commit waits for the disk."""
