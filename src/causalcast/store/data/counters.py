@@ -6,6 +6,7 @@ read it as a compact row. Any other write first turns it into that `Key`.
 
 from __future__ import annotations
 
+from itertools import filterfalse
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -14,7 +15,7 @@ from causalcast.datatypes.timeline import epoch_of
 from causalcast.store.data import rows
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import WHOLE, String
-from causalcast.store.numbers import INT_MAX, INT_MIN, is_short_integer
+from causalcast.store.numbers import is_short_integer
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context, Stamp
@@ -22,59 +23,88 @@ if TYPE_CHECKING:
 
 _KIND: Final = String.kind
 _PLAIN: Final = rows.compact_header(b"", NEVER)
+_HALF: Final = 2**62
+_Sum = tuple[bytes, bytes, int, int, int]
+"""A series, and of its `RunningSum` the last stamp, count, total and first counter."""
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class Counter:
-    """A number with its running sums. An addition costs O(sums), a few for each site."""
+    """A number with its running sums. An addition costs O(sites).
 
-    __slots__ = ("base", "deadlines", "epoch", "field_row", "header", "heads", "key_row", "lease", "sums", "value")
+    The sum of the last addition lies in the counter itself, since reaching another object costs as much as adding.
+    """
+
+    __slots__ = (
+        "concurrent", "count", "deadlines", "earlier", "epoch", "first", "header", "last", "lease", "name", "series",
+        "total", "value",
+    )  # fmt: skip
 
     def __init__(self, name: Name, value: int, stamp: Stamp, deadline: int) -> None:
         """`stamp` is that of the write that stated the deadline, if that still matters."""
-        self.key_row, self.field_row = rows.KEY_MARK + name, rows.field_row(name, _KIND, WHOLE)
+        self.name, self.value = name, value
         self.lease = b"" if deadline == NEVER else stamp
         self.header = rows.compact_header(stamp, deadline) if self.lease else _PLAIN
         self.deadlines = ((stamp, _KIND, deadline, False),) if stamp else ()
-        self.value = self.base = value
-        self.heads: tuple[tuple[Stamp, str], ...] = ()
-        self.sums: dict[bytes, tuple[Stamp, int, int, int, int, int]] = {}
-        """By series, the fields of a `RunningSum`."""
+        self.series = self.last = b""
+        self.count = self.total = self.first = 0
+        self.earlier: tuple[_Sum, ...] = ()
+        self.concurrent: tuple[Stamp, ...] = ()
+        """The heads beside `last`."""
         self.epoch = 0
         """The latest of any addition."""
 
     def add(self, amount: int, context: Context) -> bool:
-        """Apply an addition, unless its running sum would outgrow 64 bits; returns whether it did."""
+        """Apply an addition, unless a running sum could outgrow 64 bits; returns whether it did."""
+        if self.count and not (-_HALF < amount < _HALF and -_HALF < self.total < _HALF):
+            return False
         if self.lease:
             context = context.labelled(self.lease)
-        sums, stamp = self.sums, context.stamp
-        if running := sums.get(context.series):
-            if not INT_MIN <= (total := running[2] + amount) <= INT_MAX:
-                return False
-            sums[context.series] = stamp, running[1] + 1, total, 0, 0, running[5]
+        if context.missed and self.count and (self.concurrent or context.series != self.series):
+            self.concurrent = tuple(filterfalse(context.saw, (*self.concurrent, self.last)))
         else:
-            if self.epoch <= (horizon := context.horizon):
-                sums.clear()
-                self.base = self.value
-            elif sums and epoch_of(sums[oldest := min(sums)][0]) <= horizon:
-                self.base += sums.pop(oldest)[2]
-            sums[context.series] = stamp, 1, amount, 0, 0, context.counter
-            if context.epoch > self.epoch:  # noqa: PLR1730 - `max` takes five times as long
-                self.epoch = context.epoch
-        self.heads = (*_unseen(self.heads, context), (stamp, _KIND)) if context.missed else ((stamp, _KIND),)
+            self.concurrent = ()
+        if context.series != self.series:
+            self._turn_to(context)
+        self.last = context.stamp
+        self.count += 1
+        self.total += amount
         self.value += amount
         return True
 
+    def _turn_to(self, context: Context) -> None:
+        """Begin or go on with the running sum of `context`, and forget the stable ones."""
+        count, total, first = 0, 0, context.counter
+        kept: tuple[_Sum, ...] = ()
+        if self.count and self.epoch > (horizon := context.horizon):
+            for each in self.earlier:
+                if each[0] == context.series:
+                    _, _, count, total, first = each
+                elif epoch_of(each[1]) > horizon:
+                    kept += (each,)
+            kept += ((self.series, self.last, self.count, self.total, self.first),)
+        self.earlier, self.series = kept, context.series
+        self.count, self.total, self.first = count, total, first
+        if context.epoch > self.epoch:  # noqa: PLR1730 - `max` takes five times as long
+            self.epoch = context.epoch
+
+    def row_names(self) -> tuple[str, str]:
+        """The names of its two rows."""
+        return rows.KEY_MARK + self.name, rows.field_row(self.name, _KIND, WHOLE)
+
     def rows(self) -> tuple[bytes, bytes]:
         """What `Key.row` and `Value.row` would give."""
+        heads, sums = [(self.last, _KIND)], [(self.last, self.count, self.total, 0, 0, self.first)]
+        base = self.value - self.total
+        for stamp in self.concurrent:
+            heads.append((stamp, _KIND))
+        for _, last, count, total, first in self.earlier:
+            sums.append((last, count, total, 0, 0, first))
+            base -= total
         return (
-            _encode((self.heads, self.deadlines, (self.lease,) if self.lease else ())),
-            _encode((None, _encode((b"%d" % self.base, (), [*self.sums.values()])))),
+            _encode((heads, self.deadlines, (self.lease,) if self.lease else ())),
+            _encode((None, _encode((b"%d" % base, (), sums)))),
         )
-
-
-def _unseen(heads: tuple[tuple[Stamp, str], ...], context: Context) -> list[tuple[Stamp, str]]:
-    return [head for head in heads if not context.saw(head[0])]
 
 
 def counter_for(write: Write, row: bytes | None, context: Context) -> Counter | None:

@@ -83,7 +83,7 @@ class Keyspace:
                 if key := self.keys.get(name):
                     yield from self.storage.rows_of(key)
                 elif counter := self.counters.get(name):
-                    yield from zip((counter.key_row, counter.field_row), counter.rows(), strict=True)
+                    yield from zip(counter.row_names(), counter.rows(), strict=True)
                 elif isinstance(row := self.values[name[0]].get(name), bytes):
                     yield name, row
 
@@ -161,7 +161,7 @@ class Keyspace:
             return False
         if not counter.add(amount, context):
             return False
-        if len(counter.heads) > 1:
+        if counter.concurrent:
             self.conflicts["value"] += 1
         row = values[name] = counter.header + b"%d" % counter.value
         self.size += len(row) - len(old) if old else STRING_OVERHEAD + len(name) + len(row)
@@ -241,7 +241,8 @@ class Keyspace:
         counter = self.counters.pop(name)
         self.size -= KEY_OVERHEAD
         self.storage.changed_counters.discard(counter)
-        self.storage.written[counter.key_row] = self.storage.written[counter.field_row] = None
+        for row_name in counter.row_names():
+            self.storage.written[row_name] = None
 
     def expand(self, name: Name) -> Key:
         """The `Key` for a name that has none, with the content of its counter or compact row."""

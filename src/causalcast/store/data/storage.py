@@ -84,7 +84,8 @@ class Storage:
             for name, kind, field in self.changed_fields:
                 written[rows.field_row(name, kind, field)] = self._field(name, kind, field)
             for counter in self.changed_counters:
-                written[counter.key_row], written[counter.field_row] = counter.rows()
+                key_row, field_row = counter.row_names()
+                written[key_row], written[field_row] = counter.rows()
             self._state.record(written)
         written.clear()
         self.changed_keys.clear()

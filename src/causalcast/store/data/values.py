@@ -70,7 +70,7 @@ class Value:
     def assign(self, field: bytes, value: Any, observed: Any, context: Context) -> None:
         """Replace what `context` has seen of a field; `None` removes it."""
         found = self.unsettled.get(field)
-        if found is None or (isinstance(found, bytes) and context.saw(found)):
+        if found is None or (type(found) is bytes and (not context.missed or context.saw(found))):
             if value is None:
                 self.unsettled.pop(field, None)
             else:
@@ -93,17 +93,21 @@ class Value:
     def show(self, field: bytes, value: Any) -> None:
         """Make `value` what commands read. A field that stays keeps its position, on which cursors rely."""
         old = self.items.get(field)
-        if old is not None:
-            self.size -= _size(field, old)
         if value is None:
-            self.items.pop(field, None)
-        else:
+            if old is not None:
+                del self.items[field]
+                self.size -= FIELD_OVERHEAD + len(field) + (len(old) if type(old) is bytes else 0)
+        elif old is None:
             self.items[field] = value
-            self.size += _size(field, value)
-            if old is None and self._pool is not None:
+            self.size += FIELD_OVERHEAD + len(field) + (len(value) if type(value) is bytes else 0)
+            if self._pool is not None:
                 self._pool.append(field)
                 if len(self._pool) > 2 * len(self.items):
                     self._pool = None
+        else:
+            self.items[field] = value
+            if type(value) is bytes:
+                self.size += len(value) - len(old)
         if old != value:
             self._index(field, old, value)
 
@@ -153,11 +157,17 @@ class Value:
         self.refresh()
         shorter = []
         left = {}
+        stamp, stable = None, False
         for field, found in self.unsettled.items():
-            if epoch_of(found) > horizon if isinstance(found, bytes) else not found.settle(horizon):
-                left[field] = found
-            elif not isinstance(found, bytes):
+            if isinstance(found, bytes):
+                if found is not stamp:  # the fields of a batch share it
+                    stamp, stable = found, epoch_of(found) <= horizon
+                if not stable:
+                    left[field] = found
+            elif found.settle(horizon):
                 shorter.append(field)
+            else:
+                left[field] = found
         self.unsettled = left
         return shorter
 
@@ -177,10 +187,6 @@ class Value:
         elif found and epoch_of(found) > horizon:
             self.unsettled[field] = found
         self.show(field, value)
-
-
-def _size(field: bytes, value: Any) -> int:
-    return FIELD_OVERHEAD + len(field) + (len(value) if type(value) is bytes else 8)
 
 
 class String(Value):
