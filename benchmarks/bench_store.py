@@ -9,9 +9,9 @@ import statistics
 import subprocess
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from benchmarks.report import Case, write
 from causalcast.store.server import TRIM_S
@@ -20,7 +20,8 @@ from chaos.store_sites import Cluster, connect, redis_server
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-ROUNDS = 5
+ROUNDS = 9
+TESTS = ["set", "get", "incr", "hset", "sadd", "zadd", "lpush"]
 VALUE_BYTES = 100
 REQUESTS = {1: 20_000, 16: 200_000}
 """By the depth of the pipeline."""
@@ -67,6 +68,17 @@ def filled(port: int, keys: int) -> tuple[float, float]:
     return full, full - empty
 
 
+def longest_pause(port: int, during: Future[Any]) -> float:
+    """Milliseconds that the slowest SET takes until `during` is done."""
+    client, pause = connect(port), 0.0
+    while not during.done():
+        began = time.monotonic()
+        client.set("probe", 1)
+        pause = max(pause, time.monotonic() - began)
+        time.sleep(0.002)
+    return pause * 1000
+
+
 def many_keys(keys: int) -> Case:
     with redis_server() as port:
         theirs = filled(port, keys)
@@ -83,21 +95,19 @@ def many_keys(keys: int) -> Case:
         site.start()
         figures |= {"restart_s": time.monotonic() - began, "restart_cpu_s": cpu(site.port)}
         assert site.client.dbsize() == keys
-        pause = 0.0
         with ThreadPoolExecutor() as pool:
+            script = pool.submit(site.client.eval, "while true do end", 0)
+            figures["pause_by_endless_script_ms"] = longest_pause(site.port, script)
+            assert "script-time-limit" in str(script.exception())
             joiner = pool.submit(cluster.add, "tokyo")
-            while not joiner.done():
-                began = time.monotonic()
-                site.client.set("probe", 1)
-                pause = max(pause, time.monotonic() - began)
-                time.sleep(0.002)
+            figures["longest_pause_in_join_ms"] = longest_pause(site.port, joiner)
         assert joiner.result().client.dbsize() == keys + 1
-    return Case(f"{keys:,} strings", figures | {"longest_pause_in_join_ms": pause * 1000})
+    return Case(f"{keys:,} strings", figures)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--tests", nargs="*", default=["set", "get", "incr"], help="of redis-benchmark")
+    parser.add_argument("--tests", nargs="*", default=TESTS, help="of redis-benchmark")
     parser.add_argument("--keys", type=int, default=1_000_000, help="a multiple of 1000")
     options = parser.parse_args()
     if options.tests:

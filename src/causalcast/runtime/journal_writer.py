@@ -31,7 +31,7 @@ KEPT_BYTES: Final = 40 * 2**20
 """Full volumes that stay in the tail for the next snapshot; beyond, the oldest is moved."""
 
 BEHIND_BYTES: Final = 64 * 2**20
-"""Full volumes that wait to be moved or replaced; beyond, nothing is sent or acknowledged, which slows the senders down."""
+"""Full volumes that wait to be moved or replaced; beyond, nothing is sent or acknowledged, which slows the senders."""
 
 OVERRUN_BYTES: Final = 256 * 2**20
 """Beyond this many, even a commit waits for the disk."""

@@ -26,6 +26,8 @@ LIBRARIES: Final = DATABASES
 STRING_OVERHEAD: Final = 130
 KEY_OVERHEAD: Final = 800
 """Estimated bytes of memory beside the data, for a compact string and for any other key."""
+COUNTER_OVERHEAD: Final = 350
+"""Beside those of its compact row."""
 _SPARE_TIMERS: Final = 1024
 
 
@@ -156,7 +158,7 @@ class Keyspace:
             self.counters[name] = counter
             self.unsettled.add(name)
             self.storage.written[name] = None
-            self.size += KEY_OVERHEAD
+            self.size += COUNTER_OVERHEAD
         elif write.deadline is not None or write.lease != counter.lease:
             return False
         if not counter.add(amount, context):
@@ -239,7 +241,7 @@ class Keyspace:
 
     def _forget_counter(self, name: Name) -> None:
         counter = self.counters.pop(name)
-        self.size -= KEY_OVERHEAD
+        self.size -= COUNTER_OVERHEAD
         self.storage.changed_counters.discard(counter)
         for row_name in counter.row_names():
             self.storage.written[row_name] = None

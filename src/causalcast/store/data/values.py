@@ -156,7 +156,7 @@ class Value:
         """Drop stable metadata, and return the fields whose rows have become shorter."""
         self.refresh()
         shorter = []
-        left = {}
+        left: dict[bytes, Stamp | Cell] = {}
         stamp, stable = None, False
         for field, found in self.unsettled.items():
             if isinstance(found, bytes):
