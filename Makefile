@@ -2,7 +2,11 @@
 # being repeated until pyproject.toml or constraints.txt changes.
 
 .DEFAULT_GOAL := help
+# Two installs into .venv must not overlap, so only the steps named after $(TOGETHER) run in parallel.
+ifndef PARALLEL
 .NOTPARALLEL:
+endif
+TOGETHER := --no-print-directory --jobs=2 PARALLEL=1
 .PHONY: help demo demo-gossip demo-pubsub demo-store conformance chaos fuzz test test-oldest pins lint bench bench-audit docs java browser clean
 
 VENV := .venv
@@ -41,7 +45,9 @@ fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the 
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 
 # Three workers keep two cores busy, since many tests wait for time limits.
-test: lint test-oldest $(VENV)/.has-browser $(VENV)/.has-redis ## Lint, types, import contracts and all tests
+test: $(VENV)/.has-python ## Lint, types, import contracts and all tests
+	@$(MAKE) --silent $(TOGETHER) $(VENV)/.has-dev $(VENV)/.has-programs
+	@$(MAKE) $(TOGETHER) lint test-oldest
 	$(BIN)/pytest -n 3 --dist worksteal --durations=20
 
 # A few tests for each library that users install.
@@ -49,7 +55,7 @@ OLDEST_TESTS := tests/trace/test_files.py tests/cli/test_commands.py \
 	tests/cli/test_status.py::test_prometheus_gets_counters_tables_and_links \
 	tests/audit/test_verdicts.py tests/lab/test_compare.py
 test-oldest: $(VENV)/.has-dev $(VENV)/.has-java ## A quick part of the tests on the oldest libraries that pyproject.toml allows
-	$(BIN)/python scripts/oldest.py -n 2 $(OLDEST_TESTS)
+	$(BIN)/python scripts/oldest.py -n 2 --dist worksteal $(OLDEST_TESTS)
 
 pins: $(VENV)/.has-dev ## Renew constraints.txt and constraints-oldest.txt, the versions that these targets install
 	$(BIN)/python scripts/pins.py
@@ -88,9 +94,9 @@ $(VENV)/.has-audit: $(VENV)/.has-python pyproject.toml constraints.txt
 	@$(BIN)/python scripts/install.py audit,speed
 	@touch $@
 
-$(VENV)/.has-dev: $(VENV)/.has-audit pyproject.toml constraints.txt
+$(VENV)/.has-dev: $(VENV)/.has-python pyproject.toml constraints.txt
 	@$(BIN)/python scripts/install.py audit,speed,dev
-	@touch $@
+	@touch $@ $(VENV)/.has-audit
 
 $(VENV)/.has-docs: $(VENV)/.has-python pyproject.toml constraints.txt
 	@$(BIN)/python scripts/install.py docs
@@ -100,8 +106,9 @@ $(VENV)/.has-java: $(VENV)/.has-audit
 	@$(BIN)/python scripts/java.py
 	@touch $@
 
-$(VENV)/.has-browser: $(VENV)/.has-dev
+$(VENV)/.has-programs: $(VENV)/.has-python
 	@$(BIN)/python scripts/browser.py
+	@$(BIN)/python scripts/redis_server.py
 	@touch $@
 
 $(VENV)/.has-store: $(VENV)/.has-python pyproject.toml constraints.txt

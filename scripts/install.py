@@ -55,10 +55,14 @@ def pip_install(title: str, *arguments: str, pins: Path = PINS) -> bool:
     LOG.parent.mkdir(exist_ok=True)
     progress = Progress(title)
     command = [sys.executable, "-m", "pip", "install", "--disable-pip-version-check", "--progress-bar=off"]
-    command += ["--constraint", str(pins), *arguments]
+    # Most modules are never imported; Python compiles the others at their first use.
+    command += ["--no-compile", "--constraint", str(pins), *arguments]
+    environment = {"DIST_EXTRA_CONFIG": str(ROOT / "scripts" / "wheels.cfg"), **os.environ}
     with (
         LOG.open("w") as log,
-        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, cwd=ROOT) as pip,
+        subprocess.Popen(
+            command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, cwd=ROOT, env=environment
+        ) as pip,
     ):
         for line in pip.stdout or ():
             log.write(line)

@@ -26,7 +26,7 @@ def main() -> int:
     wanted = sorted(oldest - pinned)
     folder = Path(sys.prefix) / f"oldest-{hashlib.sha256(' '.join(wanted).encode()).hexdigest()[:8]}"
     if not (stamp := folder / ".complete").exists():
-        options = ("--no-deps", "--no-compile", "--upgrade", f"--target={folder}")
+        options = ("--no-deps", "--upgrade", f"--target={folder}")
         if not pip_install("Installing the oldest libraries", *options, *wanted, pins=OLDEST):
             return 1
         stamp.touch()

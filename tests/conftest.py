@@ -1,6 +1,33 @@
-"""Settings of all tests."""
+"""Settings of all tests: their order among workers, and less garbage collection."""
 
 import gc
+
+import pytest
+
+GC_THRESHOLD = 20_000
+"""Allocations between two collections; with Python's 700 the simulations spend much of their time in them."""
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "long: takes a quarter of a minute or more, so it is started early")
+    gc.set_threshold(GC_THRESHOLD)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config, items):
+    """Let one worker start the Spark session, and another begin with the long tests, so that all end together.
+
+    `--dist worksteal` gives each worker an equal slice of the list, and idle ones take from the end of another's.
+    """
+    if not hasattr(config, "workerinput"):
+        return
+    spark, long, others = [], [], []
+    for item in items:
+        kind = spark if "spark" in item.fixturenames else long if item.get_closest_marker("long") else others
+        kind.append(item)
+    second_slice = max(len(items) // config.workerinput["workercount"], len(spark))
+    items[:] = spark + others
+    items[second_slice:second_slice] = long
 
 
 def pytest_collection_finish():

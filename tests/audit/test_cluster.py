@@ -43,6 +43,7 @@ with spark_session(sys.argv[1]) as session:
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.long
 def test_a_cluster_with_its_own_configuration_says_what_one_process_says(tmp_path: Path) -> None:
     (tmp_path / "trace").mkdir()
     write_relay(tmp_path / "trace", 130, 5)

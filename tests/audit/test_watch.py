@@ -37,10 +37,16 @@ def watched(folder: Path, **options: object) -> watching.Watcher:
     return watcher
 
 
-@pytest.mark.parametrize("engine", ["local", "spark"])
-def test_what_grows_is_judged_once_over_a_restart(engine: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
-    if engine == "spark":
-        request.getfixturevalue("spark")
+def test_what_grows_is_judged_once_over_a_restart(tmp_path: Path) -> None:
+    watch_over_a_restart("local", tmp_path)
+
+
+@pytest.mark.usefixtures("spark")
+def test_what_grows_is_judged_once_over_a_restart_on_spark(tmp_path: Path) -> None:
+    watch_over_a_restart("spark", tmp_path)
+
+
+def watch_over_a_restart(engine: str, tmp_path: Path) -> None:
     trace = tmp_path / "trace"
     trace.mkdir()
     text = {"a": lines(PAIR[:3]), "b": lines(PAIR[3:]), "c": lines(THIRD)}

@@ -149,6 +149,7 @@ def test_a_sound_trace_passes_with_status_0_and_one_json_object(tmp_path: Path) 
     assert "Reading the traces" in done.stderr
 
 
+@pytest.mark.long
 def test_a_violation_is_shown_with_status_1_and_a_report(tmp_path: Path) -> None:
     run("simulate", "--stack", "unordered", "--nodes", "6", "--messages", "60", "--trace", str(tmp_path))
     done = run("audit", str(tmp_path), "--out", str(tmp_path / "out"), timeout=240)

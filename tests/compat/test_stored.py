@@ -101,6 +101,7 @@ def test_an_audit_into_an_old_folder_gives_the_same_verdict(expected):
 
 @pytest.mark.skipif(not OUTSIDE.is_dir(), reason="no independent compatibility suite lies beside this clone")
 @pytest.mark.parametrize("command", ["compare.py surface-0.1.0.json", "open_stored.py stored/0.1.0"])
+@pytest.mark.long
 def test_the_independent_suite_agrees(stored_ports, command):
     done = subprocess.run(
         [sys.executable, "-B", *command.split()], cwd=OUTSIDE, capture_output=True, text=True, check=False

@@ -64,6 +64,7 @@ def outcome_of(group: str, tmp_path: Path, least: int) -> dict[str, Any]:
     return outcome
 
 
+@pytest.mark.long
 @pytest.mark.soak
 @pytest.mark.parametrize("group", ["fixed", "tree"])
 def test_the_audit_passes_after_faults_of_every_kind(tmp_path: Path, group: str) -> None:
@@ -77,6 +78,7 @@ def test_the_audit_passes_after_faults_of_every_kind(tmp_path: Path, group: str)
     assert outcome["deliveries"] == outcome["messages"] * (outcome["members"] - 1) > 0
 
 
+@pytest.mark.long
 @pytest.mark.soak
 def test_the_audit_passes_when_members_join_leave_and_are_evicted_too(tmp_path: Path) -> None:
     outcome = outcome_of("moving", tmp_path, 8)
@@ -85,6 +87,7 @@ def test_the_audit_passes_when_members_join_leave_and_are_evicted_too(tmp_path: 
     assert outcome["deliveries"] > outcome["messages"] > 0
 
 
+@pytest.mark.long
 @pytest.mark.soak
 def test_replicas_of_one_configuration_stay_one_group_without_an_operator(tmp_path: Path) -> None:
     outcome = outcome_of("service", tmp_path, 10)
