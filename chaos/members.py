@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 from prometheus_client.parser import text_string_to_metric_families
 
-from causalcast.cli.node import EXIT_EVICTED
+from causalcast.cli.errors import EXIT_EVICTED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Sequence

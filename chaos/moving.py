@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import member_name
 from causalcast.cli.control import ask_status, ask_to_evict, ask_to_leave
-from causalcast.cli.errors import CommandError
-from causalcast.cli.node import EXIT_EVICTED
+from causalcast.cli.errors import EXIT_EVICTED, CommandError
 from causalcast.runtime.limits import JOIN_ATTEMPTS
 from chaos.crashes import crash_amid_broadcast
 from chaos.faults import MOVING, open_plan

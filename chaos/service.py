@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import member_name
 from causalcast.cli.control import ask_status
-from causalcast.cli.errors import CommandError
-from causalcast.cli.node import EXIT_EVICTED
+from causalcast.cli.errors import EXIT_EVICTED, CommandError
 from chaos.crashes import crash_amid_broadcast
 from chaos.faults import SERVICE, plan
 from chaos.members import ChaosError, Member, Report, is_idle, lasting_port, suffer, workload

@@ -13,7 +13,7 @@ import typer
 from rich.text import Text
 
 from causalcast.cli.console import forget_stdout, stderr_console, stdout_console
-from causalcast.cli.errors import CommandError
+from causalcast.cli.errors import EXIT_PASS, EXIT_VIOLATED, CommandError
 from causalcast.extras import require
 from causalcast.model.properties import UNTRACED
 from causalcast.protocols import stack
@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 
     from causalcast.audit.result import AuditResult
 
-EXIT_PASS: Final = 0
-EXIT_VIOLATED: Final = 1
 EXIT_ENVIRONMENT: Final = 3
 
 NEEDED: Final = ("pyarrow", "numpy", "jinja2")

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from causalcast.cli.errors import CommandError
+from causalcast.cli.errors import EXIT_NO_NODE, CommandError
 from causalcast.model import CausalcastError
 from causalcast.protocols import stack
 from causalcast.runtime.identity import member_name
@@ -31,7 +31,6 @@ AGREEMENT_SECONDS: Final = 4.0
 LEAVE_SECONDS: Final = 10.0
 """How long `ask_to_leave` waits for the end of the node."""
 POLL_SECONDS: Final = 0.02
-EXIT_NO_NODE: Final = 2
 
 
 class Answer(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -10,7 +10,7 @@ import msgspec
 import typer
 
 from causalcast.cli.console import forget_stdout, stderr_console, stdout_console
-from causalcast.cli.errors import CommandError
+from causalcast.cli.errors import EXIT_UNDECIDED, CommandError
 from causalcast.extras import require
 
 if TYPE_CHECKING:
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from causalcast.audit.histories.result import HistoryResult
 
 EXIT_VIOLATED: Final = 1
-EXIT_UNDECIDED: Final = 2
 FINDINGS_SHOWN: Final = 3
 
 

@@ -15,7 +15,7 @@ from rich.table import Table
 from rich.text import Text
 
 from causalcast.cli.console import forget_stdout, stderr_console, stdout_console
-from causalcast.cli.errors import CommandError
+from causalcast.cli.errors import EXIT_FAILED, CommandError
 from causalcast.cli.progress import showing, time_left
 from causalcast.extras import require
 
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from causalcast.lab.summary import Repetition, Summary
     from causalcast.lab.sweep import Progress, Swept
 
-EXIT_FAILED: Final = 1
 OUT: Final = Path("build/lab")
 RESULTS: Final = (Path("results"), Path(__file__).parents[1] / "lab" / "results")
 """Where summaries are looked for without `--results`: the user's own, then those in the package."""

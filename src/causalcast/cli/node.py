@@ -18,7 +18,7 @@ import typer
 
 import causalcast
 from causalcast.cli.control import answering
-from causalcast.cli.errors import CommandError
+from causalcast.cli.errors import EXIT_EVICTED, CommandError
 from causalcast.cli.health import notifying, serving
 from causalcast.cli.lines import LineError, Publish, Subscribe, Unsubscribe, parse_line
 from causalcast.cli.pipes import LineReader, LineWriter
@@ -55,8 +55,6 @@ STDIN, STDOUT = 0, 1
 LONGEST_COMMAND: Final = len("pub  ") + MAX_TOPIC_BYTES
 """What a line about a topic adds to its payload."""
 
-EXIT_EVICTED: Final = 4
-"""The others have taken this member for crashed."""
 
 LAST_WORDS_SECONDS: Final = 2.0
 """How long a node that ends waits for the reader of its output."""

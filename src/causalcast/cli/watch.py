@@ -14,8 +14,6 @@ from rich.live import Live
 from rich.table import Table
 
 from causalcast.cli.audit import (
-    EXIT_PASS,
-    EXIT_VIOLATED,
     NEEDED,
     EngineOption,
     ProcessesOption,
@@ -23,7 +21,7 @@ from causalcast.cli.audit import (
     showing_progress,
 )
 from causalcast.cli.console import stderr_console, stdout_console
-from causalcast.cli.errors import CommandError
+from causalcast.cli.errors import EXIT_PASS, EXIT_VIOLATED, CommandError
 from causalcast.extras import require
 from causalcast.version import __version__
 
