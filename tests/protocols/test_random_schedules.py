@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import msgspec
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -108,3 +109,12 @@ def test_everyone_idle_and_every_message_stable_and_the_graph_empty() -> None:
     for process in world.processes.values():
         tcb = process.ordering  # type: ignore[attr-defined]
         assert (tcb.graph_size, tcb.unstable, tcb._phantoms, sum(tcb._pending)) == (0, 0, {}, 0)
+
+
+@pytest.mark.parametrize("name", NAMES[:3])
+def test_a_wrong_tag_is_found_though_all_others_were_given_the_right_one(name: str) -> None:
+    logs = seeded("cbcast", 1, members=3, broadcasts=10, late=0.0).logs
+    last = logs[name][-1]
+    assert last.tag is not None
+    logs[name][-1] = last._replace(tag=msgspec.structs.replace(last.tag, counts=(0, 0, 0)))
+    assert {each.process for each in violations(logs, {"P4"})} == {name}

@@ -16,6 +16,8 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
+import msgspec
+
 from causalcast.model import (
     Delivered,
     Event,
@@ -30,6 +32,7 @@ from causalcast.model import (
     TopicError,
     Unsubscribed,
 )
+from causalcast.protocols import Process
 from causalcast.simulation.draws import Choices, Draws
 from causalcast.simulation.failure import listed
 from causalcast.simulation.steps import (
@@ -53,7 +56,7 @@ from causalcast.simulation.steps import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from causalcast.protocols import Process, Random, Stack, Timer, WireMessage
+    from causalcast.protocols import Random, Stack, Timer, WireMessage
 
 
 class InEpoch(NamedTuple):
@@ -192,7 +195,7 @@ class WorldPort:
         return epoch < self.epochs.get(peer, 0)
 
 
-class Fed(NamedTuple):
+class Fed(msgspec.Struct, gc=False):
     """What a step at one process did there, as far as its application sees it, and the process from now on."""
 
     process: Process
@@ -227,7 +230,7 @@ def feed(
     port.choose(None)
     if stack.one_order and any(entry.topic for entry in fed.entries):
         # Such topics are labels: all members get all messages, in one causal order.
-        fed = fed._replace(entries=tuple(entry._replace(topic="") for entry in fed.entries if entry.tag is not None))
+        fed.entries = tuple(entry._replace(topic="") for entry in fed.entries if entry.tag is not None)
     if port.retired and not port.gone:
         port.go(graceful=True)
     return fed
@@ -235,8 +238,8 @@ def feed(
 
 def _feed(stack: Stack, members: Roster, process: Process, port: WorldPort, step: Step, item: InFlight | None) -> Fed:
     match step:
-        case Receive(sender=sender):
-            _receive(process, port, sender, item)
+        case Receive():
+            _receive(process, port, step.sender, item)
         case Take():
             event = port.queue.popleft()
             process.take(event)

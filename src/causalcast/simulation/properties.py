@@ -215,6 +215,8 @@ class Account:
         if sent is None or sent.payload != entry.payload:
             found.append(Violation("P1", name, f"{dot} is not what was broadcast", dot))
         past = sent.past if sent is not None else frozenset()
+        if self.stable <= past <= delivered:
+            return found
         found.extend(
             Violation("P3", name, f"{dot} before its cause {cause}", dot, cause)
             for cause in self._due(past - delivered, truth)
@@ -234,6 +236,8 @@ class Account:
         if dot not in self.delivered and self._due((dot,), truth):
             found.append(Violation("P5", name, f"{dot} stable before it was delivered", dot))
         past = sent.past if sent is not None else frozenset()
+        if past <= self.stable:
+            return found
         found.extend(
             Violation("P5", name, f"{dot} stable before its cause {cause}", dot, cause)
             for cause in self._due(past - self.stable, truth)
@@ -357,11 +361,17 @@ def violations(
     truth = Truth.of(logs)
     ends = []
     found = []
+    exact: set[object] = set()
     for name, entries in logs.items():
         account = Account(name)
+        # Most processes are given the same tags: pairs that compared rightly at one need no second look.
+        given = {(e.message, tag.context, tag.counts, id(tag.roster)) for e in entries if (tag := e.tag) is not None}
+        tags = "P4" in promises and not given <= exact
         for entry in entries:
-            found.extend(account.judge(entry, truth, tags="P4" in promises))
+            found.extend(account.judge(entry, truth, tags=tags))
             account = account.after(entry)
+        if tags and not found:
+            exact = {*given}
         ends.append(End(account, name in crashed))
     if finished:
         found.extend(judge_end(truth, ends))

@@ -119,11 +119,9 @@ def pasts(logs: Mapping[ProcessId, Sequence[LogEntry]]) -> dict[MessageId, set[M
     closed: dict[MessageId, set[MessageId]] = {}
     for dot, before_it in direct.items():
         past: set[MessageId] = set()
-        todo = list(before_it)
-        while todo:
-            earlier = todo.pop()
-            if earlier not in past:
-                past.add(earlier)
-                todo.extend(direct.get(earlier, ()))
+        new = before_it
+        while new:
+            past |= new
+            new = past.union(*[direct.get(earlier, ()) for earlier in new]) - past
         closed[dot] = past
     return closed

@@ -176,7 +176,7 @@ class World:
         """
         named = parties(step)
         for name in named:
-            if name not in self.roster:
+            if name not in self.ports:
                 return f"{name!r} is no member"
         name = actor(step)
         if name in self.crashed:
@@ -192,12 +192,12 @@ class World:
     def _lacks(self, step: Step) -> str | None:
         port = self.ports[actor(step)]
         match step:
-            case Receive(sender, receiver, place) | Duplicate(sender, receiver, place):
-                return self._cannot_arrive(sender, receiver, place)
+            case Receive() | Duplicate():
+                return self._cannot_arrive(*step)
+            case Take():
+                return None if port.queue else f"no event is queued at {step.process!r}"
             case Lose(sender) if sender not in self.crashed:
                 return f"{sender!r} has not crashed, so what it sent arrives"
-            case Take(name) if not port.queue:
-                return f"no event is queued at {name!r}"
             case Fire(name, timer) if timer not in port.timers:
                 return f"{name!r} has not set the timer {timer}"
             case Break(name, peer) if peer not in port.connected:
@@ -242,8 +242,10 @@ class World:
         self.schedule.append(step)
         item: InFlight | None = None
         match step:
-            case Receive(sender, receiver, place):
-                item = self._arrived(self.in_flight[sender, receiver], place)
+            case Receive():
+                item = self._arrived(self.in_flight[step.sender, step.receiver], step.place)
+            case Take() | Fire():
+                pass
             case Duplicate(sender, receiver, place):
                 items = self.in_flight[sender, receiver]
                 items.append(items[place])
