@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from causalcast.model import UnsupportedByStackError
+from causalcast.model import Message, Roster, Tag, UnsupportedByStackError
 from causalcast.protocols import STACKS, stack
 from causalcast.protocols.ordering import Unordered
 from causalcast.simulation.explorer import Case, explore
@@ -265,6 +265,23 @@ def test_a_protocol_that_reads_the_clock_is_walked_with_the_time() -> None:
     broken = Case(made, NAMES[:2], 2, fifo=True, duplicates=1, properties=frozenset({"P2"}))
     assert "P2" in walk(broken)[2]
     assert explore(broken).found is not None
+
+
+class Repetitive(Unordered):
+    """Delivers every copy, so the logs show the order on each link."""
+
+    def receive(self, message: Any) -> None:
+        self._port.deliver(Message(message.payload, Tag(message.origin, message.counter, (), (), Roster(()))))
+
+
+@pytest.mark.parametrize("lossy", [False, True])
+@pytest.mark.parametrize("sender", NAMES[:2])
+def test_a_fifo_link_repeats_a_message_before_and_behind_a_later_one(sender: str, lossy: bool) -> None:
+    made, script = replace(stack("unordered"), ordering=Repetitive), {sender: (Broadcast(sender),) * 2}
+    case = Case(made, NAMES[:2], 0, fifo=True, duplicates=1, scripts=script, properties=frozenset())
+    ends = explored(replace(case, lossy_crashes=lossy), reduce=True, merge=False)[1]
+    assert ends == explored(case, reduce=False, merge=False)[1]
+    assert len(ends) == 4  # 1 2, 1 1 2, 1 2 1, 1 2 2
 
 
 # ------------------------------------------------------------------------------------------------ the real stacks

@@ -14,9 +14,10 @@ the other steps: what is sent to a process that has not joined yet waits in its 
 is a message (see `feeding`), and why that of a process that is gone stays: whether somebody connects before or after,
 the same end is met.
 
-One thing is shared all the same. Who is entitled to a message depends on whether a join (a subscription) was complete
-before the broadcast. Where members or subscriptions can change, the application's taking of such news and a broadcast
-do not commute, and are taken for dependent.
+Two things are shared all the same. A FIFO link repeats a message behind those in flight, so that step of its receiver
+does not commute with a send on it. And who is entitled to a message depends on whether a join (a subscription) was
+complete before the broadcast. Where members or subscriptions can change, the application's taking of such news and a
+broadcast do not commute, and are taken for dependent.
 
 **Draws.** Each outcome of a discrete random draw is a step of its own (see `draws`). What cannot be enumerated comes
 from the seed, and the outcome of the search then says `one_draw` and not `exhausted`.
@@ -217,9 +218,12 @@ class _Search:
         self.judged = Memo(self._judge)
         self.reduction = None
         if reduce and not case.slow_timers:
-            keeps_order = case.fifo and not case.stack.session_links and not lossy_crashes
+            fifo = case.fifo and not case.stack.session_links
             self.reduction = Reduction(
-                self.members, keeps_order=keeps_order, changing=self.truths[0].present is not None
+                self.members,
+                keeps_order=fifo and not lossy_crashes,
+                repeats_in_order=fifo and bool(case.duplicates),
+                changing=self.truths[0].present is not None,
             )
         self.options = [Memo(partial(self._options, member)) for member in self.members]
         self.histories: dict[object, tuple[Violation, ...]] = {}

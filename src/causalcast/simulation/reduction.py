@@ -1,18 +1,18 @@
 """The explorer's partial-order reduction: which processes must move in a state.
 
-In each state only the steps of some processes S are followed, if the processes outside of S, left to
-themselves, can never send S anything that would enable a step there, nor take a step that does not commute with what S
-can do now. Where links keep order, a message behind another one enables nothing. Those
-steps are a persistent set (Godefroid 1996): whatever the others do before the first step of a process of S adds to the
-ends of its inboxes at most, so that first step is one that is enabled now, and it is independent of all that the others
-did. The smallest such S that can move is taken; whether the others can still send is found out by walking all that
-they can do, which is exact, and remembered. Every step uses something up, so there is no cycle and hence no step
-ignored for ever; then a search by persistent sets reaches every state without successors, through a schedule of every
-class of equivalent schedules that end in one (the proof is by induction on the length: the first step from S in any
-such schedule can be moved to its front). A breach of P1, P3, P4 or P5 is a matter of one process's own history and of
-the past and the audience of what is in it. That is the same in all equivalent schedules, and every history is the
-beginning of one in a complete schedule, so none is missed; what must hold at last (P2, P6, P7, P8) is judged in the
-states without successors, and none of those is missed.
+In each state only the steps of some processes S are followed, if the processes outside of S, left to themselves, can
+never send S anything that would enable a step there, nor take a step that does not commute with what S can do now.
+Where links keep order, a message behind another one enables nothing; but a repetition joins the end of its link, so it
+does not commute with a send on that link. The steps of such an S are a persistent set (Godefroid 1996): whatever the
+others do before the first step of a process of S adds to the ends of its inboxes at most, so that first step is one
+that is enabled now, and it is independent of all that the others did. The smallest such S that can move is taken;
+whether the others can still send is found out by walking all that they can do, which is exact, and remembered. Every
+step uses something up, so there is no cycle and hence no step ignored for ever; then a search by persistent sets
+reaches every state without successors, through a schedule of every class of equivalent schedules that end in one (the
+proof is by induction on the length: the first step from S in any such schedule can be moved to its front). A breach of
+P1, P3, P4 or P5 is a matter of one process's own history and of the past and the audience of what is in it. That is the
+same in all equivalent schedules, and every history is the beginning of one in a complete schedule, so none is missed;
+what must hold at last (P2, P6, P7, P8) is judged in the states without successors, and none of those is missed.
 `tests/simulation/test_explorer.py` compares with a plain walk of `World` over every interleaving.
 """
 
@@ -24,6 +24,7 @@ from operator import getitem
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.simulation.cells import Memo
+from causalcast.simulation.steps import Duplicate
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -42,7 +43,7 @@ end of them. After that they are taken to send, which is always safe.
 
 
 class _Footprint(NamedTuple):
-    """What a cell means to other processes. Effects are bits: one for each of `_NEWS`, then one for each link."""
+    """What a cell means to others. Effects are bits: one for each of `_NEWS`, then one for adding to each link."""
 
     movable: bool
     causes: int
@@ -62,13 +63,22 @@ class _Candidate(NamedTuple):
 
 
 class Reduction:
-    """Finds persistent sets. `keeps_order`: links are FIFO; `changing`: members or subscriptions can change."""
+    """Finds persistent sets.
 
-    def __init__(self, members: Sequence[Member], *, keeps_order: bool, changing: bool) -> None:
+    Args:
+        members: The processes, by slot.
+        keeps_order: Only the oldest message of a link can arrive or be lost.
+        repeats_in_order: FIFO links repeat messages.
+        changing: Members or subscriptions can change.
+    """
+
+    def __init__(self, members: Sequence[Member], *, keeps_order: bool, repeats_in_order: bool, changing: bool) -> None:
         self._members = members
         self._keeps_order = keeps_order
+        self._repeats_in_order = repeats_in_order
         self._changing = changing
         self._slots = range(len(members))
+        self._slot_of = {member.name: member.slot for member in members}
         self._groups = [
             (
                 group,
@@ -101,10 +111,14 @@ class Reduction:
         for move in moves:
             for receiver, sender, _ in move.posts:
                 causes |= self._link(sender, receiver)
+            if self._repeats_in_order and isinstance(move.input.step, Duplicate):
+                causes |= self._link(self._slot_of[move.input.step.sender], member.slot)
             for entry in move.entries if self._changing else ():
                 for bit, (kinds, conflicting) in enumerate(_NEWS):
                     causes |= (entry.kind in kinds) << bit
                     minds |= (entry.kind in conflicting) << bit
+        if self._repeats_in_order:
+            minds |= causes >> len(_NEWS) << len(_NEWS)  # both ends add to a link, and the order shows
         for sender, waiting in enumerate(member.cells[cell].inbox):
             if not (waiting and self._keeps_order):
                 minds |= self._link(sender, member.slot)
