@@ -86,6 +86,7 @@ def test_a_copy_is_the_state_at_its_close_and_the_changes_lead_to_the_present(be
     copy = Table()
     copy.load(table.drain().items())
     assert dict(state) == dict(State(copy)) == model
+    assert state.items() == model.items()
 
 
 def test_a_state_refuses_what_no_journal_could_hold() -> None:

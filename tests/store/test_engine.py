@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import re
+import tracemalloc
 from importlib import resources
 from pathlib import Path
 
@@ -143,6 +144,47 @@ def test_a_scan_finds_every_key_that_stays(node):
         node.stabilize()
         node("scan 0")
     assert found >= set(range(0, 600, 2))
+
+
+@pytest.mark.parametrize("size", [0, 1, 63, 700])
+@pytest.mark.parametrize("count", [1, 10, 5000])
+def test_a_scan_of_keys_at_rest_gives_each_once_in_steps_of_its_count(node, size, count):
+    for number in range(size):
+        node(f"set {number} 1")
+    found, cursor = [], None
+    while cursor != b"0":
+        cursor, keys = node("scan", cursor or b"0", b"count", b"%d" % count)
+        assert len(keys) == count or (cursor == b"0" and len(keys) < count)
+        found += map(int, keys)
+    assert sorted(found) == list(range(size))
+
+
+def test_every_key_can_be_the_random_one(node):
+    for number in range(100):
+        node(f"set {number} 1")
+    assert len({node("randomkey") for _ in range(5000)}) == 100
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        lambda node: node("scan 0"),
+        lambda node: node("randomkey"),
+        lambda node: node("set new 1"),
+        lambda node: node.give_some(10),
+    ],
+    ids=["scan", "randomkey", "eviction", "join"],
+)
+def test_a_step_over_a_large_database_copies_few_of_its_names(node, step):
+    size = 20_000
+    node("mset", *(word for number in range(size) for word in (b"%07d" % number, b"v")))
+    node(f"config set maxmemory-policy allkeys-lru maxmemory {node.engine.used_memory - 1}")
+    node.flush()
+    tracemalloc.start()
+    step(node)
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert peak < 8 * size / 2  # half a list of all names
 
 
 def test_rights_hold_for_commands_keys_channels_and_scripts(node):

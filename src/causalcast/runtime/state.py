@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import MutableMapping
+from collections.abc import ItemsView, MutableMapping
 from itertools import chain
 from threading import get_ident
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -112,6 +112,15 @@ class Copy:
             self._table.copies.remove(self)
 
 
+class _Items(ItemsView[str, bytes]):
+    """Without the look-up of each key that the base class makes."""
+
+    _mapping: State
+
+    def __iter__(self) -> Iterator[tuple[str, bytes]]:
+        return chain.from_iterable(map(dict.items, self._mapping._shards))
+
+
 class State(MutableMapping[str, bytes]):
     """`Group.state`: a mapping of `str` to `bytes` that the journal keeps and joiners receive.
 
@@ -152,6 +161,9 @@ class State(MutableMapping[str, bytes]):
 
     def __repr__(self) -> str:
         return f"<State of {len(self):,} keys>"
+
+    def items(self) -> ItemsView[str, bytes]:
+        return _Items(self)
 
     def update(self, rows: Any = (), /, **more: bytes) -> None:
         """As `dict.update`. A `dict` with ASCII keys is set faster than its rows one by one."""

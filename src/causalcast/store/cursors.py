@@ -2,13 +2,17 @@
 
 A cursor is a position in insertion order, and a scan runs from the end to the start. A key that stays can only move
 towards the start, so none is missed, whichever later copy of the order the cursor is used on. Copies are only a cache.
+The shards of a database are scanned one after the other.
 """
 
 from __future__ import annotations
 
 import random
 from collections import Counter
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 K = TypeVar("K")
 MAX_COPIES: Final = 16
@@ -23,6 +27,8 @@ class Cursors:
         # The dict is held too, so that its id is not reused.
         self._copies: dict[int, tuple[object, list[Any]]] = {}
         self._uses: Counter[int] = Counter()
+        self._picking: dict[int, tuple[dict[Any, Any], int]] = {}
+        """For each database's shards: the one in use, and for how many more picks."""
 
     def _order(self, table: dict[K, Any], fresh: bool) -> list[K]:
         copy = self._copies.pop(id(table), None)
@@ -40,6 +46,31 @@ class Cursors:
         stop = min(cursor, len(order)) or len(order)
         start = max(stop - count, 0)
         return start, [key for key in order[start:stop] if key in table]
+
+    def scan_shards(self, shards: Sequence[dict[K, Any]], cursor: int, count: int) -> tuple[int, list[K]]:
+        """`scan` over several dicts."""
+        position, first = divmod(cursor, len(shards))
+        found: list[K] = []
+        for number, shard in enumerate(shards[first:], first):
+            if not position and len(found) + len(shard) <= count:
+                found += shard
+                continue
+            if len(found) == count:
+                return number, found
+            position, more = self.scan(shard, position, count - len(found))
+            found += more
+            if position:
+                return position * len(shards) + number, found
+        return 0, found
+
+    def pick_from_shards(self, shards: Sequence[dict[K, Any]]) -> K:
+        """A random key of dicts that are not all empty. Keys fall into shards by chance, so one serves for a while."""
+        shard, left = self._picking.get(id(shards), ({}, 0))
+        if not (shard and left):
+            (shard,) = random.choices(shards, list(map(len, shards)))
+            left = len(shard) // _PICKS_PER_COPY + 1
+        self._picking[id(shards)] = shard, left - 1
+        return self.pick(shard)
 
     def pick(self, table: dict[K, Any]) -> K:
         """A random key of a dict that is not empty."""

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.store.data.operations import NEVER, Put, Write
 from causalcast.store.data.replica import BATCH_BYTES
+from causalcast.store.data.shards import SHARDS
 from causalcast.store.data.values import WHOLE, String
 from causalcast.store.numbers import is_short_integer
 from causalcast.store.resp import encode
@@ -57,13 +58,13 @@ def _gets(client: Client, requests: deque[Arguments], output: bytearray) -> int:
         return 0
     db, count, began = client.db, 0, perf_counter()
     statistics = client.engine.statistics
-    letter, values, room = db.letter, db.values, MAX_RUN_BYTES
+    letter, shards, room = db.letter, db.values.dicts, MAX_RUN_BYTES
     try:
         for word, key in requests:
             if word not in _GET or room < 0:
                 break
             name = letter + (key.decode() if key.isascii() else key.decode("latin-1"))
-            row = values.get(name)
+            row = shards[hash(name) % SHARDS].get(name)
             if type(row) is bytes and not (row[1] and db.deadlines[name] < db.replica.now):
                 value = row[row[0] :]
                 room -= (size := len(value))

@@ -6,7 +6,7 @@ import contextlib
 import heapq
 import random
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from causalcast import member_name
 from causalcast.datatypes.timeline import dot_of
@@ -93,13 +93,11 @@ class Eviction:
         """Evict keys while memory is over the limit; returns false if that is so and none may go."""
         engine = self._engine
         scope, _, order = engine.config.maxmemory_policy.partition("-")
+        databases = [db for db in engine.databases[:DATABASES] if order and db.values]
         for _ in range(MAX_EVICTIONS):
             if engine.used_memory <= engine.config.maxmemory:
                 break
-            tables: list[dict[Name, Any]] = [
-                db.values if scope == "allkeys" else db.deadlines for db in engine.databases[:DATABASES] if order
-            ]
-            picks = (engine.cursors.pick(t) for t in tables if t for _ in range(engine.config.maxmemory_samples))
+            picks = (name for db in databases for name in self._sample(db, scope))
             names = [name for name in picks if engine.homes.of(key_of(name)) in {None, engine.name}]
             if not names:
                 return False
@@ -110,6 +108,12 @@ class Eviction:
             self._used.pop(name, None)
             self.evicted += 1
         return True
+
+    def _sample(self, db: Database, scope: str) -> list[Name]:
+        cursors, samples = self._engine.cursors, range(self._engine.config.maxmemory_samples)
+        if scope == "allkeys":
+            return [cursors.pick_from_shards(db.values.dicts) for _ in samples] if db.values else []
+        return [cursors.pick(db.deadlines) for _ in samples] if db.deadlines else []
 
     def _worth(self, order: str, name: Name) -> float:
         if order == "ttl":

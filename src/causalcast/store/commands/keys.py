@@ -214,7 +214,7 @@ def _keys(client: Client, args: Arguments) -> Reply:
 @command("scan", -2, "readonly @keyspace", NO_KEYS)
 def _scan(client: Client, args: Arguments) -> Reply:
     cursor, count, matches, title = scan_options(args[1:], typed=True)
-    cursor, names = client.engine.cursors.scan(client.db.values, cursor, count)
+    cursor, names = client.engine.cursors.scan_shards(client.db.values.dicts, cursor, count)
     keys = filter(matches, map(key_of, filter(client.db.live, names)))
     return [b"%d" % cursor, [key for key in keys if title is None or _type(client, [b"type", key]).encode() == title]]
 
@@ -222,7 +222,7 @@ def _scan(client: Client, args: Arguments) -> Reply:
 @command("randomkey", 1, "readonly @keyspace", NO_KEYS)
 def _randomkey(client: Client, _args: Arguments) -> Reply:
     db = client.db
-    tries = (client.engine.cursors.pick(db.values) for _ in range(_RANDOM_TRIES) if db.values)
+    tries = (client.engine.cursors.pick_from_shards(db.values.dicts) for _ in range(_RANDOM_TRIES) if db.values)
     return next(map(key_of, filter(db.live, itertools.chain(tries, db.values))), None)
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import msgspec
 
 from causalcast.store.data.operations import NEVER, Flush, Name, Put, Write, name_of
+from causalcast.store.data.shards import SHARDS
 from causalcast.store.data.values import KINDS, WHOLE, List, Stream, String, Value
 from causalcast.store.errors import WRONG_TYPE, ReplyError, TooLargeError
 
@@ -62,7 +63,7 @@ class Database:
     def get(self, key: bytes) -> bytes | Value | None:
         """The value of a key; a string is `bytes`."""
         name = self.letter + key.decode("latin-1")
-        found = self.values.get(name)
+        found = self.values.dicts[hash(name) % SHARDS].get(name)
         if found is None or (name in self.deadlines and self.deadlines[name] < self.replica.now):
             return None
         if isinstance(found, bytes):
@@ -219,7 +220,7 @@ class Database:
                 self.remove_expired(key)
             else:
                 write.lease = self._keyspace.lease(name)
-        if name not in self.values:
+        if name not in self.values.dicts[hash(name) % SHARDS]:
             write.deadline = NEVER
         self.replica.write(write)
         if write.deadline:

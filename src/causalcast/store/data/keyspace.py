@@ -11,6 +11,7 @@ from causalcast.store.data import rows
 from causalcast.store.data.counters import Counter, counter_for
 from causalcast.store.data.key import Deadline, Key
 from causalcast.store.data.operations import NEVER, Flush, Name, Put, Write, name_of
+from causalcast.store.data.shards import SHARDS, Shards
 from causalcast.store.data.storage import Storage
 from causalcast.store.data.values import WHOLE, String, Value
 
@@ -37,8 +38,8 @@ class Keyspace:
     def __init__(self, state: State, horizon: int) -> None:
         self._state = state
         letters = [name_of(number, b"") for number in range(LIBRARIES + 1)]
-        self.values: dict[str, dict[Name, bytes | Value]] = {letter: {} for letter in letters}
-        """By the database's letter and by name, what is shown: a compact row or a `Value`."""
+        self.values = {letter: Shards() for letter in letters}
+        """By the database's letter."""
         self.deadlines: dict[str, dict[Name, int]] = {letter: {} for letter in letters}
         self.timers: list[tuple[int, Name]] = []
         """A heap with an entry for each deadline, no later than it. Stale entries are left to the reader."""
@@ -61,9 +62,8 @@ class Keyspace:
     def _load(self, horizon: int) -> None:
         others = []
         for row_name, row in self._state.items():
-            mark = row_name[0]
-            if mark in self.values:
-                self.values[mark][row_name] = row
+            if (values := self.values.get(row_name[0])) is not None:
+                values.dicts[hash(row_name) % SHARDS][row_name] = row
                 self.size += STRING_OVERHEAD + len(row_name) + len(row)
                 if row[1]:
                     self._set_deadline(row_name, rows.compact_deadline(row))
@@ -77,11 +77,10 @@ class Keyspace:
         self.storage.changed_keys.clear()
 
     def all_rows(self) -> Iterator[tuple[str, bytes]]:
-        """The rows for a joiner. The first copies the names of all keys; then keys may change between any two."""
+        """The rows for a joiner. Keys may change between any two."""
         # Hidden keys are among the unsettled ones. The others come twice, which does no harm.
-        for names in [*map(list, self.values.values()), list(self.unsettled)]:
-            while names:
-                name = names.pop()
+        for shard in [*(each for values in self.values.values() for each in values.dicts), self.unsettled]:
+            for name in list(shard):
                 if key := self.keys.get(name):
                     yield from self.storage.rows_of(key)
                 elif counter := self.counters.get(name):
@@ -92,7 +91,7 @@ class Keyspace:
     def put(self, put: Put, context: Context) -> None:
         """Apply a SET or DEL. Unless there is a conflict, this only replaces a compact row."""
         name, value = put.name, put.value
-        values = self.values[name[0]]
+        values = self.values[name[0]].dicts[hash(name) % SHARDS]
         old: bytes | None = values.get(name)  # type: ignore[assignment]  # a Value has a Key
         if (
             name in self.keys
@@ -136,7 +135,7 @@ class Keyspace:
             self.undo.append(partial(self._restore, name, key.row()))
         if context.missed:
             self._count_conflict(key, write, context)
-        values = self.values[name[0]]
+        values = self.values[name[0]].of(name)
         existed = name in values
         key.apply(write, context, self.changing)
         self.unsettled.add(name)
@@ -150,7 +149,7 @@ class Keyspace:
         if write.kind != String.kind or self.undo is not None:
             return False
         name = write.name
-        values, counter = self.values[name[0]], self.counters.get(name)
+        values, counter = self.values[name[0]].dicts[hash(name) % SHARDS], self.counters.get(name)
         old: bytes | None = values.get(name)  # type: ignore[assignment]  # a Value has a Key
         if counter is None:
             if (counter := counter_for(write, old, context)) is None:
@@ -206,7 +205,7 @@ class Keyspace:
     def flush(self, flush: Flush, context: Context) -> None:
         """End every key of a database."""
         letter = name_of(flush.database, b"")
-        for name in self.values[letter].keys() | {name for name in self.unsettled if name[0] == letter}:
+        for name in {*self.values[letter], *(name for name in self.unsettled if name[0] == letter)}:
             if self.find(name):
                 self.write(Write(name, ends=True, observed=flush.observed.get(name)), context)
             else:
@@ -217,7 +216,7 @@ class Keyspace:
         if (counter := self.counters.get(name)) and counter.epoch < horizon:
             self._forget_counter(name)
             self.unsettled.discard(name)
-            self.storage.written[name] = self.values[name[0]][name] = counter.header + b"%d" % counter.value
+            self.storage.written[name] = self.values[name[0]].of(name)[name] = counter.header + b"%d" % counter.value
         key = self.keys.get(name)
         if key is None or not key.settle(horizon, self.changing):
             return
@@ -227,7 +226,7 @@ class Keyspace:
             self.changing(key, string, WHOLE)
             del self.keys[name]
             header = rows.compact_header(max(key.leases, default=b""), key.deadline(String.kind) or NEVER)
-            row = self.values[name[0]][name] = self.storage.written[name] = header + string.items[WHOLE]
+            row = self.values[name[0]].of(name)[name] = self.storage.written[name] = header + string.items[WHOLE]
             self.size += STRING_OVERHEAD + len(name) + len(row) - key.size
 
     def lease(self, name: Name) -> bytes:
@@ -310,7 +309,7 @@ class Keyspace:
         self.size -= key.size
         if shown is None:
             key.size = 0
-            self.values[name[0]].pop(name, None)
+            self.values[name[0]].of(name).pop(name, None)
             self._set_deadline(name, NEVER)
             if not key.heads and not any(part.unsettled for part in key.parts.values()):
                 del self.keys[name]
@@ -318,7 +317,7 @@ class Keyspace:
         else:
             key.size = KEY_OVERHEAD + len(name) + shown.size
             self.size += key.size
-            self.values[name[0]][name] = shown
+            self.values[name[0]].of(name)[name] = shown
             if key.deadlines or name in self.deadlines[name[0]]:
                 self._set_deadline(name, key.deadline(shown.kind) or NEVER)
 
