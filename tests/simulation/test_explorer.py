@@ -107,9 +107,6 @@ class Left:
         elif type(step) in self.faults:
             self.faults[type(step)] -= 1
 
-    def out_of_broadcasts(self, world: World) -> bool:
-        return not any(number for name, number in self.broadcasts.items() if name not in world.crashed)
-
 
 def payload_of(world: World, name: str) -> bytes:
     sent = sum(entry.kind == "broadcast" for entry in world.logs[name])
@@ -144,7 +141,7 @@ def walk(case: Case) -> tuple[int, set[object], set[str]]:
             steps = [step for step in left.choices(world, case) if world.possible(step) is None]
             if moving:
                 steps = [step for step in steps if possible(case, path, step)]
-            if not steps or (not moving and world.quiescent and left.out_of_broadcasts(world)):
+            if all(type(step) in left.faults for step in steps):  # no fault has to happen
                 number += not steps
                 ends.add(logs_of(world))
                 found = (
@@ -338,6 +335,17 @@ def test_tables_that_are_not_empty_at_rest_are_found() -> None:
     outcome = explore(Case(stack("tcb"), NAMES[:2], 1, fifo=True, properties=frozenset({"P7"}), sizes=sizes))
     assert outcome.found is not None
     assert str(outcome.found.violation) == "P7 p0: deliveries holds 1"
+
+
+@pytest.mark.parametrize("crashes", [1, 2, 3])
+def test_a_crash_that_need_not_happen_excuses_nothing(crashes: int) -> None:
+    assert explore(Case(stack("cbcast"), NAMES[:2], 1, crashes=crashes, properties=frozenset({"P6"}))).found
+
+
+@pytest.mark.parametrize("fault", ["crashes", "restarts", "breaks", "suspicions"])
+def test_every_smaller_number_of_faults_is_dealt_too(fault: str) -> None:
+    deals = Case(stack("tcb"), NAMES, 1, **{fault: 2}).deals()
+    assert {sum(getattr(each, fault) for each in deal) for deal in deals} == {0, 1, 2}
 
 
 def test_a_limit_is_admitted() -> None:

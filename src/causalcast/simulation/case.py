@@ -88,18 +88,29 @@ class Case:
         return tuple(name for name in self.names if name not in joiners)
 
     def deals(self) -> Iterator[tuple[Allotment, ...]]:
-        """Every way to share out broadcasts and faults, one allotment per process in order of name."""
+        """Every way to share out broadcasts and faults, one allotment per process in order of name.
+
+        A crash, restart, break or suspicion that is dealt happens before a run ends, and may excuse or repair what
+        went wrong. So fewer of them are dealt too. A repetition need not happen, since links run empty.
+        """
         names, members = Roster(self.names).names, Roster(self.members).names
         broadcasts = self.broadcasts
         if isinstance(broadcasts, int) and not self.anyone:
             turns, rest = divmod(broadcasts, max(len(members), 1))
             dealt = {name: turns + (place < rest) for place, name in enumerate(members)}
             broadcasts = tuple(dealt.get(name, 0) for name in names)
-        shared = (broadcasts, self.duplicates, self.crashes, self.restarts, self.breaks, self.suspicions)
+        shared = [_shares(total, len(names)) for total in (broadcasts, self.duplicates)]
+        shared += [_up_to(most, len(names)) for most in (self.crashes, self.restarts, self.breaks, self.suspicions)]
         scripts = tuple(tuple(self.scripts.get(name, ())) for name in names)
-        for deal in product(*(_shares(total, len(names)) for total in shared)):
+        for deal in product(*shared):
             if max(deal[2]) <= 1:
                 yield tuple(map(Allotment, *deal, scripts, (self.timers,) * len(names)))
+
+
+def _up_to(most: int | tuple[int, ...], number: int) -> Iterator[tuple[int, ...]]:
+    """The shares of every total from 0 to `most`."""
+    for total in (most,) if isinstance(most, tuple) else range(most + 1):
+        yield from _shares(total, number)
 
 
 def _shares(total: int | tuple[int, ...], number: int) -> Iterator[tuple[int, ...]]:
