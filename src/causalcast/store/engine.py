@@ -355,13 +355,6 @@ class Engine:
             del touched[marks[0] :], due[marks[1] :]
             raise
 
-    @contextlib.contextmanager
-    def unnoticed(self) -> Iterator[None]:
-        """A block whose writes change nothing at this site, and so do not disturb WATCH."""
-        mark = len(self.replica.keyspace.touched)
-        yield
-        del self.replica.keyspace.touched[mark:]
-
     def end_transaction(self, client: Client) -> bool:
         """Leave MULTI; returns whether the watched keys were left alone."""
         client.queued, client.queued_bytes, client.doomed, client.patient = None, 0, False, False

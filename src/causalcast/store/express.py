@@ -108,14 +108,14 @@ def _increments(client: Client, requests: deque[Arguments], output: bytearray) -
         return 0
     db, word, count, began = client.db, requests[0][0], 0, perf_counter()
     replica, keyspace, length = db.replica, db.replica.keyspace, _INCR[word]
-    end = len(replica.batch) + room
+    shards, end = db.values.dicts, len(replica.batch) + room
     for args in requests:
         if len(args) != length or args[0] != word or (length == 3 and not is_short_integer(args[2])):
             break
         name = db.letter + args[1].decode("latin-1")
         if name in keyspace.keys or len(replica.batch) + len(name) > end:
             break
-        row, amount = db.values.get(name), int(args[2]) if length == 3 else 1
+        row, amount = shards[hash(name) % SHARDS].get(name), int(args[2]) if length == 3 else 1
         write = Write(name, String.kind, None, (WHOLE, amount))
         if not isinstance(row, bytes):
             text, write.deadline = b"0", NEVER

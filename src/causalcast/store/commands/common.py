@@ -68,6 +68,8 @@ def choice(word: bytes, *choices: bytes) -> int:
 
 def pairs(arguments: Arguments) -> dict[bytes, bytes]:
     """Alternating names and values."""
+    if len(arguments) == 2:  # the usual case, at a fifth of the cost
+        return {arguments[0]: arguments[1]}
     return dict(zip(arguments[::2], arguments[1::2], strict=True))
 
 

@@ -32,7 +32,7 @@ def _hset(client: Client, args: Arguments) -> Reply:
     if len(args) % 2:
         raise wrong_arity(shown(args[0].lower()))
     items, changes = _items(client, args), pairs(args[2:])
-    added = sum(field not in items for field in changes)
+    added = len(changes) - sum(map(items.__contains__, changes))
     client.db.update(args[1], Hash, changes)
     client.db.notify("h", "hset", args[1])
     return added

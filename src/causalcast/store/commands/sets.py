@@ -39,10 +39,9 @@ command("srem", -3, "write fast @set", kind=Set, category="s")(remove_fields)
 @command("sadd", -3, "write denyoom fast @set")
 def _sadd(client: Client, args: Arguments) -> Reply:
     items, members = client.db.read(args[1], Set).items, dict.fromkeys(args[2:], b"")
-    added = sum(member not in items for member in members)
+    added = len(members) - sum(map(items.__contains__, members))
     # Members that are there are written too: the addition must outlive a concurrent removal.
-    with contextlib.nullcontext() if added else client.engine.unnoticed():
-        client.db.update(args[1], Set, members)
+    client.db.update(args[1], Set, members, noticed=added > 0)
     if added:
         client.db.notify("s", "sadd", args[1])
     return added

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import bisect
-import contextlib
 import itertools
 import math
 import operator
@@ -43,6 +42,8 @@ command("zrem", -3, "write fast @sortedset", kind=SortedSet, category="z")(remov
 
 
 def _zadd_arguments(args: Arguments) -> tuple[set[bytes], list[tuple[bytes, float]]]:
+    if len(args) == 4 and args[2].isdigit():  # no options, and one member
+        return set(), [(args[3], double(args[2]))]
     known = {b"nx", b"xx", b"gt", b"lt", b"ch", b"incr"}
     words = list(itertools.takewhile(known.__contains__, map(bytes.lower, args[2:])))
     flags, rest = set(words), args[2 + len(words) :]
@@ -77,8 +78,7 @@ def _zadd(client: Client, args: Arguments) -> Reply:
             changes[member] = score
             added += old is None
             changed += old != score
-    with contextlib.nullcontext() if changed else client.engine.unnoticed():
-        client.db.update(args[1], SortedSet, changes)
+    client.db.update(args[1], SortedSet, changes, noticed=changed > 0)
     if changed:
         client.db.notify("z", "zadd", args[1])
     return changed if b"ch" in flags else added

@@ -36,8 +36,8 @@ class Counter:
     """
 
     __slots__ = (
-        "concurrent", "count", "deadlines", "earlier", "epoch", "first", "header", "last", "lease", "name", "series",
-        "total", "value",
+        "concurrent", "count", "deadlines", "earlier", "epoch", "first", "header", "last", "lease", "name", "names",
+        "series", "total", "value",
     )  # fmt: skip
 
     def __init__(self, name: Name, value: int, stamp: Stamp, deadline: int) -> None:
@@ -53,6 +53,8 @@ class Counter:
         """The heads beside `last`."""
         self.epoch = 0
         """The latest of any addition."""
+        self.names: tuple[str, str] | None = None
+        """Those of its rows, once the journal or a joiner has needed them."""
 
     def add(self, amount: int, context: Context) -> bool:
         """Apply an addition, unless a running sum could outgrow 64 bits; returns whether it did."""
@@ -90,7 +92,9 @@ class Counter:
 
     def row_names(self) -> tuple[str, str]:
         """The names of its two rows."""
-        return rows.KEY_MARK + self.name, rows.field_row(self.name, _KIND, WHOLE)
+        if self.names is None:
+            self.names = rows.KEY_MARK + self.name, rows.field_row(self.name, _KIND, WHOLE)
+        return self.names
 
     def rows(self) -> tuple[bytes, bytes]:
         """What `Key.row` and `Value.row` would give."""

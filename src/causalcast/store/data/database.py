@@ -195,10 +195,16 @@ class Database:
             Write(name, kind.kind, deadline=deadline, lease=self._keyspace.lease(name) if named else b"")
         )
 
-    def update(self, key: bytes, kind: type[Value], changes: dict[bytes, Any]) -> None:
-        """Assign fields, or remove those given as `None`; the deadline stays."""
+    def update(self, key: bytes, kind: type[Value], changes: dict[bytes, Any], *, noticed: bool = True) -> None:
+        """Assign fields, or remove those given as `None`; the deadline stays.
+
+        A write that changes nothing at this site is not `noticed` by WATCH.
+        """
         if changes:
-            self._edit(key, Write(self.name(key), kind.kind, changes))
+            mark = len(touched := self._keyspace.touched)
+            self._edit(key, Write(self.letter + key.decode("latin-1"), kind.kind, changes))
+            if not noticed:
+                del touched[mark:]
 
     def add(self, key: bytes, kind: type[Value], field: bytes, amount: int) -> None:
         """Add to a field so that concurrent additions count too."""

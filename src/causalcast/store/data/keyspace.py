@@ -27,7 +27,7 @@ LIBRARIES: Final = DATABASES
 STRING_OVERHEAD: Final = 130
 KEY_OVERHEAD: Final = 800
 """Estimated bytes of memory beside the data, for a compact string and for any other key."""
-COUNTER_OVERHEAD: Final = 350
+COUNTER_OVERHEAD: Final = 500
 """Beside those of its compact row."""
 _SPARE_TIMERS: Final = 1024
 
@@ -242,7 +242,7 @@ class Keyspace:
         counter = self.counters.pop(name)
         self.size -= COUNTER_OVERHEAD
         self.storage.changed_counters.discard(counter)
-        for row_name in counter.row_names():
+        for row_name in counter.names or ():
             self.storage.written[row_name] = None
 
     def expand(self, name: Name) -> Key:
