@@ -122,6 +122,17 @@ def test_eviction_keeps_memory_near_its_limit(node, policy):
     assert node("exists hot") or policy == "allkeys-random"
 
 
+@pytest.mark.parametrize("policy", ["allkeys-lru", "volatile-lru"])
+def test_eviction_follows_the_keys_from_one_database_to_another(node, policy):
+    node(f"config set maxmemory 20k maxmemory-policy {policy}")
+    for database in (3, 0, 15):
+        node(f"select {database}")
+        for number in range(300):
+            node.world.now += 10
+            assert node(f"set k{number} v ex 1000") == "OK"
+        assert [db.number for db in node.engine.databases if db.values] == [database]
+
+
 def test_a_full_site_refuses_clients_and_applies_other_sites():
     world = World(2)
     full, other = world.nodes

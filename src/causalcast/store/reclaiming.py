@@ -23,6 +23,8 @@ RECHECK_MS: Final = 5000
 """How soon a site looks again at an expired key that another site should remove."""
 MAX_EVICTIONS: Final = 1000
 """For one write; the following ones go on."""
+_EVICTIONS_PER_SURVEY: Final = 32
+"""Finding out which databases are empty costs more than an eviction."""
 _COUNT_BITS: Final = 8
 _MAX_COUNT: Final = 2**_COUNT_BITS - 1
 _NEW_COUNT: Final = 5
@@ -67,6 +69,7 @@ class Eviction:
         self._engine = engine
         self._used: dict[Name, int] = {}
         """The time of the last use, and in the lowest bits a logarithmic count."""
+        self._filled: list[Database] = []
         self.evicted = 0
 
     def use(self, name: Name) -> tuple[int, int]:
@@ -93,14 +96,15 @@ class Eviction:
         """Evict keys while memory is over the limit; returns false if that is so and none may go."""
         engine = self._engine
         scope, _, order = engine.config.maxmemory_policy.partition("-")
-        databases = [db for db in engine.databases[:DATABASES] if order and db.values]
         for _ in range(MAX_EVICTIONS):
             if engine.used_memory <= engine.config.maxmemory:
                 break
-            picks = (name for db in databases for name in self._sample(db, scope))
-            names = [name for name in picks if engine.homes.of(key_of(name)) in {None, engine.name}]
-            if not names:
+            if not order:
                 return False
+            if not (self.evicted % _EVICTIONS_PER_SURVEY and (names := self._candidates(scope))):
+                self._filled = [db for db in engine.databases[:DATABASES] if db.values]
+                if not (names := self._candidates(scope)):
+                    return False
             name = min(names, key=partial(self._worth, order))
             engine.make_way()
             engine.holder(name).delete(key_of(name))
@@ -109,11 +113,14 @@ class Eviction:
             self.evicted += 1
         return True
 
-    def _sample(self, db: Database, scope: str) -> list[Name]:
-        cursors, samples = self._engine.cursors, range(self._engine.config.maxmemory_samples)
+    def _candidates(self, scope: str) -> list[Name]:
+        engine = self._engine
+        cursors, samples = engine.cursors, range(engine.config.maxmemory_samples)
         if scope == "allkeys":
-            return [cursors.pick_from_shards(db.values.dicts) for _ in samples] if db.values else []
-        return [cursors.pick(db.deadlines) for _ in samples] if db.deadlines else []
+            picks = [cursors.pick_from_shards(db.values.dicts) for db in self._filled if db.values for _ in samples]
+        else:
+            picks = [cursors.pick(db.deadlines) for db in self._filled if db.deadlines for _ in samples]
+        return [name for name in picks if engine.homes.of(key_of(name)) in {None, engine.name}]
 
     def _worth(self, order: str, name: Name) -> float:
         if order == "ttl":

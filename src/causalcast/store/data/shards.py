@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from causalcast.store.data.operations import Name
     from causalcast.store.data.values import Value
 
-SHARDS: Final = 64
+SHARDS: Final = 256
 
 
 class Shards:
