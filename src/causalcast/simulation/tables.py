@@ -23,6 +23,7 @@ _MOST_TITLE_LINES: Final = 50
 """Lines within which the header is looked for."""
 _COMMENT: Final = re.compile(r"#(?!N/A|NV\b|[A-Z/0]+[!?])")
 """A spreadsheet's error cell, such as `#REF!`, begins no comment: its row would be lost silently."""
+_NUMBER: Final = re.compile(r"[\d.,]+")
 _LONGEST: Final = 10**12
 """The largest number that is taken for a time."""
 
@@ -32,7 +33,9 @@ def read_regions(path: str | os.PathLike[str]) -> Regions:
 
     Raises `InvalidModelError`, which names the line.
     """
-    separator, (_, *names), rows = _table(path, _names_regions)
+    separator, (corner, *names), rows = _table(path, _names_regions)
+    if _NUMBER.fullmatch(corner):  # a symmetric table repeats its first row in its first column, as names would
+        raise InvalidModelError(f"{path}: name the regions in both the first row and the first column")
     baselines = {row[0]: tuple(_time(word, NS_PER_MS, where, separator) for word in row[1:]) for where, row in rows}
     if sorted(row[0] for _, row in rows) != sorted(names):
         raise InvalidModelError(f"{path}: the first column must name each region of the first row once: {names}")
@@ -101,7 +104,7 @@ def _table(
     rows = [(where, _cells(where, line, separator)) for where, line in lines]
     header = rows[at][1]
     for where, row in rows[:at]:
-        if len(row) > 2 and any(re.fullmatch(r"[\d.,]+", word) for word in row):
+        if len(row) > 2 and any(map(_NUMBER.fullmatch, row)):
             raise InvalidModelError(f"{where}: values above the header; put the header first")
     for where, row in rows[at + 1 :]:
         if len(row) > len(header):
