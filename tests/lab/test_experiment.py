@@ -66,6 +66,7 @@ def test_a_mistake_is_one_line_with_file_and_field(tmp_path: Path, old: str, new
         ('"$messages"', "3", "the parameter 'messages' has no effect"),
         ('"$nodes"', "3", "the parameter 'nodes' has no effect"),
         ('"$stack"', '"$stack(fanout=2)"', "has no parameter 'fanout'"),
+        ('"$stack"', '"flood(active=4, active=5)"', "gives a parameter twice"),
         ('"$stack"', '"flood(active=1)"', "at least 2 active peers"),
         ('statistic = "median"', "", "'entries' is a distribution"),
         ('metric = "entries"\n', 'metric = "deliveries"\n', "so it has no 'median'"),

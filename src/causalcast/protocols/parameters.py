@@ -31,9 +31,12 @@ def split(text: str) -> tuple[str, dict[str, Any]]:
         call = ast.parse(f"stack({_WORD.sub(_quoted, rest)}", mode="eval").body
         if not isinstance(call, ast.Call) or call.args:
             raise ValueError
-        return name, {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
+        values = {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
     except (SyntaxError, ValueError, TypeError):
         raise LoadError(f"{text!r} does not have the form NAME(key=value, ...), with numbers or words") from None
+    if len(values) < len(call.keywords):
+        raise LoadError(f"{text!r} gives a parameter twice; leave one out")
+    return name, values
 
 
 def _quoted(found: re.Match[str]) -> str:
