@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import random
 import re
 import tracemalloc
@@ -196,6 +197,19 @@ def test_a_step_over_a_large_database_copies_few_of_its_names(node, step):
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert peak < 8 * size / 2  # half a list of all names
+
+
+@pytest.mark.parametrize("line", ["set K v", "hset K f v", "sadd K m", "append K v"])
+def test_plain_keys_give_the_garbage_collector_no_work(node, line):
+    def tracked():
+        node.world.settle()
+        gc.collect()
+        return sum(type(each) is not dict for each in gc.get_objects())  # from 3.14 on, every dict is tracked
+
+    before = tracked()
+    for number in range(2000):
+        node(line.replace("K", str(number)))
+    assert tracked() - before < 1000
 
 
 def test_rights_hold_for_commands_keys_channels_and_scripts(node):

@@ -211,7 +211,7 @@ COPY_S: Final = 1_800.0
 STATE_CHUNK_BYTES: Final = 256 * 1024
 """Bytes of a state that are sent in one turn of the event loop."""
 
-STATE_CHUNK_ROWS: Final = 2_048
+STATE_CHUNK_ROWS: Final = 512
 """The same in rows."""
 
 STATE_WINDOW_BYTES: Final = 2 * 2**20

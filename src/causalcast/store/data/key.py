@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from causalcast.datatypes.timeline import Context, context_of, epoch_of, label_of
-from causalcast.store.data.operations import NEVER
+from causalcast.store.data.operations import NEVER, Name
 from causalcast.store.data.values import KINDS, String, Value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from causalcast.store.data.operations import Name, Observed, Write
+    from causalcast.store.data.operations import Observed, Write
 
     Changing = Callable[..., None]  # `Keyspace.changing`
 
@@ -42,22 +42,22 @@ _decode_header: Final = msgspec.msgpack.Decoder(_Header).decode
 _NOTHING: Final[dict[Any, Any]] = {}
 
 
-class Key:
-    """A key that is no compact string. A write costs O(fields it names); one that ends the key, O(all fields)."""
+class Key(msgspec.Struct, eq=False, gc=False):
+    """A key that is no compact string. A write costs O(fields it names); one that ends the key, O(all fields).
 
-    __slots__ = ("covered", "deadlines", "heads", "leases", "name", "parts", "size")
+    Keys and values are in no cycle. They are hidden from the garbage collector, whose passes would stop the site.
+    """
 
-    def __init__(self, name: Name) -> None:
-        self.name = name
-        self.parts: dict[str, Value] = {}
-        self.heads: tuple[tuple[bytes, str], ...] = ()
-        """Stamp and kind of the unsettled writes that no other has seen."""
-        self.deadlines: tuple[Deadline, ...] = ()
-        self.leases: tuple[bytes, ...] = ()
-        self.covered = False
-        """Whether an end of the newest lease is known to take everything. If not, the next touch begins a lease."""
-        self.size = 0
-        """Bytes that the key space has counted for this key."""
+    name: Name
+    parts: dict[str, Value] = {}
+    heads: tuple[tuple[bytes, str], ...] = ()
+    """Stamp and kind of the unsettled writes that no other has seen."""
+    deadlines: tuple[Deadline, ...] = ()
+    leases: tuple[bytes, ...] = ()
+    covered: bool = False
+    """Whether an end of the newest lease is known to take everything. If not, the next touch begins a lease."""
+    size: int = 0
+    """Bytes that the key space has counted for this key."""
 
     def shown(self) -> Value | None:
         """The value that commands see."""

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 import msgspec
 from sortedcontainers import SortedList
 
-from causalcast.datatypes.timeline import epoch_of
+from causalcast.datatypes.cell import Cell
+from causalcast.datatypes.timeline import Stamp, epoch_of
 from causalcast.store.data.cells import BytesCell, ScoreCell
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.datatypes.cell import Cell
-    from causalcast.datatypes.timeline import Context, Stamp
+    from causalcast.datatypes.timeline import Context
 
 FIELD_OVERHEAD: Final = 150
 """Estimated bytes of memory for a field beside its data."""
@@ -26,22 +26,20 @@ WHOLE: Final = b""
 """The only field of a string."""
 
 
-class Value:
+class Value(msgspec.Struct, eq=False, gc=False):
     """Fields and their values. Commands read `items`; only `Key` writes."""
 
-    __slots__ = ("_pool", "items", "outdated", "size", "unsettled")
     kind: ClassVar[str]
     title: ClassVar[str]
     cell_type: ClassVar[type[Cell]] = BytesCell
 
-    def __init__(self) -> None:
-        self.items: dict[bytes, Any] = {}
-        self.unsettled: dict[bytes, Stamp | Cell] = {}
-        """A stamp stands for a cell that holds one assignment and nothing else."""
-        self.outdated: set[bytes] | None = None
-        """Fields whose `items` await `refresh`. A late patch replays those after it, and partitions make many late."""
-        self.size = 0
-        self._pool: list[bytes] | None = None
+    items: dict[bytes, Any] = {}
+    unsettled: dict[bytes, Stamp | Cell] = {}
+    """A stamp stands for a cell that holds one assignment and nothing else."""
+    outdated: set[bytes] | None = None
+    """Fields whose `items` await `refresh`. A late patch replays those after it, and partitions make many late."""
+    size: int = 0
+    _pool: list[bytes] | None = None
 
     def __len__(self) -> int:
         return len(self.items)
@@ -192,32 +190,25 @@ class Value:
 class String(Value):
     """A string while it is edited or in conflict; otherwise it is a compact row."""
 
-    __slots__ = ()
     kind, title = "s", "string"
 
 
 class Hash(Value):
     """Fields and values."""
 
-    __slots__ = ()
     kind, title = "h", "hash"
 
 
 class Set(Value):
     """Members are fields with empty values."""
 
-    __slots__ = ()
     kind, title = "u", "set"
 
 
 class Ordered(Value):
     """A value with a sorted index: O(log n) for a change, a rank or a position."""
 
-    __slots__ = ("order",)
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.order: SortedList[Any] = SortedList()
+    order: SortedList[Any] = msgspec.field(default_factory=SortedList)
 
     def clear(self) -> None:
         super().clear()
@@ -233,7 +224,6 @@ class Ordered(Value):
 class SortedSet(Ordered):
     """Members are fields, scores their values; `order` holds (score, member)."""
 
-    __slots__ = ()
     kind, title, cell_type = "z", "zset", ScoreCell
 
     def _index(self, field: bytes, old: Any, new: Any) -> None:
@@ -246,7 +236,6 @@ class SortedSet(Ordered):
 class List(Ordered):
     """Fields are places: see `places`."""
 
-    __slots__ = ()
     kind, title = "l", "list"
 
     def plain(self) -> Any:
@@ -259,13 +248,10 @@ class Stream(Ordered):
     Those fields keep an emptied stream alive and its IDs from being given again.
     """
 
-    __slots__ = ("_tops",)
     kind, title = "x", "stream"
-    ID_BYTES: Final = 16
+    ID_BYTES: ClassVar[int] = 16
 
-    def __init__(self) -> None:
-        super().__init__()
-        self._tops: set[bytes] = set()
+    _tops: set[bytes] = set()
 
     def clear(self) -> None:
         super().clear()
