@@ -13,6 +13,7 @@ import pytest
 
 from causalcast.cli.app import _run
 from causalcast.lab import export, latex, records, spare
+from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.estimate import interval
 from causalcast.lab.experiment import load, parse
 from causalcast.lab.grid import Run, runs
@@ -277,6 +278,42 @@ def test_an_export_agrees_with_its_runs_and_is_refused_when_stale(
     change(folder / "gossip.py", "sent += 1", "sent += 2")
     assert _run(["lab", "export", file, "--out", "paper"]) == 2
     assert "has changed since" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["show", "compare"])
+def test_results_that_are_stale_or_lack_runs_are_shown_with_a_warning(
+    command: str, folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = str(folder / "fanout.toml")
+    for run in runs(load(file), file, seeds=[1], all_probes=False):
+        execute(run, Folders.under(Path("build/lab"), "fanout").runs, None)
+    assert _run(["lab", "run", file, "--seeds", "1"]) == 0
+
+    def warning() -> str:
+        capsys.readouterr()
+        assert _run(["lab", command, file]) == 0
+        return capsys.readouterr().err
+
+    assert not warning()
+    change(folder / "gossip.py", "sent += 1", "sent += 2")
+    assert "has changed since" in warning()
+    change(Path("build/lab/fanout.json"), '"failed":0', '"failed":2')
+    assert "2 runs of" in warning()
+    (folder / "regions.csv").unlink()
+    assert "may be out of date" in warning()
+
+
+def test_a_sweep_over_a_delay_that_regions_replace_is_refused(folder: Path) -> None:
+    change(folder / "fanout.toml", "network = {", 'network = { delay = "constant:$fanout",')
+    with pytest.raises(ExperimentInvalidError, match="delay has no effect"):
+        first(folder)
+
+
+def test_a_probe_that_would_replace_the_metric_of_another_is_refused(folder: Path) -> None:
+    (folder / "calls.py").write_text(OWN_PROBE.replace('Metric("calls"', 'Metric("deliveries"'))
+    change(folder / "fanout.toml", "[probes]", '[probes]\n"calls.py:Calls" = {}')
+    with pytest.raises(ExperimentInvalidError, match="both have the metric 'deliveries'"):
+        first(folder)
 
 
 def test_latex_keeps_text_and_rounds_to_the_interval() -> None:

@@ -216,6 +216,7 @@ def show(
             _show_figures(chosen, found)
     except BrokenPipeError:
         forget_stdout()
+    _warn_if_unsound(experiment, chosen, found)
 
 
 @lab.command("compare")
@@ -266,6 +267,9 @@ def compare(
             _show_comparison(comparison, out)
     except BrokenPipeError:
         forget_stdout()
+    for each in asked:
+        if (name := name_of(each)) in summaries:
+            _warn_if_unsound(each, chosen[name], summaries[name])
 
 
 @lab.command("export")
@@ -299,7 +303,7 @@ def export(
         raise CommandError(f"runs of {name} have failed, and the others alone would be biased: {again}", 2)
     tasks = grid.runs(chosen, experiment, seeds=found.seeds) if found.digest else []
     if tasks and grid.experiment_digest(tasks) != found.digest:
-        raise CommandError(f"{experiment} or its code has changed since these results were made: {again}", 2)
+        raise CommandError(f"{_changed(experiment)}: {again}", 2)
     kept = sweep.finished(tasks, results or OUT, name)
     if kept:
         whole = summarize(chosen, kept, found.seeds, name=name, command="", version="", everything=True)
@@ -314,6 +318,31 @@ def export(
     if not kept:
         note = "The single runs of this version are not here, so only the statistics in the summary were exported."
         stderr_console().print(note, soft_wrap=True)
+
+
+def _warn_if_unsound(experiment: str, chosen: Experiment, found: Summary) -> None:
+    """Say so if runs are missing from `found`, or if it is of an earlier state of the user's file or code."""
+    from causalcast.lab import grid  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.errors import ExperimentInvalidError  # noqa: PLC0415
+    from causalcast.lab.experiment import name_of  # noqa: PLC0415
+
+    def warn(text: str) -> None:
+        stderr_console().print(Text(f"Warning: {text}"), soft_wrap=True)
+
+    if found.failed:
+        warn(f"{found.failed} runs of {experiment} have failed, and the others alone may be biased")
+    if found.digest and name_of(experiment) != experiment:
+        try:
+            tasks = grid.runs(chosen, experiment, seeds=found.seeds[:1], all_probes=False)
+        except ExperimentInvalidError as error:
+            warn(f"these results may be out of date: {error}")
+            return
+        if grid.experiment_digest(tasks) != found.digest:
+            warn(f"{_changed(experiment)}: run `causalcast lab run {experiment}`")
+
+
+def _changed(experiment: str) -> str:
+    return f"{experiment} or its code has changed since these results were made"
 
 
 def _latest(results: Path | None, experiment: str) -> Summary | None:

@@ -19,9 +19,18 @@ PARAMETER: Final = re.compile(r"\$(\w+)")
 
 
 def of_experiment(experiment: Experiment) -> Iterator[str]:
-    """A sentence for each parameter that nothing uses, and each statistic that its metric does not have."""
+    """A sentence for each parameter without effect, metric of two probes, and statistic that its metric lacks."""
     for name in _unused(experiment):
         yield f'the parameter {name!r} has no effect: use "${name}" in [run], or remove it'
+    network = experiment.run.get("network")
+    if isinstance(network, dict) and PARAMETER.search(repr(network.get("delay"))):
+        for field in sorted(network.keys() & {"regions", "matrix"}):
+            yield f"run.network.delay has no effect, since `{field}` gives the delay of every link: remove one of them"
+    owners: dict[str, str] = {}
+    for name in experiment.probes:
+        for each in probe_class(name).metrics:
+            if owners.setdefault(each.name, name) != name:
+                yield f"the probes {owners[each.name]} and {name} both have the metric {each.name!r}: rename yours"
     metrics = metrics_of(experiment.probes, experiment.calculate)
     for name, statistics in experiment.statistics.items():
         metric = metrics.find(name)
