@@ -303,9 +303,12 @@ def test_results_that_are_stale_or_lack_runs_are_shown_with_a_warning(
     assert "may be out of date" in warning()
 
 
-def test_a_sweep_over_a_delay_that_regions_replace_is_refused(folder: Path) -> None:
-    change(folder / "fanout.toml", "network = {", 'network = { delay = "constant:$fanout",')
-    with pytest.raises(ExperimentInvalidError, match="delay has no effect"):
+@pytest.mark.parametrize(
+    ("field", "value"), [("delay", "constant:$fanout"), ("loss_burst_ns", "$fanout"), ("retransmit_ns", "$fanout")]
+)
+def test_a_sweep_over_a_field_that_the_network_ignores_is_refused(folder: Path, field: str, value: str) -> None:
+    change(folder / "fanout.toml", "network = {", f'network = {{ {field} = "{value}",')
+    with pytest.raises(ExperimentInvalidError, match=f"{field} has no effect"):
         first(folder)
 
 

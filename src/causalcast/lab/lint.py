@@ -22,10 +22,8 @@ def of_experiment(experiment: Experiment) -> Iterator[str]:
     """A sentence for each parameter without effect, metric of two probes, and statistic that its metric lacks."""
     for name in _unused(experiment):
         yield f'the parameter {name!r} has no effect: use "${name}" in [run], or remove it'
-    network = experiment.run.get("network")
-    if isinstance(network, dict) and PARAMETER.search(repr(network.get("delay"))):
-        for field in sorted(network.keys() & {"regions", "matrix"}):
-            yield f"run.network.delay has no effect, since `{field}` gives the delay of every link: remove one of them"
+    if isinstance(network := experiment.run.get("network"), dict):
+        yield from _of_network(network)
     owners: dict[str, str] = {}
     for name in experiment.probes:
         for each in probe_class(name).metrics:
@@ -38,6 +36,15 @@ def of_experiment(experiment: Experiment) -> Iterator[str]:
             yield f'{name!r} is a distribution: give its plots and checks a statistic, such as "mean" or "p99"'
         if metric is not None and not metric.distribution and (wrong := statistics - {"value", "mean"}):
             yield f"{name!r} is one value for each run, so it has no {min(wrong)!r}"
+
+
+def _of_network(network: Mapping[str, Any]) -> Iterator[str]:
+    swept = {field for field, value in network.items() if PARAMETER.search(repr(value))}
+    for field in sorted(network.keys() & {"regions", "matrix"}) if "delay" in swept else ():
+        yield f"run.network.delay has no effect, since `{field}` gives the delay of every link: remove one of them"
+    if not (network.get("loss") or network.get("conditions")):
+        for field in sorted(swept & {"loss_burst_ns", "retransmit_ns"}):
+            yield f"run.network.{field} has no effect, since nothing is lost: set `loss`, or remove it"
 
 
 def _unused(experiment: Experiment) -> list[str]:
