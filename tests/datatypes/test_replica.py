@@ -148,6 +148,19 @@ async def test_bad_calls_have_named_errors() -> None:
 
 
 @on_a_loop
+async def test_a_callback_that_would_never_run_is_refused() -> None:
+    async def awaiting(*_: object) -> None: ...
+
+    callbacks: list[Any] = [awaiting, functools.partial(awaiting), "print"]
+
+    async with replica("a") as a:
+        for take in (a.subscribe, a.submit, lambda callback: replica("b", observe=callback)):
+            for callback in callbacks:
+                with pytest.raises(TypeError, match="not a plain function"):
+                    take(callback)
+
+
+@on_a_loop
 async def test_a_write_without_room_is_refused_whole() -> None:
     async with replica("a", backlog_limit=1 << 22) as a, replica("b", a) as b:
 

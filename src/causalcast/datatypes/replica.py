@@ -38,7 +38,7 @@ def open(
         name: Unique among the running members.
         listen: `host:port`.
         history: `Replica.clone` can go back at least so many batches.
-        observe: Called with each `MembershipChanged` and `Lost` event of the group.
+        observe: A plain function, called with each `MembershipChanged` and `Lost` event of the group.
         **options: Those of `causalcast.open`, such as `join`, `peers`, `journal`, `durability`, `group` and `tls`.
 
     Raises:
@@ -49,6 +49,8 @@ def open(
         raise TypeError(f"a replica keeps its own state and takes its own events; leave out {', '.join(taken)}")
     if checked_integer(history, "a number of batches") < 0:
         raise refusal(history, "a number of batches", "0 or more")
+    if observe is not None:
+        _require_plain(observe)
     return Replica(GroupHost(name, history, observe, listen=listen, **options))
 
 
