@@ -139,7 +139,10 @@ def test_on_a_full_disk_reads_go_on_and_writes_are_refused_until_there_is_room(c
     site.client.set("k", 1)
     with suffering(cluster, site, "full disk"):
         until(refused)
-        assert site.client.get("k") == b"1"
+        assert site.client.get("k") == site.client.eval("return redis.call('get', 'k')", 0) == b"1"
+        assert site.client.pipeline().get("k").execute() == [b"1"]
+        with pytest.raises(redis.ResponseError, match="MISCONF"):
+            site.client.eval("return redis.call('incr', 'n')", 0)
     until(lambda: site.client.info("causal")["accepts_writes"])
     last = site.client.incr("n")
     site.kill()

@@ -173,10 +173,13 @@ class Engine:
                     return instead
         except ReplyError as error:
             return self.reject(client, entry, error)
+        if entry.runs_scripts and client.id:
+            reply = self.trials.call(client, entry, args)
+            # While writes are refused it can only read or fail, and such a reply must not wait for a full disk.
+            client.wrote |= entry.replicates and not (full and self.replica.context is None)
+            return reply
         if entry.replicates:
             client.wrote = True
-        if entry.runs_scripts and client.id:
-            return self.trials.call(client, entry, args)
         return self.call(client, entry, args)
 
     def _screen(self, client: Client, entry: Command, args: Arguments) -> Reply:
