@@ -6,12 +6,14 @@ import asyncio
 import errno
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from unittest import mock
 
 import pytest
 import redis
 
+from causalcast.store.client import Wait
 from causalcast.store.resp import encode
 from chaos.store_sites import Cluster, until
 from tests.store.world import World
@@ -89,6 +91,22 @@ def test_a_watch_notices_a_write_while_its_transaction_waits_for_a_trial(pair, p
     assert not paris.exists("k")
 
 
+def test_the_clients_of_an_endless_script_take_one_place_in_the_line_for_trials(pair, paris):
+    def waiting():
+        return sum(each["cmd"] == "eval" for each in paris.client_list())
+
+    with dial(pair) as first, dial(pair) as second, dial(pair) as other:
+        names = ["{}:{}".format(*link.getsockname()) for link in (first, second)]
+        for count, (link, script) in enumerate(((first, ENDLESS), (second, ENDLESS), (other, LONG)), waiting() + 1):
+            link.sendall(encode([b"eval", script.encode(), b"1", b"k"]))
+            until(lambda count=count: waiting() == count)
+        try:
+            paris.client_kill(names[0])
+            assert other.recv(9) == b":1\r\n"
+        finally:
+            paris.client_kill(names[1])
+
+
 @pytest.mark.parametrize(("middle", "forks"), [(b"ping", 1), (b"select 1", 0)])
 def test_a_pipeline_that_is_closed_at_once_runs_in_order_and_once(pair, paris, middle, forks):
     with dial(pair) as link, link.makefile("rb") as replies:
@@ -105,3 +123,19 @@ def test_without_memory_for_a_fork_a_script_runs_at_the_site():
     node(f"config set script-time-limit {HOUR_MS}")
     with mock.patch("os.fork", side_effect=OSError(errno.ENOMEM, "Cannot allocate memory")):
         assert asyncio.run(node("eval", LONG.encode(), b"1", b"k").start()) == 1
+
+
+def test_a_script_that_waits_for_room_after_its_trial_gets_no_second_one():
+    node = World().nodes[0]
+    node.client.id = 1
+    node(f"config set script-time-limit {HOUR_MS}")
+
+    async def answer(reply):
+        while isinstance(reply, Wait):
+            reply = await reply.start()
+        return reply
+
+    trial = node("eval", LONG.encode(), b"1", b"k")
+    node.flush()
+    node.has_room = partial(next, iter([False] * 3), True)
+    assert (asyncio.run(answer(trial)), node.engine.statistics.events["total_forks"]) == (1, 1)

@@ -18,6 +18,7 @@ import warnings
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn
+from weakref import WeakValueDictionary
 
 from causalcast.store.client import Wait
 from causalcast.store.errors import AbortError, OverrunError
@@ -44,6 +45,8 @@ class Trials:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._turn = asyncio.Lock()
+        self._places: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        """Each script has one place in the line for `_turn`, however many clients have sent it."""
 
     def call(self, client: Client, entry: Command, args: Arguments) -> Reply:
         """`Engine.call` for a request that may run scripts. If one takes long, the result is a `Wait`."""
@@ -73,13 +76,16 @@ class Trials:
             raise
         client.patient = True
         try:
-            return engine.execute(client, args)
+            reply = engine.execute(client, args)
+            while isinstance(reply, Wait):  # for room, which may be gone again after another trial
+                reply = await reply.start()
+            return reply
         finally:
             client.patient = False
 
     async def require_end(self, request: Callable[[], object], script: str) -> None:
         """Raise the `AbortError` that `request` meets in a copy of the process. Without a copy there is no verdict."""
-        async with self._turn:
+        async with self._places.setdefault(script, asyncio.Lock()), self._turn:
             self._engine.statistics.events["total_forks"] += 1
             try:
                 error = await self._verdict(request)
