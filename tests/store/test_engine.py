@@ -134,6 +134,18 @@ def test_eviction_follows_the_keys_from_one_database_to_another(node, policy):
         assert [db.number for db in node.engine.databases if db.values] == [database]
 
 
+def test_eviction_finds_its_keys_among_many_of_another_home():
+    world = World(2)
+    node, home = world.nodes
+    for number in range(300):
+        home(f"set home:{number} v")
+    world.exchange()
+    node.engine.homes.patterns = [(b"home:*", home.name)]
+    node(f"config set maxmemory {node.engine.used_memory * 4 // 3} maxmemory-policy allkeys-lru")
+    assert {node(f"set k{number} v") for number in range(600)} == {"OK"}
+    assert len(node("keys home:*")) == 300
+
+
 def test_a_full_site_refuses_clients_and_applies_other_sites():
     world = World(2)
     full, other = world.nodes

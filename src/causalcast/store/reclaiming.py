@@ -25,6 +25,8 @@ MAX_EVICTIONS: Final = 1000
 """For one write; the following ones go on."""
 _EVICTIONS_PER_SURVEY: Final = 32
 """Finding out which databases are empty costs more than an eviction."""
+_SAMPLINGS: Final = 20
+"""A sample may hold only keys of other homes, which this site does not evict."""
 _COUNT_BITS: Final = 8
 _MAX_COUNT: Final = 2**_COUNT_BITS - 1
 _NEW_COUNT: Final = 5
@@ -103,7 +105,7 @@ class Eviction:
                 return False
             if not (self.evicted % _EVICTIONS_PER_SURVEY and (names := self._candidates(scope))):
                 self._filled = [db for db in engine.databases[:DATABASES] if db.values]
-                if not (names := self._candidates(scope)):
+                if not (names := next(filter(None, map(self._candidates, [scope] * _SAMPLINGS)), [])):
                     return False
             name = min(names, key=partial(self._worth, order))
             engine.make_way()
