@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import signal
 import socket
 import ssl
 import subprocess
@@ -88,6 +89,21 @@ def test_an_evicted_founder_comes_back_and_its_writes_can_be_replayed(cluster):
     assert int(cluster.converge(), 16) == 0
     feed(paris.port, (paris.folder / "paris.journal.lost").read_text())
     assert cluster.converge() == digest
+
+
+def test_a_site_that_is_evicted_with_requests_unanswered_comes_back(cluster):
+    options = "--home=lock=tokyo", "--set=home-timeout=50"
+    paris, tokyo = cluster.add("paris", *options), cluster.add("tokyo", *options)
+    cluster.converge()
+    tokyo.process.send_signal(signal.SIGSTOP)
+    for _ in range(3):
+        with pytest.raises(redis.ResponseError, match="HOMEDOWN"):
+            paris.client.set("lock", 1)
+    paris.causal("EVICT", "tokyo")
+    paris.client.set("k", 1)
+    tokyo.process.send_signal(signal.SIGCONT)
+    until(lambda: tokyo.process.poll() is not None or tokyo.log.read_text().count("is ready") == 2)
+    assert tokyo.client.mget("k", "lock") == [b"1", None]
 
 
 def test_a_handshake_that_outlasts_an_eviction_reaches_no_stale_data(cluster, tmp_path):

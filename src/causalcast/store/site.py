@@ -129,6 +129,8 @@ class Site:
         self._lost.sync()
 
     def _apply(self, message: Message) -> None:
+        if self.group.evicted:  # an open batch can never be sent now, and this life's data is dropped
+            return
         self._read_clock()
         wall_ms, signals = self.engine.receive(message.tag, message.payload)
         for each in signals:
