@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import signal
 import socket
 import ssl
@@ -11,6 +12,7 @@ import subprocess
 import sys
 import threading
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import pytest
@@ -21,6 +23,7 @@ import causalcast
 from causalcast.cli.app import _run
 from chaos.store import suffering
 from chaos.store_sites import connect, free_port, redis_server, until
+from tests.cli.test_operation import get
 
 EVERY_TYPE = r"""
 set "\x00\xff" "a b\r\n"
@@ -218,6 +221,21 @@ def test_tls_passwords_and_metrics(cluster, tmp_path):
         lines = page.read().decode().splitlines()
     assert 'causalcast_store_link_up{peer="tokyo",site="paris"} 1.0' in lines
     assert 'causalcast_store_keys{db="0",site="paris"} 1.0' in lines
+
+
+def test_a_site_that_builds_its_keys_is_alive_and_not_ready(cluster, tmp_path):
+    port = free_port()
+    site = cluster.add("paris", f"--metrics=127.0.0.1:{port}")
+    site.kill()
+    os.mkfifo(gate := tmp_path / "gate")
+    held = "from causalcast.store.data.keyspace import Keyspace; Keyspace._load = lambda *_: open('gate').read()\n"
+    site.line[2] = held + site.line[2]
+    with ThreadPoolExecutor() as pool:
+        started = pool.submit(site.start)
+        with gate.open("w"):
+            assert (get(port, "/livez"), get(port, "/readyz")) == ((200, "ok"), (503, "loading its data"))
+        started.result()
+    assert get(port, "/readyz") == (200, "ok")
 
 
 def test_a_site_that_cannot_start_says_why_in_one_line(cluster, tmp_path):

@@ -17,7 +17,7 @@ from causalcast.cli.errors import CommandError
 from causalcast.extras import require
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterable
+    from collections.abc import AsyncIterator, Callable, Iterable
     from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
     from prometheus_client.registry import Collector
@@ -91,10 +91,18 @@ class _Server(ThreadingMixIn, WSGIServer):
 
 @contextlib.asynccontextmanager
 async def serving(
-    group: Observable, address: Address, *, metrics: bool, collectors: Iterable[Collector] = ()
+    group: Observable,
+    address: Address,
+    *,
+    metrics: bool,
+    collectors: Iterable[Collector] = (),
+    loading: Callable[[], bool] = bool,
 ) -> AsyncIterator[None]:
-    """Serve the probes of `group`, which need not be entered yet, and perhaps its metrics. Raises `CommandError`."""
-    application = _application(group, _metrics(group, collectors) if metrics else None)
+    """Serve the probes of `group`, which need not be entered yet, and perhaps its metrics. Raises `CommandError`.
+
+    While `loading()`, which any thread may call, the event loop is busy and the member alive, but not ready.
+    """
+    application = _application(group, _metrics(group, collectors) if metrics else None, loading)
     try:
         server = _Server(address)
     except OSError as error:
@@ -121,16 +129,18 @@ def _metrics(group: Observable, collectors: Iterable[Collector]) -> WSGIApplicat
     return make_wsgi_app(registry)
 
 
-def _application(group: Observable, metrics: WSGIApplication | None) -> WSGIApplication:
+def _application(group: Observable, metrics: WSGIApplication | None, loading: Callable[[], bool]) -> WSGIApplication:
     loop = asyncio.get_running_loop()
 
     def probe(path: str) -> str:
         answer: Future[str] = Future()
-        try:
-            loop.call_soon_threadsafe(lambda: answer.set_result(_readiness(group) if path == "/readyz" else ""))
-            return answer.result(ANSWER_SECONDS)
-        except (TimeoutError, RuntimeError):
-            return "the event loop does not answer"
+        if not loading():
+            with contextlib.suppress(TimeoutError, RuntimeError):
+                loop.call_soon_threadsafe(lambda: answer.set_result(_readiness(group) if path == "/readyz" else ""))
+                return answer.result(ANSWER_SECONDS)
+        if loading():
+            return "loading its data" if path == "/readyz" else ""
+        return "the event loop does not answer"
 
     def application(request: WSGIEnvironment, respond: StartResponse) -> Iterable[bytes]:
         path = request["PATH_INFO"].rstrip("/")

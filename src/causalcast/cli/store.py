@@ -139,7 +139,11 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
                 from causalcast.store.metrics import StoreCollector  # noqa: PLC0415 - needs the extra
 
                 serving = health.serving(
-                    server, Address.parse(metrics), metrics=True, collectors=[StoreCollector(server)]
+                    server,
+                    Address.parse(metrics),
+                    metrics=True,
+                    collectors=[StoreCollector(server)],
+                    loading=lambda: server.site.loading,
                 )
                 await exits.enter_async_context(serving)
             await server.serve(bind, port, client_tls)

@@ -77,7 +77,7 @@ class Site:
         journaled: bool,
     ) -> None:
         self.group = open_group(load=self._load, apply=self._apply, observe=self._observe, flush=self.flush)
-        self.leaves = self.ended = False
+        self.leaves = self.ended = self.loading = False
         self._settings = config, users, homes
         self._lost, self._stopping, self._journaled = lost, stopping, journaled
         self._loop = asyncio.get_running_loop()
@@ -97,8 +97,9 @@ class Site:
         self._next_pass = self._pass_took = 0.0
 
     def _load(self) -> None:
-        group = self.group
+        group, self.loading = self.group, True
         self._replica = Replica(group.identity, group.state, group.payload_limit, secrets.token_hex(6))
+        self.loading = False
         self._read_clock()
         self.engine = Engine(self._replica, self, *self._settings)
         self.engine.config.fixed["proto-max-bulk-len"] = str(self._replica.value_limit)
