@@ -347,6 +347,20 @@ def test_a_full_disk_leaves_no_room_and_loses_nothing(tmp_path: Path, monkeypatc
     run(main())
 
 
+@pytest.mark.parametrize("full", [False, True])
+def test_closing_on_a_full_disk_says_that_writes_are_lost(tmp_path, monkeypatch, caplog, full) -> None:
+    async def main() -> None:
+        async with counters(tmp_path) as members:
+            a = await members.open("a")
+            if full:
+                monkeypatch.setattr(host_of(a)._journal, "commit", lambda: False)
+            a.send(b"x")
+            await a.close()
+
+    run(main())
+    assert ("any send since it failed is lost" in caplog.text) == full
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(int(os.environ.get("CAUSALCAST_DEPLOYS", "2"))))
 def test_replicas_agree_after_overlapping_kills_deploys_and_lost_disks(

@@ -8,6 +8,7 @@ messages. A replay loads the rows, and never calls the application.
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections import deque
 from functools import partial
@@ -165,6 +166,9 @@ class JournaledHost(DynamicHost):
             self.leaves = True
         if self.leaves and self._live:
             self._note(inputs.Ended())
+        if self._atomic and self._live and not self.commit() and self.failure is None:
+            text = f"closes although {self._journal.path} cannot be written: any send since it failed is lost"
+            self.log(logging.ERROR, text)
         await super().close(timeout)
 
     def _moving_state(self) -> MovingState:
