@@ -13,9 +13,11 @@ import pytest
 
 import causalcast
 from causalcast import JoinError, MembershipChanged, NotAMemberError, UnsupportedByStackError
+from causalcast.runtime.address import Address
 from causalcast.runtime.inputs import Left
 from causalcast.runtime.journal import Journal
 from causalcast.runtime.journaled_host import JournaledHost
+from tests.cli.command import free_ports
 from tests.runtime.cluster import run
 from tests.runtime.crowd import Crowd, Listener, audited, churn, crowd, events, host_of, port
 from tests.runtime.test_sessions import until
@@ -53,7 +55,7 @@ def check_replay(app: Listener, folder: Path) -> None:
                     link._expected,
                     link.pieces,
                     link.incarnation,
-                    link.where,
+                    link.where if link.connected else host._dynamic.book.address(name),  # see `found_at`
                 )
     finally:
         twin._cancel_timers()
@@ -85,6 +87,22 @@ def test_one_that_was_killed_comes_back_as_who_it_was(tmp_path: Path) -> None:
     run(main())
     logs = audited(tmp_path / "trace")
     assert len(events(logs["c"], "join")) == len(events(logs["c"], "recover")) == 1
+
+
+def test_a_peer_that_was_found_elsewhere_is_journaled_only_once_it_is_met(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with crowd("ab", journals=tmp_path) as members:
+            mesh = host_of(members.apps["a"].group)._dynamic
+            await members.kill("b")
+            await until(lambda: not mesh.is_connected("b"))
+            mesh.found_at("b", mesh.book.incarnation("b"), elsewhere := Address("127.0.0.1", *free_ports(1)))
+            assert mesh.address_of("b") == elsewhere != mesh.book.address("b")
+            check_replay(members.apps["a"], tmp_path)
+            await members.join("b")
+            await until(lambda: mesh.is_connected("b"))
+            check_replay(members.apps["a"], tmp_path)
+
+    run(main())
 
 
 @pytest.mark.parametrize("seed", [0, 2])

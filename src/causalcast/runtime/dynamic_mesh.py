@@ -150,7 +150,7 @@ class DynamicMesh(BaseMesh[MemberLink]):
             self.found_at(hello.sender, hello.incarnation, Address(host, hello.port))
 
     def found_at(self, name: ProcessId, incarnation: int, address: Address) -> None:
-        """`name` is there now: dial at once, if the link to it is down."""
+        """`name` is there now: dial at once, if the link to it is down. The journal learns of it when they meet."""
         link = self.links.get(name)
         if link is None or link.connected or self.book.incarnation(name) not in (0, incarnation):
             return
