@@ -114,7 +114,7 @@ class Proxy:
     def __init__(self, target: str) -> None:
         host, _, port = target.rpartition(":")
         self._target = (host, int(port))
-        self._pipes: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
         self._writers: set[asyncio.StreamWriter] = set()
         self._server: asyncio.Server | None = None
         self.open = asyncio.Event()
@@ -124,22 +124,35 @@ class Proxy:
         """Cut each connection after so many bytes from the dialler."""
 
     async def start(self) -> str:
-        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
+        self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
         host, port = self._server.sockets[0].getsockname()
         return f"{host}:{port}"
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        assert self._server is not None
+        if not self._server.is_serving():
+            writer.transport.abort()
+            return
         self.connections += 1
+        self._spawn(self._serve(reader, writer))
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             far_reader, far_writer = await asyncio.open_connection(*self._target)
         except OSError:
             writer.transport.abort()
             return
+        except asyncio.CancelledError:
+            writer.transport.abort()
+            raise
         self._writers |= {writer, far_writer}
         for source, sink, counts in ((reader, far_writer, True), (far_reader, writer, False)):
-            task = asyncio.create_task(self._pipe(source, sink, counts))
-            self._pipes.add(task)
-            task.add_done_callback(self._pipes.discard)
+            self._spawn(self._pipe(source, sink, counts))
 
     async def _pipe(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, counts: bool) -> None:
         left = self.cuts_after if counts and self.cuts_after is not None else 1 << 60
@@ -166,9 +179,9 @@ class Proxy:
         assert self._server is not None
         self._server.close()
         self.cut()
-        for task in list(self._pipes):
+        for task in list(self._tasks):
             task.cancel()
-        await asyncio.gather(*self._pipes, return_exceptions=True)
+        await asyncio.gather(*self._tasks, return_exceptions=True)
 
 
 @asynccontextmanager
