@@ -307,8 +307,11 @@ class Arcs(Overlay):
             return
         self._contact = None
         self._add(sender)
-        if sender not in self._neighbours:
-            self._up(sender, joining=True)
+        if sender in self._neighbours:
+            # It had found this process before the join reached it, and has dropped that link and its arcs since.
+            self._theirs.pop(sender, None)
+            self._down(sender)
+        self._up(sender, joining=True)
         if not getattr(self.above, "transfers_state", False):
             self.settle()
 

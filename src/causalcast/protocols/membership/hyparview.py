@@ -226,6 +226,8 @@ class HyParView(Overlay):
         if joiner in self._neighbours:
             # It has lost its state, or comes back before the end of its old link is known here.
             self._down(joiner)
+        # Asked to be a neighbour before it was a member, it refuses; that must not end the link of its join.
+        self._asked.pop(joiner, None)
         self._port.connect(joiner)
         self._port.send((joiner,), Answer(True, self._introductions(joiner)))
         others = [peer for peer in self._neighbours if peer != joiner]
