@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import itertools
 import json
 import os
 import sys
@@ -179,6 +180,26 @@ def test_a_line_may_be_cut_at_any_byte(tmp_path: Path) -> None:
 
         assert read(tmp_path) == (2, []), at
         assert b"".join(each.data for each in lines).split() == data.split() or follow.unread(tmp_path, offsets), at
+
+
+@pytest.mark.parametrize("polls", [False, True])
+def test_a_rotated_file_may_hold_no_whole_row(tmp_path: Path, polls: bool) -> None:
+    data = json_lines(PAIR).encode()
+    ends = [at for at, byte in enumerate(data) if byte == ord("\n")]
+    for first, second in itertools.product(*((end - 20, end, end + 1, end + 2) for end in ends[1:3])):
+        if b"\n" not in data[first:second]:
+            continue
+        (folder := tmp_path / f"{first}-{second}").mkdir()
+        rotated, offsets, followed = Rotated(folder), "", list[bytes]()
+        for part in (data[:first], data[first:second], data[second:]):
+            rotated.append(part)
+            rotated.rotate("rename")
+            if polls or len(rotated.old) == 3:
+                lines, offsets = follow.poll(folder, offsets)
+                followed += [line for each in lines for line in each.data.splitlines() if line]
+
+        assert followed == data.splitlines(), (first, second)
+        assert (follow.unread(folder, offsets), follow.poll(folder, offsets)) == ([], ([], offsets))
 
 
 def test_watch_and_later_audits_go_on_through_rotations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -123,6 +123,7 @@ def _follow(files: list[File], state: _Offsets, found: list[Lines]) -> None:
         files = [file for file in files if file.path not in earlier]
         if any(file.path in keys and keys[file.path] not in state.positions for file in files):
             files = rotation.mended(files)
+            keys |= {file.path: _identity(file) for file in files if file.completion and file.path in keys}
     for file in sorted(files, key=rotation.age):
         if not (key := keys.get(file.path)):
             continue
@@ -134,8 +135,7 @@ def _follow(files: list[File], state: _Offsets, found: list[Lines]) -> None:
             continue
         checked, new, ended = read
         last = new[new.rfind(b"\n") + 1 :]
-        closed = file.completion or (rotation.is_rotated(file.path) and isinstance(parsed(last), dict))
-        completed = ended and last and closed
+        completed = ended and last and _is_whole(file, last)
         taken = new if completed else new.removesuffix(last)
         data = taken + file.completion + b"\n" if completed else taken
         if file.headless and not at.offset:
@@ -151,6 +151,11 @@ def _follow(files: list[File], state: _Offsets, found: list[Lines]) -> None:
             state.done[file.path] = file.look
 
 
+def _is_whole(file: File, last: bytes) -> bool:
+    """Return whether the unended last line of a file is a row, with what a rotation has cut off."""
+    return bool(file.completion) or (rotation.is_rotated(file.path) and isinstance(parsed(last), dict))
+
+
 def _identity(file: File) -> str:
     """Return a hash of a file's first line, of two if that is no row; empty as long as they are not whole."""
     head = b""
@@ -158,6 +163,9 @@ def _identity(file: File) -> str:
         head += block
         if head.count(b"\n") > 1 or len(head) > text.MAX_LINE:
             break
+    else:
+        if _is_whole(file, head.rpartition(b"\n")[2]):
+            head += file.completion + b"\n"
     lines = head.split(b"\n", 2)[:-1]
     wanted = 1 if lines and isinstance(parsed(lines[0]), dict) else 2
     return blake2b(b"\n".join(lines[:wanted]), digest_size=12).hexdigest() if len(lines) >= wanted else ""
