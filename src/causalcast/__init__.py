@@ -12,6 +12,9 @@ The first example::
                     print(tag, "is behind everyone")
 """
 
+from importlib import import_module
+from typing import TYPE_CHECKING
+
 from causalcast.extras import MissingExtraError
 from causalcast.model import (
     ApplyError,
@@ -41,23 +44,38 @@ from causalcast.model import (
     UnsupportedByStackError,
     VersionVector,
 )
-from causalcast.runtime import (
-    Durability,
-    Group,
-    InvalidAddressError,
-    JoinError,
-    JournalError,
-    LinkState,
-    State,
-    Status,
-    SyncGroup,
-    Tls,
-    TlsError,
-    Topic,
-    member_name,
-    open,
-)
 from causalcast.version import __version__
+
+if TYPE_CHECKING:
+    from causalcast.runtime import (
+        Durability,
+        Group,
+        InvalidAddressError,
+        JoinError,
+        JournalError,
+        LinkState,
+        State,
+        Status,
+        SyncGroup,
+        Tls,
+        TlsError,
+        Topic,
+        member_name,
+        open,
+    )
+else:
+
+    def __getattr__(name: str) -> object:
+        """Load the runtime at its first use: the audit, the simulator and each of Spark's workers do without it."""
+        if name in {"protocols", "runtime", "trace"}:
+            return import_module(f"causalcast.{name}")
+        if name not in __all__:
+            raise AttributeError(f"module 'causalcast' has no attribute {name!r}")
+        return globals().setdefault(name, getattr(import_module("causalcast.runtime"), name))
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})
+
 
 __all__ = [
     "ApplyError",

@@ -13,6 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pyspark
 import pytest
 
@@ -123,6 +125,23 @@ def test_the_local_engine_needs_neither_java_nor_pyspark(tmp_path: Path) -> None
     assert json.loads(answer)["verdict"] == "pass"
     with pytest.raises(InputUnusable, match="the local engine has no master"):
         run_audit(PAIR, engine="local", master="yarn")
+
+
+@pytest.mark.parametrize("kind", [pa.timestamp("ns", "UTC"), pa.duration("ns")], ids=str)
+def test_the_local_command_loads_only_what_it_needs(tmp_path: Path, kind: pa.DataType) -> None:
+    # Arrow needs pandas to give such times to Python.
+    table = pa.Table.from_pylist(PAIR).append_column("time_ns", pa.array(range(1, len(PAIR) + 1), kind))
+    pq.write_table(table, tmp_path / "t.parquet")
+    script = (
+        "import sys, pyarrow; from causalcast.cli.app import _run; _run(sys.argv[1:]); print(*sys.modules);"
+        "pyarrow.table({'still': [1]}).to_pandas()"
+    )
+    command = ["audit", str(tmp_path / "t.parquet"), "--engine", "local", "--json"]
+
+    answer, loaded = subprocess.check_output([sys.executable, "-c", script, *command], text=True).splitlines()
+
+    assert (json.loads(answer)["verdict"], json.loads(answer)["events"]) == ("pass", len(PAIR))
+    assert not {"pandas", "pyspark", "causalcast.runtime", "causalcast.protocols"} & set(loaded.split())
 
 
 def test_a_step_that_lasts_has_figures(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import sys
 import time
 from typing import TYPE_CHECKING, Annotated, Final, Literal
 
@@ -16,7 +17,6 @@ from causalcast.cli.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.errors import EXIT_PASS, EXIT_VIOLATED, CommandError
 from causalcast.extras import require
 from causalcast.model.properties import UNTRACED
-from causalcast.protocols import stack
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -84,6 +84,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     require("the audit", "audit", *NEEDED)
     if master is not None and not MASTER.match(master):
         raise CommandError(f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT or yarn", 2)
+    if engine == "local":
+        spare_pandas()
 
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark
     from causalcast.audit.findings.outputs import to_json  # noqa: PLC0415
@@ -91,6 +93,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
 
     wanted = {word.strip() for word in properties.split(",") if word.strip()}
     if stack_name is not None:
+        from causalcast.protocols import stack  # noqa: PLC0415 - for a quick start
+
         wanted |= stack(stack_name).promises - UNTRACED
     try:
         with showing_progress(stderr_console()) as progress:
@@ -120,6 +124,28 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     except BrokenPipeError:
         forget_stdout()
     raise typer.Exit(EXIT_PASS if result.verdict == "pass" else EXIT_VIOLATED)
+
+
+class _NoPandas:
+    """An import hook under which pandas seems not to be installed."""
+
+    def find_spec(self, name: str, path: object, target: object = None) -> None:
+        if name == "pandas":
+            raise ModuleNotFoundError(name)
+
+
+def spare_pandas() -> None:
+    """Keep pyarrow from importing pandas, which takes longer than a small audit.
+
+    It looks for pandas at its first conversion, and again only when somebody asks it for a data frame.
+    """
+    import pyarrow as pa  # noqa: PLC0415 - see audit
+
+    sys.meta_path.insert(0, hook := _NoPandas())
+    try:
+        pa.array([0])
+    finally:
+        sys.meta_path.remove(hook)
 
 
 def expected(processes: list[str] | None) -> int | list[str] | None:

@@ -258,6 +258,8 @@ def _numbers(column: pa.ChunkedArray, name: str, good: Bools) -> pa.Array:
             return array.cast(pa.int64())
         if name == "time_ns" and pa.types.is_timestamp(kind):
             return array.cast(pa.timestamp("ns", kind.tz)).cast(pa.int64())
+        if name == "time_ns" and pa.types.is_duration(kind):
+            return array.cast(pa.duration("ns")).cast(pa.int64())
         if pa.types.is_string(kind) and pc.all(pc.ascii_is_decimal(array)).as_py():
             return array.cast(pa.int64())
     distinct, indices = _converted(column, values.CONVERTERS[name], good)
