@@ -9,6 +9,7 @@ import pytest
 from causalcast.lab.errors import ExperimentInvalidError, UnknownExperimentError
 from causalcast.lab.experiment import load, names, parse
 from causalcast.lab.grid import cells, runs
+from causalcast.lab.histogram import reading_order
 from causalcast.lab.references import references
 from tests.lab.tiny import write_tiny
 
@@ -128,3 +129,17 @@ def test_an_experiment_of_causalcast_can_be_run(name: str) -> None:
 def test_no_reference_value_is_answered_by_two_experiments() -> None:
     answered = [answer.id for name in names() for answer in load(name).answers]
     assert len(set(answered)) == len(answered)
+
+
+def test_a_sweep_over_senders_stays_within_the_nodes(tmp_path: Path) -> None:
+    swept = 'messages = "$messages"', 'messages = 1, senders = "$messages"'
+    path = write_tiny(tmp_path, swept)
+    assert runs(load(path), path)
+    path = write_tiny(tmp_path, swept, ("messages = 3", "messages = 4"))
+    with pytest.raises(ExperimentInvalidError, match="no 4 senders among 3 nodes"):
+        runs(load(path), path)
+
+
+def test_quantiles_are_shown_in_ascending_order() -> None:
+    names = ["count", "mean", "min", "p2", "p10", "median", "p99", "p99.5", "max"]
+    assert sorted(set(names), key=reading_order) == names

@@ -427,6 +427,7 @@ def _cell(parameters: dict[str, Any]) -> str:
 
 def _show_figures(experiment: Experiment, found: Summary) -> None:
     from causalcast.lab.estimate import interval  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.histogram import reading_order  # noqa: PLC0415
     from causalcast.lab.metrics import metrics_of  # noqa: PLC0415
     from causalcast.lab.page import number, span  # noqa: PLC0415
 
@@ -438,7 +439,8 @@ def _show_figures(experiment: Experiment, found: Summary) -> None:
     metrics = metrics_of(experiment.probes, experiment.calculate)
     table = Table(*telling, "metric", "of", "unit", "mean", "95 % interval", title=Text(experiment.title))
     for cell in found.cells:
-        for place, (metric, statistic) in enumerate((m, s) for m, each in cell.measured.items() for s in each):
+        rows = [(metric, each) for metric, kept in cell.measured.items() for each in sorted(kept, key=reading_order)]
+        for place, (metric, statistic) in enumerate(rows):
             measured = cell.measured[metric][statistic]
             numbers = [float(value) for value in measured if isinstance(value, int | float)]
             texts = sorted({value for value in measured if isinstance(value, str)})

@@ -183,7 +183,7 @@ def _resolve(
         names = process_names(nodes) if isinstance(nodes, int) and nodes > 0 else ()
         table = _with_files(_Values(experiment, cell, names).put(experiment.run), Path(file).parent)
         spec = msgspec.convert(table, RunSpec, strict=True)
-        for mistake in lint.of_run(spec, options):
+        for mistake in (*lint.of_run(spec, options), *lint.of_senders(experiment, spec)):
             raise ExperimentInvalidError(file, mistake)
         prepare(spec, 0, probes)
     except ExperimentInvalidError:

@@ -32,6 +32,12 @@ class InvalidStatisticError(ValueError):
     """A statistic that has none of the forms of `STATISTICS`."""
 
 
+def reading_order(statistic: str) -> tuple[float, str]:
+    """A key that sorts statistics for people: the quantiles last, from `min` to `max`."""
+    found = _PERCENTILE.fullmatch(statistic)
+    return float(found[1]) if found else {"min": 0, "median": 50, "max": 100}.get(statistic, -1), statistic
+
+
 class Histogram:
     """How often which value was seen. Count, sum, minimum and maximum stay exact when values are rounded."""
 

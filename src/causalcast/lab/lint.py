@@ -63,6 +63,13 @@ def _unused(experiment: Experiment) -> list[str]:
     return [group[0] for group in groups if used.isdisjoint(group)]
 
 
+def of_senders(experiment: Experiment, spec: RunSpec) -> Iterator[str]:
+    """A parameter that asks for more senders than there are nodes: its figures would bear a wrong label."""
+    written, senders = experiment.run.get("workload"), getattr(spec.workload, "senders", None) or 0
+    if isinstance(written, dict) and isinstance(written.get("senders"), str) and senders > spec.nodes:
+        yield f"run.workload.senders: there are no {senders} senders among {spec.nodes} nodes; leave that value out"
+
+
 def of_run(spec: RunSpec, probes: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
     """Sizes and times of a run that cannot be, or that leave something without effect."""
     if spec.nodes < 1:
