@@ -33,6 +33,8 @@ def check_replay(app: Listener, folder: Path) -> None:
     journal = host._journal
     assert journal is not None
     assert journal.commit()
+    # The files are copied one by one, so no snapshot may be on its way from the tail into the database.
+    journal._writer._mover.submit(lambda: None).result()
     copy = folder / "copy" / f"{group.name}.journal"
     copy.parent.mkdir(exist_ok=True)
     for end in ("", "-wal", "-tail"):
