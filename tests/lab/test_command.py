@@ -48,6 +48,7 @@ def test_run_repeat_and_compare(tmp_path: Path) -> None:
     shown = run("lab", "show", path, "--results", kept)
     assert shown.returncode == 0
     assert re.search(r"entries +│ max +│ entries +│ 4 ", shown.stdout), shown.stdout
+    assert re.findall(r"entries +│ (\w+) +│ entries", shown.stdout)[:2] == ["median", "max"]
     assert "seeds 1, 2;" in shown.stdout
     assert_one_line(run("lab", "show", path, "--results", str(tmp_path)), 2, "has no results of tiny")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import gc
 import os
 import sys
 from collections import UserDict
@@ -26,8 +25,6 @@ EXIT_DEFECT: Final = 70
 EXIT_INTERRUPTED: Final = 130
 
 TRACEBACK_VARIABLE: Final = "CAUSALCAST_TRACEBACK"
-GC_THRESHOLD: Final = 20_000
-"""Allocations between two collections. With Python's 700 they take a tenth of a command's start."""
 
 _COMMANDS: Final = {
     "node": "node:node",
@@ -100,7 +97,6 @@ def _options(
 
 def main() -> None:
     """The entry point; ends the process."""
-    gc.set_threshold(GC_THRESHOLD)
     open_standard_streams()
     code = _run(sys.argv[1:] or ["--help"])
     try:

@@ -123,7 +123,7 @@ def _follow(files: list[File], state: _Offsets, found: list[Lines]) -> None:
         files = [file for file in files if file.path not in earlier]
         if any(file.path in keys and keys[file.path] not in state.positions for file in files):
             files = rotation.mended(files)
-            keys |= {file.path: _identity(file) for file in files if file.completion and file.path in keys}
+            keys |= {file.path: _identity(file) for file in files if keys.get(file.path) == ""}
     for file in sorted(files, key=rotation.age):
         if not (key := keys.get(file.path)):
             continue

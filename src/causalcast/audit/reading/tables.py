@@ -193,6 +193,8 @@ def _python(array: pa.Array) -> list[Any]:
     """Return an array's values; one that Python has no value for stands as a description that no field takes."""
     is_json = getattr(array.type, "extension_name", None) == "arrow.json"
     failures = (ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
+    if "[ns" in str(array.type):
+        pa.nulls(0).to_pandas()  # Arrow gives nanoseconds to Python only once it has loaded pandas
     if not is_json:
         with contextlib.suppress(*failures):
             return list(array.to_pylist())
@@ -258,8 +260,6 @@ def _numbers(column: pa.ChunkedArray, name: str, good: Bools) -> pa.Array:
             return array.cast(pa.int64())
         if name == "time_ns" and pa.types.is_timestamp(kind):
             return array.cast(pa.timestamp("ns", kind.tz)).cast(pa.int64())
-        if name == "time_ns" and pa.types.is_duration(kind):
-            return array.cast(pa.duration("ns")).cast(pa.int64())
         if pa.types.is_string(kind) and pc.all(pc.ascii_is_decimal(array)).as_py():
             return array.cast(pa.int64())
     distinct, indices = _converted(column, values.CONVERTERS[name], good)
