@@ -18,7 +18,7 @@ import msgspec
 import pytest
 
 from causalcast.trace.reader import read_jsonl
-from tests.runtime.lives import Life
+from tests.runtime.lives import Lifecycle
 
 if TYPE_CHECKING:
     from causalcast.trace import TraceEvent
@@ -45,7 +45,7 @@ class Members:
         self.topics = (None, "news") if stack == "tcb" else (None,)
         addresses = dict(zip(NAMES, (f"127.0.0.1:{port}" for port in free_ports(3)), strict=True))
         self.lives = {
-            name: Life(
+            name: Lifecycle(
                 name,
                 addresses[name],
                 {peer: address for peer, address in addresses.items() if peer != name},

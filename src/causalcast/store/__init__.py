@@ -1,5 +1,6 @@
-"""`causalcast store`: a server for Redis clients that takes writes at several sites. It has no Python API.
+"""`causalcast store` is a server for Redis clients that takes writes at several sites. It has no Python API.
 
-From the bottom: `data` is the replicated key space, sans-I/O. `commands` gives Redis commands their meaning on it.
-`engine` runs them for clients, `connection` speaks RESP, `site` joins the engine to a group, `server` is the process.
+From the bottom: `resp` is the wire format, and `data` the replicated key space, without input or output. `commands`
+give Redis commands their meaning on it, `lua` runs scripts, and `engine` runs both for clients. `server` is the
+process, which joins the engine to sockets and to a group. The store uses only the public interface of the group.
 """

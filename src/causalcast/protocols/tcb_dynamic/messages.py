@@ -33,7 +33,7 @@ class JoinDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=151)
     context: tuple[RawDot, ...]
     member: str
     address: str = ""
-    """Where `member` is reached, as its contact's host writes it; see `Directory` in `dot_records`."""
+    """Where `member` is reached, as its contact's host writes it; see `Directory` in `protocols.layers`."""
     epoch: int = 0
     """In which `member` is born: see `View`."""
 

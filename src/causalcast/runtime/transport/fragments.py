@@ -1,4 +1,4 @@
-"""Messages that are longer than a frame, in pieces. No input or output."""
+"""Messages that are longer than a frame, in fragments. No input or output."""
 
 from __future__ import annotations
 
@@ -10,10 +10,8 @@ from causalcast.runtime.limits import LONG_MESSAGE_BYTES
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-PIECE: Final = b"\xc1"
-"""First byte of a frame that holds a piece of a message: no MessagePack begins with it. The next one says if it is the
-last.
-"""
+FRAGMENT: Final = b"\xc1"
+"""First byte of a fragment: no MessagePack begins with it. The next byte says whether the fragment is the last."""
 MORE, LAST = b"\xc1\x01", b"\xc1\x00"
 
 
@@ -27,22 +25,22 @@ def split(body: bytes, frame_limit: int) -> tuple[Sequence[bytes], bytes]:
 
 
 def is_piece(body: bytes) -> bool:
-    """Whether it is a piece of a message, not all of it."""
-    return body[:1] == PIECE
+    """Whether it is a fragment of a message, not all of it."""
+    return body[:1] == FRAGMENT
 
 
-def join(pieces: list[bytes], body: bytes) -> bytes | None:
-    """The message of which `body` is all, or the last piece after `pieces`; `None`: there is more to come.
+def join(fragments: list[bytes], body: bytes) -> bytes | None:
+    """The message of which `body` is all, or the last fragment after `fragments`; `None`: there is more to come.
 
     Raises `ProtocolViolationError` for one that is too long.
     """
     if not is_piece(body):
         return body
-    pieces.append(body[len(MORE) :])
+    fragments.append(body[len(MORE) :])
     if body.startswith(LAST):
-        whole = b"".join(pieces)
-        pieces.clear()
+        whole = b"".join(fragments)
+        fragments.clear()
         return whole
-    if sum(map(len, pieces)) > LONG_MESSAGE_BYTES:
+    if sum(map(len, fragments)) > LONG_MESSAGE_BYTES:
         raise ProtocolViolationError(f"a message of more than {LONG_MESSAGE_BYTES:,} bytes")
     return None

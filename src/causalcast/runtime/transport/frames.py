@@ -88,7 +88,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Where the sender, if members come and go, is reached; empty: on every address, so on the one it connects from."""
     port: int = 0
     once: bool = False
-    """Whether the session is for what its dialler sends now and no more; on `tcb-dynamic`, a visit."""
+    """Whether the session is for what its dialler sends now and no more; on `tcb-dynamic`, an RPC."""
     rests: bool = False
     """Whether the sender of a session answers notes, and needs no heartbeats while nothing is sent."""
 

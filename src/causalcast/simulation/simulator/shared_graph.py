@@ -1,4 +1,4 @@
-"""The graph of dots that the simulated processes of one `tcb` group hold between them; see `tcb_sharing`.
+"""The graph of dots that the simulated processes of one `tcb` group hold between them; see `shared_tcb`.
 
 Dots are numbered in the order of their broadcasts, and a set of dots is an integer with a bit for each. Dots that all
 processes have freed are dropped from the low end, so sets are as long as the window of unstable dots.

@@ -21,7 +21,7 @@ class Will(msgspec.Struct, frozen=True, array_like=True):
     """Its messages that were not stable; `certain` here means that no other message has the same dot."""
 
 
-class Life(msgspec.Struct, array_like=True):
+class Lifecycle(msgspec.Struct, array_like=True):
     """One identity in one group, however often its process starts. Part of the snapshot: new fields go last."""
 
     begun: bool = False
