@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 import pyspark
 import pytest
 
-from causalcast.audit import EnvironmentUnusable, InputUnusable, audit_in_session, intake, run_audit
+from causalcast.audit import InputUnusable, audit_in_session, intake, run_audit
 from causalcast.audit.carried import check
 from causalcast.audit.engine import progress, session
 from causalcast.audit.engine.base import LocalEngine
@@ -53,7 +53,7 @@ def test_both_engines_write_the_same_files_on_random_histories(
 
     def note(step: str) -> None:
         steps.append(step)
-        if not shared and step.startswith("Waiting"):
+        if not shared and step.startswith("Reading the traces") and not any("without" in step for step in steps):
             shutil.rmtree(tmp_path / "spark" / ".state", ignore_errors=True)  # as for executors on other machines
 
     assert run_audit(folder, out=tmp_path / "spark", report=True, crashed=crashed, progress=note) == here
@@ -61,7 +61,7 @@ def test_both_engines_write_the_same_files_on_random_histories(
     assert len(here.counts) >= 8
     one, other = ({f.name: f.read_bytes() for f in (tmp_path / out).glob("[!.]*")} for out in ("local", "spark"))
     assert (one, len(one)) == (other, 7)
-    assert steps[:2] == ["Starting Spark", "Waiting for Spark's executors"]
+    assert steps[0] == "Starting Spark"
     assert any("without a shared folder" in step for step in steps) != shared
 
 
@@ -90,15 +90,6 @@ def test_the_example_audits_a_dataframe(spark: SparkSession, capsys: pytest.Capt
     assert "|causal-order|tokyo|london:1|paris:1|" in capsys.readouterr().out.replace(" ", "")
     assert spark.conf.getAll == settings
     assert audit_in_session(spark, PAIR).findings.collect() == []
-
-
-def test_spark_connect_is_refused_by_name(monkeypatch: pytest.MonkeyPatch) -> None:
-    remote = type("SparkSession", (), {"__module__": "pyspark.sql.connect.session"})()
-    with pytest.raises(EnvironmentUnusable, match="Spark Connect"):
-        audit_in_session(remote, PAIR)
-    monkeypatch.setenv("SPARK_CONNECT_MODE_ENABLED", "1")  # as a session of Spark Connect does
-    with pytest.raises(EnvironmentUnusable, match="Spark Connect"):
-        run_audit(PAIR)
 
 
 def test_the_configuration_in_spark_home_counts_on_a_cluster_only(

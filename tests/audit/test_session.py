@@ -13,7 +13,7 @@ import pytest
 from py4j.protocol import Py4JNetworkError
 
 from causalcast.audit import pipeline
-from causalcast.audit.engine import daemon, session
+from causalcast.audit.engine import daemon, jobs, session
 from causalcast.audit.engine.spark import SparkEngine
 from causalcast.audit.errors import AuditError, EnvironmentUnusable, InputUnusable
 
@@ -120,11 +120,11 @@ def test_what_a_worker_says_is_told_while_spark_can_tell(spark: SparkSession) ->
         engine.run("", broken, [0])
 
 
-def test_an_interrupt_that_breaks_the_connection_to_java_is_an_interrupt(spark: SparkSession) -> None:
+def test_an_interrupt_that_breaks_the_connection_to_java_is_an_interrupt() -> None:
     broken = Py4JNetworkError("Answer from Java side is empty")
     broken.__context__ = KeyboardInterrupt()
 
-    with pytest.raises(KeyboardInterrupt), SparkEngine(spark, None)._job(""):
+    with pytest.raises(KeyboardInterrupt), jobs.named_failures():
         raise broken
 
 

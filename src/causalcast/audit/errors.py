@@ -31,3 +31,7 @@ class EnvironmentUnusable(AuditError):  # noqa: N818
     """Spark cannot run here: no suitable Java, or PySpark is not installed."""
 
     exit_code = 3
+
+
+class JobFailed(EnvironmentUnusable):
+    """Spark ran, and failed a job. On a busy machine the same job may succeed at the next attempt."""

@@ -18,8 +18,8 @@ from causalcast.audit import state
 from causalcast.audit.carried.check import Carried, add_carried, check_carried
 from causalcast.audit.engine.base import Engine, EngineName, LocalEngine
 from causalcast.audit.engine.progress import step
-from causalcast.audit.engine.session import NO_CONNECT, is_local, spark_session
-from causalcast.audit.errors import AuditError, EnvironmentUnusable, FolderNotShared, InputUnusable
+from causalcast.audit.engine.session import is_connect, spark_session
+from causalcast.audit.errors import AuditError, FolderNotShared, InputUnusable
 from causalcast.audit.findings import notes
 from causalcast.audit.findings.coverage import PROPERTIES, absent_logs
 from causalcast.audit.findings.file import FindingsFile
@@ -68,7 +68,8 @@ def run_audit(  # noqa: PLR0913 - the options of the command
         out: a folder or URI for `audit.json`, the Parquet files, and the parsed rows that a later run reuses.
         report: whether `out` gets `report.html` too.
         engine: `spark` uses the session that runs in this process, or starts one; `local` needs no Java.
-        master: the master URL of a session that has to be started; `None` is Spark's local mode.
+        master: the master URL of a session that has to be started, or the `sc://` URL of a Connect server;
+            `None` is that of `spark-submit`, or else Spark's local mode.
         crashed: processes whose obligations end with their logs.
         processes: the names or the number of the processes that must have a log.
         properties: the properties that count, of `P1` to `P6`; by default all. Faults of the logs always count.
@@ -93,7 +94,9 @@ def run_audit(  # noqa: PLR0913 - the options of the command
         audit = audit.listed(out, session)
         folder = None if out is None else stack.enter_context(output_folder(out))
         kept = stack.enter_context(_state_in(None if out is None or is_remote(out) else folder))
-        if engine == "spark" and session is None:
+        if engine == "spark" and _is_frame(audit.table):
+            session = audit.table.sparkSession
+        elif engine == "spark" and session is None:
             session = stack.enter_context(_session(master, progress))
         runner = LocalEngine(progress) if session is None else stack.enter_context(_spark(session, kept, progress))
         result = audit.run(runner, kept, folder)
@@ -124,18 +127,18 @@ def audit_in_session(
     properties: Collection[str] | None = None,
     progress: Callable[[str], None] | None = None,
 ) -> SessionAudit:
-    """Audit paths or a DataFrame in a running session, which keeps its settings and goes on afterwards.
+    """Audit paths or a DataFrame in a session, classic or Connect, which keeps its settings and goes on afterwards.
 
-    The other arguments and the errors are those of `run_audit`. Spark Connect raises `EnvironmentUnusable`.
+    The other arguments and the errors are those of `run_audit`.
     """
-    if type(session).__module__.startswith("pyspark.sql.connect"):
-        raise EnvironmentUnusable(NO_CONNECT)
+    from causalcast.audit.engine.spark import as_frame  # noqa: PLC0415 - the local engine needs no PySpark
+
     audit = _Audit.of(sources, crashed, processes, properties)
     with _named_errors(None), tempfile.TemporaryDirectory() as folder, _connectors_of(session):
         audit = audit.listed(None, session)
         with _spark(session, None, progress) as engine:
             result = audit.run(engine, None, Path(folder))
-        return SessionAudit(result, session.createDataFrame(pq.read_table(Path(folder, FINDINGS))))
+        return SessionAudit(result, as_frame(session, pq.read_table(Path(folder, FINDINGS))))
 
 
 @contextlib.contextmanager
@@ -166,6 +169,8 @@ def _session(master: str | None, say: Callable[[str], None] | None) -> Iterator[
 
 
 def _connectors_of(session: SparkSession) -> contextlib.AbstractContextManager[None]:
+    if is_connect(session):  # its Java is out of reach
+        return contextlib.nullcontext()
     from causalcast.audit.reading.hadoop import connector  # noqa: PLC0415 - the local engine needs no PySpark
 
     return connectors(partial(connector, session))
@@ -173,14 +178,9 @@ def _connectors_of(session: SparkSession) -> contextlib.AbstractContextManager[N
 
 @contextlib.contextmanager
 def _spark(session: SparkSession, kept: Path | None, say: Callable[[str], None] | None) -> Iterator[Engine]:
-    from causalcast.audit.engine.spark import SparkEngine  # noqa: PLC0415 - the local engine needs no PySpark
+    from causalcast.audit.engine.spark import running  # noqa: PLC0415 - the local engine needs no PySpark
 
-    with contextlib.ExitStack() as stack:
-        if kept is None and is_local(session.sparkContext.master):
-            kept = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="causalcast-audit-")))
-        engine = SparkEngine(session, stack.enter_context(state.scratch(kept)) if kept else None, say)
-        stack.callback(engine.close)
-        engine.wait_for_executors()
+    with state.scratch(kept) if kept else contextlib.nullcontext() as folder, running(session, folder, say) as engine:
         yield engine
 
 
@@ -256,13 +256,13 @@ class _Audit:
         if not _is_frame(table):
             return read_tables(engine, [table], self.names[0])
         if isinstance(engine, LocalEngine):
-            return read_tables(engine, [table.toArrow()], self.names[0])
-        partitions = table.sparkSession.conf.get("spark.sql.shuffle.partitions")
+            return read_tables(engine, [_collected(table)], self.names[0])
+        partitions = table.sparkSession.conf.get("spark.sql.shuffle.partitions") or ""
         return read_tables(engine, table, self.names[0], int(partitions) if partitions.isdecimal() else 0)
 
     def _add_further(self, carried: Carried, crashed: frozenset[str]) -> None:
         """Add the findings of properties beside P1 to P6 to the others that have no rows."""
-        table, name = self.table.toArrow() if _is_frame(self.table) else self.table, self.names[0]
+        table, name = _collected(self.table) if _is_frame(self.table) else self.table, self.names[0]
         if table is None:
             batches = reader.read(span for file in self.inputs.files for span in reader.cut(file))
         else:
@@ -322,6 +322,12 @@ def _names(given: Iterable[object]) -> frozenset[str]:
 
 def _is_frame(sources: Traces) -> bool:
     return type(sources).__module__.startswith("pyspark.sql.")
+
+
+def _collected(frame: DataFrame) -> pa.Table:
+    from causalcast.audit.engine.spark import as_table  # noqa: PLC0415 - the local engine needs no PySpark
+
+    return as_table(frame)
 
 
 def _nothing_usable(bad: BadRows) -> str:

@@ -29,7 +29,7 @@ EXIT_ENVIRONMENT: Final = 3
 
 NEEDED: Final = ("pyarrow", "numpy", "jinja2")
 """The libraries that both engines need."""
-MASTER: Final = re.compile(r"local(\[.+\]|-cluster\[.+\])?$|spark://.+|k8s://.+|yarn$")
+MASTER: Final = re.compile(r"local(\[.+\]|-cluster\[.+\])?$|spark://.+|sc://.+|k8s://.+|yarn$")
 ROOTS_SHOWN: Final = 3
 QUARANTINED_SHOWN: Final = 5
 

@@ -13,14 +13,36 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeAlias, Ty
 from causalcast.audit.engine.progress import step
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
+
+    import pyarrow as pa
+    from pyspark.sql import DataFrame
 
 T = TypeVar("T")
 
 EngineName: TypeAlias = Literal["spark", "local"]
 Tasks: TypeAlias = Any
 """A list of tasks, or `Output.kept` of the same engine."""
+Order: TypeAlias = tuple[int, ...]
+"""Natural numbers that give a task's results their place among all."""
+Unpack: TypeAlias = "Callable[[Iterable[pa.RecordBatch]], Iterator[tuple[Order, Any]]]"
+
+
+@dataclass(frozen=True, slots=True)
+class Rows:
+    """Tasks that Spark's executors make from the rows of each partition of a DataFrame."""
+
+    frame: DataFrame
+    unpack: Unpack
+
+
+@dataclass(frozen=True, slots=True)
+class Numbered:
+    """Tasks for Spark of which some are listed and others come from rows, all in one order."""
+
+    listed: list[tuple[Order, Any]]
+    rows: list[Rows]
 
 
 @dataclass(frozen=True, slots=True)

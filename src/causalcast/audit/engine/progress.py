@@ -15,7 +15,9 @@ PERIOD: Final = 5.0
 
 
 @contextlib.contextmanager
-def step(say: Callable[[str], None] | None, name: str, figures: Callable[[], str] | None = None) -> Iterator[None]:
+def step(
+    say: Callable[[str], None] | None, name: str, figures: Callable[[], str | None] | None = None
+) -> Iterator[None]:
     """Report a step, and again each `PERIOD`, from another thread, with its `figures` or its duration."""
     if say is None:
         yield
@@ -24,7 +26,8 @@ def step(say: Callable[[str], None] | None, name: str, figures: Callable[[], str
 
     def repeat() -> None:
         while not over.wait(PERIOD):
-            say(f"{name}: {figures()}" if figures else f"{name}: {time.monotonic() - began:.0f} s so far")
+            told = figures() if figures else None
+            say(f"{name}: {told}" if told else f"{name}: {time.monotonic() - began:.0f} s so far")
 
     say(name)
     thread = threading.Thread(target=repeat, daemon=True)

@@ -1,37 +1,43 @@
-"""The engine that runs stages on Spark's executors.
+"""The engine that runs stages on Spark's executors, through the DataFrame API: in classic sessions and on Connect.
 
-With a folder that all executors share, values wait there and Spark moves their names (`depot`). Without one, kept
-values remain on the executors' disks and Spark shuffles them by key.
+A stage is one `mapInArrow`, whose rows are pieces of pickled values. With a folder that all executors share, values
+wait there and Spark moves their names (`depot`). Without one, kept values remain on the executors' disks and Spark
+shuffles them by key.
 """
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import pickle
-import re
 import socket
+import struct
+import tempfile
 import uuid
 from dataclasses import dataclass
 from functools import partial
 from operator import itemgetter
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+import numpy as np
 import pyarrow as pa
-from py4j.protocol import Py4JError  # type: ignore[import-untyped]
-from pyspark import RDD, StorageLevel
-from pyspark.errors import PySparkException
-from pyspark.sql import DataFrame, SparkSession
+from pyspark import StorageLevel, cloudpickle
+from pyspark.taskcontext import TaskContext
 
-from causalcast.audit.engine.base import Keep, Output, Tasks, routed
+from causalcast.audit.engine import jobs
+from causalcast.audit.engine.base import Keep, Numbered, Order, Output, Rows, Tasks, Unpack, routed
 from causalcast.audit.engine.depot import Stored, store
 from causalcast.audit.engine.progress import step
+from causalcast.audit.engine.session import is_connect, on_this_machine
 from causalcast.audit.errors import AuditError, EnvironmentUnusable, FolderNotShared
 from causalcast.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
-    from pathlib import Path
+
+    from pyspark.sql import DataFrame, SparkSession
 
 T = TypeVar("T")
 
@@ -39,93 +45,12 @@ TASKS_PER_CORE: Final = 8
 """Spark tasks for each core, up to which the tasks of a stage get one each."""
 ROWS_PER_TASK: Final = 1_000_000
 """Rows of a DataFrame that a stage is given at once."""
-_GROUP: Final = "spark.jobGroup.id"
-
-
-class SparkEngine:
-    """Runs stages in a session, whose settings it leaves as they are. `close` frees the values that were kept."""
-
-    def __init__(self, session: SparkSession, folder: Path | None, say: Callable[[str], None] | None = None) -> None:
-        self.say = say
-        self.folder = folder
-        self._context = session.sparkContext
-        self.cores = self._context.defaultParallelism
-        self._persisted: list[RDD[Any]] = []
-
-    @property
-    def shared(self) -> bool:
-        return self.folder is not None
-
-    def wait_for_executors(self) -> None:
-        """Run an empty stage, so that the wait for executors has its own name and their faults show at once."""
-        with contextlib.suppress(FolderNotShared):  # the first real stage says so too
-            self.run("Waiting for Spark's executors", iter, [()])
-        self.cores = self._context.defaultParallelism
-
-    def close(self) -> None:
-        for rdd in self._persisted:
-            with contextlib.suppress(Py4JError):
-                rdd.unpersist()
-
-    def run(self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
-        """Run a stage; `tasks` may be a DataFrame too, whose rows the stage is given as Arrow tables."""
-        if isinstance(tasks, list) and not tasks:
-            return Output([], [])
-        done = self._numbered(tasks).flatMap(partial(_run_task, stage, self.folder, __version__))
-        told = done
-        if not self.shared:
-            self._persisted.append(done.persist(StorageLevel.DISK_ONLY))
-            told = done.mapValues(lambda value: Keep(value.key, None) if isinstance(value, Keep) else value)
-        with self._job(name):
-            output: Output[Any] = routed(_in_order(told.collect()))
-        for value in output.results:
-            if isinstance(value, Exception):
-                raise value
-        results = [value.get() for value in output.results]
-        if self.shared or not output.kept:
-            return Output(results, [_Kept(values) for values in output.kept])
-        keyed = done.filter(lambda item: isinstance(item[1], Keep)).map(lambda i: (i[1].key, (i[0], i[1].value)))
-        return Output(results, keyed.groupByKey(len(output.kept)).mapValues(lambda items: _Kept(_in_order(items))))
-
-    def _numbered(self, tasks: Tasks) -> RDD[tuple[Any, Any]]:
-        if isinstance(tasks, RDD):
-            return tasks
-        if isinstance(tasks, DataFrame):
-            return tasks.mapInArrow(_tables, "rows binary").rdd.mapPartitionsWithIndex(
-                lambda part, rows: (((part, i), pickle.loads(row[0])) for i, row in enumerate(rows))
-            )
-        return self._context.parallelize(list(enumerate(tasks)), max(1, min(len(tasks), TASKS_PER_CORE * self.cores)))
-
-    @contextlib.contextmanager
-    def _job(self, name: str) -> Iterator[None]:
-        """Report a job's progress, and turn its failure into one line while Spark can still tell the reason."""
-        before: Any = self._context.getLocalProperty(_GROUP)
-        group = before or f"causalcast-{uuid.uuid4().hex}"
-        self._context.setLocalProperty(_GROUP, group)
-        try:
-            with step(self.say, name, partial(self._figures, group)):
-                yield
-        except (Py4JError, PySparkException) as error:
-            cause: BaseException | None = error
-            while cause is not None:
-                if isinstance(cause, KeyboardInterrupt):  # it broke the connection to Java
-                    raise KeyboardInterrupt from None
-                cause = cause.__context__
-            reason = said(str(getattr(error, "java_exception", error)))
-            if re.search("ModuleNotFoundError|PYTHON_VERSION_MISMATCH|Cannot run program", reason):
-                reason += f": set PYSPARK_PYTHON to a Python that has causalcast[audit] {__version__} on every executor"
-            raise EnvironmentUnusable(f"a Spark job failed: {reason}") from error
-        finally:
-            with contextlib.suppress(Py4JError):
-                self._context.setLocalProperty(_GROUP, before)
-
-    def _figures(self, group: str) -> str:
-        with contextlib.suppress(Py4JError):
-            tracker = self._context.statusTracker()
-            if job := tracker.getJobInfo(max(tracker.getJobIdsForGroup(group), default=-1)):
-                stages = [stage for number in job.stageIds if (stage := tracker.getStageInfo(number))]
-                return f"{sum(s.numCompletedTasks for s in stages)} of {sum(s.numTasks for s in stages)} tasks"
-        return "no task has begun"
+IN_PLAN: Final = 2**20
+"""Bytes of tasks up to which they travel in the query plan, of which every Spark task gets all."""
+PIECE: Final = 16 * 2**20
+"""Bytes of a value in one row, and of a stage in the plan on Connect, whose messages hold 128 MiB."""
+_COLUMNS: Final = "key string, task binary, place long, piece long, value binary"
+"""`key` is that of a kept value, and null for one that goes to the driver."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,15 +58,160 @@ class _Kept:
     values: list[Stored[Any]]
 
 
-def _in_order(items: Iterable[tuple[Any, Any]]) -> list[Any]:
-    return [value for _, value in sorted(items, key=itemgetter(0))]
+class SparkEngine:
+    """Runs stages in a session, whose settings it leaves as they are. `close` frees the values that were kept.
+
+    `tasks_per_core` bounds the Spark tasks of a stage; with `None` each task is one.
+    """
+
+    def __init__(
+        self,
+        session: SparkSession,
+        folder: Path | None,
+        say: Callable[[str], None] | None = None,
+        tasks_per_core: int | None = TASKS_PER_CORE,
+    ) -> None:
+        self.say = say
+        self.folder = folder
+        self.session = session
+        self.cores = 1 if is_connect(session) else session.sparkContext.defaultParallelism
+        self.counted: Callable[[], tuple[int, int] | None] = lambda: None
+        """Returns the Spark tasks of the running stage that are done, and all; `None` where Spark does not tell."""
+        self._tasks_per_core = tasks_per_core
+        self._persisted: list[DataFrame] = []
+
+    @property
+    def shared(self) -> bool:
+        return self.folder is not None
+
+    def wait_for_executors(self) -> None:
+        """Run an empty stage, so that the wait for executors has its own name and their faults show at once."""
+        if on_this_machine(self.session):
+            return
+        with contextlib.suppress(FolderNotShared):  # the first real stage says so too
+            self.run("Waiting for Spark's executors", iter, [()])
+        self.cores = jobs.cores(self.session)
+
+    def close(self) -> None:
+        while self._persisted:
+            with contextlib.suppress(EnvironmentUnusable), jobs.named_failures():
+                self._persisted.pop().unpersist()
+
+    def run(self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
+        """Run a stage; `tasks` may be `Rows`, `Numbered`, or a DataFrame, whose rows it is given as Arrow tables."""
+        if isinstance(tasks, list) and not tasks:
+            return Output([], [])
+        with jobs.named_failures(), jobs.counting(self.session) as self.counted, step(self.say, name, self._figures):
+            run = partial(_run, __version__, self.folder, self._sent(stage))
+            done, *more = (rows.frame.mapInArrow(partial(run, rows.unpack), _COLUMNS) for rows in self._rows(tasks))
+            for frame in more:
+                done = done.union(frame)
+            told = done
+            if not self.shared:
+                self._persisted.append(done.persist(StorageLevel.DISK_ONLY))
+                told = done.where("key is null")
+            output: Output[Any] = routed(_joined(sorted(row[1:] for row in told.collect())))
+        for value in output.results:
+            if isinstance(value, Exception):
+                raise value
+        results = [value.get() for value in output.results]
+        if self.shared or not output.kept:
+            return Output(results, [_Kept(values) for values in output.kept])
+        numbers = {key: number for number, (key, *_) in enumerate(output.kept)}
+        return Output(results, Rows(_by_key(done.where("key is not null"), len(numbers)), partial(_kept, numbers)))
+
+    def _figures(self) -> str | None:
+        counts = self.counted()
+        return counts and f"{counts[0]} of {counts[1]} tasks"
+
+    def _sent(self, stage: Callable[[Any], Iterable[Any]]) -> Callable[[], bytes]:
+        """Return what gives an executor the pickled stage, which holds the clock where no folder is shared."""
+        data = _dumps(stage)
+        if len(data) <= PIECE or not is_connect(self.session):  # a classic session broadcasts what is large
+            return partial(bytes, data)
+        with tempfile.TemporaryDirectory(prefix="causalcast-stage-") as folder:
+            file = Path(folder, f"causalcast-{uuid.uuid4().hex}")
+            file.write_bytes(data)
+            self.session.addArtifacts(str(file), file=True)
+        return partial(_artifact, file.name)
+
+    def _rows(self, tasks: Tasks) -> list[Rows]:
+        if isinstance(tasks, list):
+            return [self._listed([((number,), task) for number, task in enumerate(tasks)])]
+        if isinstance(tasks, Numbered):
+            return [self._listed(tasks.listed), *tasks.rows] if tasks.listed else tasks.rows
+        return [tasks if isinstance(tasks, Rows) else Rows(tasks, _tables)]
+
+    def _listed(self, tasks: list[tuple[Order, Any]]) -> Rows:
+        pickled = list(map(_dumps, tasks))
+        parts = min(len(tasks), self._tasks_per_core * self.cores) if self._tasks_per_core else len(tasks)
+        large = sum(map(len, pickled)) > IN_PLAN
+        if large and not self.shared:
+            rows = [(str(i), b"", i, *piece) for i, data in enumerate(pickled) for piece in _pieces(data)]
+            return Rows(_by_key(self.session.createDataFrame(rows, _COLUMNS), parts), _values)
+        stored = store([np.frombuffer(data, np.uint8) for data in pickled], self.folder if large else None)
+        return Rows(self.session.range(len(tasks), numPartitions=parts), partial(_chosen, stored))
 
 
-def _run_task(
-    stage: Callable[[Any], Iterable[Any]], folder: Path | None, version: str, numbered: tuple[Any, Any]
-) -> Iterator[tuple[Any, Any]]:
-    """Run one task on an executor. Errors for the user travel as values: Spark keeps only their text."""
-    number, task = numbered
+@contextlib.contextmanager
+def running(
+    session: SparkSession, folder: Path | None = None, say: Callable[[str], None] | None = None
+) -> Iterator[SparkEngine]:
+    """Yield an engine whose executors have answered. Without a `folder`, those on this machine get a temporary one."""
+    with contextlib.ExitStack() as stack:
+        if folder is None and on_this_machine(session):
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="causalcast-audit-")))
+        engine = stack.enter_context(contextlib.closing(SparkEngine(session, folder, say)))
+        engine.wait_for_executors()
+        yield engine
+
+
+def as_table(frame: DataFrame) -> pa.Table:
+    """Return the rows of a DataFrame; Spark 3.5 has no `toArrow`."""
+    if hasattr(type(frame), "toArrow"):
+        return frame.toArrow()
+    with running(frame.sparkSession) as engine:
+        tables: list[pa.Table] = engine.run("", lambda table: [table], frame).results
+    return pa.concat_tables(tables) if tables else pa.table({name: [] for name in frame.columns})
+
+
+def as_frame(session: SparkSession, table: pa.Table) -> DataFrame:
+    """Return a table as a DataFrame; Spark 3.5 takes no Arrow table."""
+    from pyspark.sql.pandas.types import from_arrow_schema  # noqa: PLC0415 - imports pandas
+
+    if hasattr(type(session.range(0)), "toArrow"):
+        return session.createDataFrame(table)
+    rows = zip(*(column.to_pylist() for column in table.columns), strict=True)
+    return session.createDataFrame(list(rows), from_arrow_schema(table.schema))
+
+
+def _by_key(frame: DataFrame, partitions: int) -> DataFrame:
+    return frame.repartition(partitions, "key").sortWithinPartitions("key", "task", "place", "piece")
+
+
+def _dumps(value: object) -> bytes:
+    data: bytes = cloudpickle.dumps(value)  # type: ignore[no-untyped-call]
+    return data
+
+
+def _pieces(data: bytes) -> Iterator[tuple[int, bytes]]:
+    return enumerate(data[at : at + PIECE] for at in range(0, len(data), PIECE))
+
+
+def _joined(rows: Iterable[tuple[Any, ...]]) -> Iterator[Any]:
+    """Return the values of sorted rows of task, place, piece and bytes."""
+    for _, pieces in itertools.groupby(rows, itemgetter(0, 1)):
+        yield pickle.loads(b"".join(piece[3] for piece in pieces))
+
+
+# ---------------------------------------------------------------------------------------------- on the executors
+
+
+def _run(
+    version: str, folder: Path | None, sent: Callable[[], bytes], unpack: Unpack, batches: Iterable[pa.RecordBatch]
+) -> Iterator[pa.RecordBatch]:
+    """Run the tasks of one partition. Errors for the user travel as values: Spark keeps only their text."""
+    number: Order = (2**63, _partition())
     try:
         if version != __version__:
             raise EnvironmentUnusable(
@@ -149,26 +219,70 @@ def _run_task(
             )
         if folder is not None and not os.access(folder, os.W_OK):
             raise FolderNotShared(f"{socket.gethostname()} cannot write to {folder.parent}")
-        for i, value in enumerate(stage([v.get() for v in task.values] if isinstance(task, _Kept) else task)):
-            kept = isinstance(value, Keep)
-            yield (number, i), Keep(value.key, store(value.value, folder)) if kept else store(value, folder)
+        stage = pickle.loads(sent())
+        for number, task in unpack(batches):
+            given = [value.get() for value in task.values] if isinstance(task, _Kept) else task
+            for place, value in enumerate(stage(given)):
+                if not isinstance(value, Keep):
+                    yield from _batches(None, number, place, store(value, folder))
+                elif folder is not None:
+                    yield from _batches(None, number, place, Keep(value.key, store(value.value, folder)))
+                else:
+                    yield from _batches(None, number, place, Keep(value.key, repr(value.key)))
+                    yield from _batches(repr(value.key), number, place, value.value)
     except (AuditError, OSError) as error:
-        yield (number, -1), error
+        yield from _batches(None, number, -1, error)
+    for _ in batches:  # Spark ends a worker that leaves input unread
+        pass
 
 
-def _tables(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-    """Pack a partition's rows into tables of about `ROWS_PER_TASK`, each one value."""
-    held: list[pa.RecordBatch] = []
+def _batches(key: str | None, task: Order, place: int, value: object) -> Iterator[pa.RecordBatch]:
+    order = struct.pack(f">{len(task)}Q", *task)  # sorts as the numbers do
+    for piece, data in _pieces(pickle.dumps(value, protocol=5)):
+        columns = [pa.array([key], pa.string()), [order], [place], [piece], pa.array([data], pa.binary())]
+        yield pa.record_batch(columns, names=["key", "task", "place", "piece", "value"])
+
+
+def _partition() -> int:
+    context = TaskContext.get()
+    return context.partitionId() if context else 0
+
+
+def _artifact(name: str) -> bytes:
+    from pyspark import SparkFiles  # noqa: PLC0415 - the client package of Spark Connect has none
+
+    return Path(SparkFiles.get(name)).read_bytes()
+
+
+def _chosen(tasks: Stored[list[Any]], batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[Order, Any]]:
+    pickled = tasks.get()
+    return (pickle.loads(pickled[index]) for batch in batches for index in batch[0].to_pylist())
+
+
+def _each_row(batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[Any, ...]]:
+    for batch in batches:
+        *names, values = batch.columns
+        yield from zip(*(column.to_pylist() for column in names), (value.as_buffer() for value in values), strict=True)
+
+
+def _values(batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[Order, Any]]:
+    return _joined(row[1:] for row in _each_row(batches))
+
+
+def _kept(numbers: dict[str, int], batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[Order, Any]]:
+    for key, rows in itertools.groupby(_each_row(batches), itemgetter(0)):
+        yield (numbers[key],), list(_joined(row[1:] for row in rows))
+
+
+def _tables(batches: Iterable[pa.RecordBatch]) -> Iterator[tuple[Order, pa.Table]]:
+    """Gather a partition's rows into tables of about `ROWS_PER_TASK`."""
+    numbers = zip(itertools.repeat(_partition()), itertools.count())
+    held, rows = [], 0
     for batch in batches:
         held.append(batch)
-        if sum(map(len, held)) >= ROWS_PER_TASK:
-            yield pa.record_batch({"rows": [pickle.dumps(pa.Table.from_batches(held))]})
-            held = []
+        rows += len(batch)
+        if rows >= ROWS_PER_TASK:
+            yield next(numbers), pa.Table.from_batches(held)
+            held, rows = [], 0
     if held:
-        yield pa.record_batch({"rows": [pickle.dumps(pa.Table.from_batches(held))]})
-
-
-def said(error: str) -> str:
-    """Return the one line of an error of Spark that says what happened; of one in a worker, its last."""
-    found = re.search(r"Traceback .*\n(?:[ \t].*\n)*(\S.*)", error)
-    return found[1] if found else (error.strip().splitlines() or ["no reason given"])[0]
+        yield next(numbers), pa.Table.from_batches(held)

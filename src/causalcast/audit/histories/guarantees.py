@@ -23,7 +23,7 @@ import numpy as np
 import pyarrow as pa
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
     from numpy.typing import NDArray
 
@@ -58,7 +58,6 @@ DEMANDS: Final = pa.schema(
 """A read, the transaction whose write it must not miss, and the one that it returned (-1: the initial state).
 
 For lists and sets `needed` is the write that is missing, and `returned` is -1."""
-DEMANDS_SCHEMA: Final = "guarantee long, read long, needed long, returned long"
 
 
 def demands(table: pa.Table, past: Past, *, registers: bool) -> pa.Table:
@@ -93,17 +92,6 @@ def demands(table: pa.Table, past: Past, *, registers: bool) -> pa.Table:
             found.extend(_collections(mine, theirs, parts, past))
     whole = [np.concatenate([part[i] for part in found]) if found else np.zeros(0, dtype=np.int64) for i in range(4)]
     return pa.Table.from_arrays([pa.array(part) for part in whole], schema=DEMANDS)
-
-
-def demand_batches(past: Callable[[], Past], *, registers: bool) -> Callable[..., Iterator[pa.RecordBatch]]:
-    """Return the Spark stage that runs `demands` on a partition of keys."""
-
-    def run(batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-        held = [batch for batch in batches if batch.num_rows]
-        if held:
-            yield from demands(pa.Table.from_batches(held), past(), registers=registers).to_batches()
-
-    return run
 
 
 def _registers(

@@ -11,19 +11,18 @@ O(n + edges). From `SPARK_ROWS` reads and writes on Spark computes the demands, 
 
 from __future__ import annotations
 
-import tempfile
 from collections import Counter
 from dataclasses import replace
-from pathlib import Path
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 import pyarrow as pa
 
-from causalcast.audit.engine.depot import store
+from causalcast.audit.engine.depot import Stored, store
 from causalcast.audit.engine.session import spark_session
 from causalcast.audit.graph import cycle
-from causalcast.audit.histories.guarantees import CC, DEMANDS_SCHEMA, GUARANTEES, MW, ROWS, demand_batches, demands
+from causalcast.audit.histories.guarantees import CC, GUARANTEES, MW, ROWS, demands
 from causalcast.audit.histories.lists import list_orders
 from causalcast.audit.histories.longfork import long_forks
 from causalcast.audit.histories.reading import Loaded, load_history
@@ -32,7 +31,8 @@ from causalcast.audit.histories.result import HistoryFinding, HistoryResult, Jud
 from causalcast.audit.histories.words import Words
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
 
     from numpy.typing import NDArray
 
@@ -40,6 +40,8 @@ if TYPE_CHECKING:
 
 SPARK_ROWS: Final = 300_000
 """Reads and writes from which on starting Spark is worth it."""
+SPARK_TASK_ROWS: Final = 1_000_000
+"""Reads and writes for each task of Spark."""
 SAMPLE: Final = 50
 """Findings of one property that a result holds."""
 LONG_FORK: Final = "no-long-fork"
@@ -222,15 +224,17 @@ class _Judge:
         if table.num_rows < SPARK_ROWS:
             return demands(table, past, registers=registers)
         self.say(f"Starting Spark for {table.num_rows:,} reads and writes")
-        with (
-            spark_session(self.master) as session,
-            tempfile.TemporaryDirectory(prefix="causalcast-history-") as scratch,
-        ):
-            local = (session.sparkContext.master or "").startswith("local")
-            stored = store(past, Path(scratch) if local else None)
-            stage = demand_batches(stored.get, registers=registers)
-            rows = session.createDataFrame(table).repartition("key").mapInArrow(stage, DEMANDS_SCHEMA)
-            return rows.toArrow()
+        with spark_session(self.master) as session:
+            from causalcast.audit.engine.spark import running  # noqa: PLC0415 - small histories need no PySpark
+
+            with running(session, say=self.say) as engine:
+                parts = max(2 * engine.cores, table.num_rows // SPARK_TASK_ROWS)
+                keys = np.asarray(table.column("key"))
+                # Ranges of keys, so that the demands come in the order in which one process finds them.
+                part = np.searchsorted(np.sort(keys)[:: 1 + keys.size // parts], keys, side="right")
+                tasks = [table.filter(part == number) for number in np.unique(part)]
+                stage = partial(_demands, store(past, engine.folder), registers)
+                return pa.concat_tables(engine.run("Judging the reads of each key", stage, tasks).results)
 
     def _rows(self) -> pa.Table:
         """Writes, and the reads that can be judged: of a register, those with one known write of another one."""
@@ -351,3 +355,7 @@ class _Judge:
             unjudged=tuple(self.unjudged),
             notes=(*self.history.notes, _NOT_COVERED),
         )
+
+
+def _demands(past: Stored[Past], registers: bool, rows: pa.Table) -> Iterator[pa.Table]:
+    yield demands(rows, past.get(), registers=registers)

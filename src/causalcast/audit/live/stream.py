@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pyspark.sql.datasource import DataSource, SimpleDataSourceStreamReader
 
-from causalcast.audit.engine.spark import SparkEngine, said
+from causalcast.audit.engine.jobs import said
+from causalcast.audit.engine.spark import SparkEngine
 from causalcast.audit.errors import AuditError, EnvironmentUnusable, InputUnusable
 from causalcast.audit.live.follow import Lines, poll
 

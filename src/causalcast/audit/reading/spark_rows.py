@@ -7,23 +7,22 @@ reads small inputs, and the formats that Spark would alter or cannot read.
 from __future__ import annotations
 
 import itertools
-import pickle
 import posixpath
 import re
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote, urlsplit
 
 import numpy as np
 import pyarrow as pa
 from pyspark.sql.pandas.types import from_arrow_schema
 
+from causalcast.audit.engine.base import Numbered, Order, Rows
 from causalcast.audit.reading import hadoop, reader, storage
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-    from pyspark import RDD
     from pyspark.sql import SparkSession
 
     from causalcast.audit.reading.formats import File
@@ -39,11 +38,11 @@ _HIDDEN: Final = re.compile(r"[._].*|.*\._COPYING_")
 _ORIGIN: Final = ("_metadata.file_path", "_metadata.file_block_start")
 
 
-def tasks(session: SparkSession, files: Sequence[File]) -> RDD[tuple[Any, reader.Task]]:
+def tasks(session: SparkSession, files: Sequence[File]) -> Numbered:
     """Return tasks that read `files`, with keys that put those of each file in order."""
     large = sum(file.size for file in files if storage.by_connector(file.path)) > BY_DRIVER
     alike: dict[tuple[str, pa.Schema | None], dict[str, tuple[int, File]]] = {}
-    rest: list[tuple[Any, reader.Task]] = []
+    rest: list[tuple[Order, reader.Task]] = []
     for number, file in enumerate(files):
         connected = storage.by_connector(file.path)
         columns = reader.parquet_columns(file) if large and connected and file.form == "parquet" else None
@@ -54,11 +53,10 @@ def tasks(session: SparkSession, files: Sequence[File]) -> RDD[tuple[Any, reader
         for span in reader.cut(file):
             read = partial(iter, list(reader.read([span]))) if connected else partial(reader.read, [span])
             rest.append(((number, span.first, 0), reader.Task(file.path, read)))
-    context = session.sparkContext
     first = next(file.path for file in files if storage.by_connector(file.path))
     with storage.named_errors(posixpath.dirname(first)), hadoop.os_errors():
         fetched = [_fetched(session, some, columns) for (_, columns), some in alike.items()]
-    return context.union([context.parallelize(rest), *fetched])
+    return Numbered(rest, fetched)
 
 
 def _fetchable(file: File, columns: pa.Schema | None) -> bool:
@@ -70,25 +68,25 @@ def _fetchable(file: File, columns: pa.Schema | None) -> bool:
     return file.form == "lines" and file.utf8 and not (file.headless or file.completion)
 
 
-def _fetched(
-    session: SparkSession, files: Mapping[str, tuple[int, File]], columns: pa.Schema | None
-) -> RDD[tuple[Any, reader.Task]]:
+def _fetched(session: SparkSession, files: Mapping[str, tuple[int, File]], columns: pa.Schema | None) -> Rows:
     paths = [re.sub(r"([\\\[\]{}*?])", r"\\\1", file.path) for _, file in files.values()]
     source = session.read.options(recursiveFileLookup=True, ignoreCorruptFiles=False, ignoreMissingFiles=False)
     if columns is None:
         frame = source.text(paths).selectExpr(*_ORIGIN, "cast(value as binary)")
     else:
         frame = source.schema(from_arrow_schema(columns)).parquet(*paths).selectExpr(*_ORIGIN, "*")
-    return frame.mapInArrow(partial(_packed, files), "task binary").rdd.map(lambda row: pickle.loads(row[0]))
+    return Rows(frame, partial(_unpacked, files))
 
 
-def _packed(files: Mapping[str, tuple[int, File]], batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+def _unpacked(
+    files: Mapping[str, tuple[int, File]], batches: Iterable[pa.RecordBatch]
+) -> Iterator[tuple[Order, reader.Task]]:
     """Turn a partition into keyed tasks, each with about `SPAN_BYTES` of one block of a file."""
     for (uri, start), runs in itertools.groupby(_runs(batches), lambda run: (run[0][0].as_py(), run[1][0].as_py())):
         number, file = files[_normal(unquote(urlsplit(uri).path))]
         for index, table in enumerate(_tables(run.select(range(len(_ORIGIN), run.num_columns)) for run in runs)):
             task = reader.Task(file.path, partial(reader.from_fetched, file, table, first=not (start or index)))
-            yield pa.record_batch({"task": [pickle.dumps(((number, start, index), task))]})
+            yield (number, start, index), task
 
 
 def _runs(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:

@@ -1,0 +1,104 @@
+"""What a session tells of its jobs: the cores that run them, how far they are, and why one failed."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import uuid
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.audit.engine.session import is_connect
+from causalcast.audit.errors import EnvironmentUnusable, JobFailed
+from causalcast.version import __version__
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from pyspark.sql import SparkSession
+
+MOST_CORES: Final = 2**16
+_GROUP: Final = "spark.jobGroup.id"
+_SPARKS_OWN: Final = ("pyspark", "py4j", "grpc")
+"""The packages whose errors are failures of Spark. Not each is installed with each kind of session."""
+
+
+def cores(session: SparkSession) -> int:
+    """Return how many tasks Spark runs at once. Connect tells it only by the way it splits a range."""
+    with named_failures():
+        if not is_connect(session):
+            return session.sparkContext.defaultParallelism
+        last = session.range(MOST_CORES).where(f"id = {MOST_CORES - 1}").selectExpr("spark_partition_id()")
+        return int(last.collect()[0][0]) + 1
+
+
+@contextlib.contextmanager
+def counting(session: SparkSession) -> Iterator[Callable[[], tuple[int, int] | None]]:
+    """Yield a function for any thread that returns the finished and all tasks of the job that the block runs."""
+    with (_reported if is_connect(session) else _tracked)(session) as counted:
+        yield counted
+
+
+@contextlib.contextmanager
+def _tracked(session: SparkSession) -> Iterator[Callable[[], tuple[int, int] | None]]:
+    context = session.sparkContext
+    before: Any = context.getLocalProperty(_GROUP)
+    group = before or f"causalcast-{uuid.uuid4().hex}"
+
+    def counted() -> tuple[int, int] | None:
+        with contextlib.suppress(EnvironmentUnusable), named_failures():
+            tracker = context.statusTracker()
+            if job := tracker.getJobInfo(max(tracker.getJobIdsForGroup(group), default=-1)):
+                stages = [stage for number in job.stageIds if (stage := tracker.getStageInfo(number))]
+                return sum(stage.numCompletedTasks for stage in stages), sum(stage.numTasks for stage in stages)
+        return None
+
+    context.setLocalProperty(_GROUP, group)
+    try:
+        yield counted
+    finally:
+        with contextlib.suppress(EnvironmentUnusable), named_failures():
+            context.setLocalProperty(_GROUP, before)
+
+
+@contextlib.contextmanager
+def _reported(session: SparkSession) -> Iterator[Callable[[], tuple[int, int] | None]]:
+    last: tuple[int, int] | None = None
+
+    def note(stages: Any, **_: Any) -> None:
+        nonlocal last
+        if stages:
+            last = sum(stage.num_completed_tasks for stage in stages), sum(stage.num_tasks for stage in stages)
+
+    handler: Any = note
+    with contextlib.ExitStack() as stack:
+        if hasattr(type(session), "registerProgressHandler"):  # from Spark 4.0 on
+            session.registerProgressHandler(handler)
+            stack.callback(session.removeProgressHandler, handler)
+        yield lambda: last
+
+
+@contextlib.contextmanager
+def named_failures() -> Iterator[None]:
+    """Turn a failure of Spark into a `JobFailed` of one line, while Spark can still tell the reason."""
+    try:
+        yield
+    except Exception as error:
+        if not any(kind.__module__.partition(".")[0] in _SPARKS_OWN for kind in type(error).__mro__):
+            raise
+        cause: BaseException | None = error
+        while cause is not None:
+            if isinstance(cause, KeyboardInterrupt):  # it broke the connection to Java
+                raise KeyboardInterrupt from None
+            cause = cause.__context__
+        reason = said(str(getattr(error, "java_exception", error)))
+        if re.search("ModuleNotFoundError|PYTHON_VERSION_MISMATCH|Cannot run program", reason):
+            reason += f": set PYSPARK_PYTHON to a Python that has causalcast[audit] {__version__} on every executor"
+        elif "sun.misc.Unsafe or java.nio.DirectByteBuffer" in reason:
+            reason += ": the Arrow of this Spark does not run on its Java; give Spark 3.5 Java 17"
+        raise JobFailed(f"a Spark job failed: {reason}") from error
+
+
+def said(error: str) -> str:
+    """Return the one line of an error of Spark that says what happened; of one in a worker, its last."""
+    found = re.search(r"Traceback .*\n(?:[ \t].*\n)*(\S.*)", error)
+    return found[1] if found else (error.strip().splitlines() or ["no reason given"])[0]
