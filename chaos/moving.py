@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import member_name
-from causalcast.cli.control import ask_status, ask_to_evict, ask_to_leave
-from causalcast.cli.errors import EXIT_EVICTED, CommandError
+from causalcast.cli.errors import EXIT_EVICTED
+from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_leave
+from causalcast.daemon.errors import DaemonError
 from causalcast.runtime.limits import JOIN_ATTEMPTS
 from chaos.crashes import crash_amid_broadcast
 from chaos.faults import MOVING, open_plan
@@ -148,7 +149,7 @@ class Crowd:
         while member.status is None:
             if time.monotonic() > deadline:
                 raise ChaosError(f"{member.name} did not leave within {EVICT_SECONDS:.0f} s")
-            with contextlib.suppress(CommandError):
+            with contextlib.suppress(DaemonError):
                 await asyncio.to_thread(ask_to_leave, self._socket(member.name))
             await asyncio.sleep(POLL_SECONDS)
         if member.status and not member.orphaned:
@@ -211,7 +212,7 @@ class Crowd:
             for member in self._draw.sample(self.present(), len(self._present)):
                 if not member.running:
                     continue
-                with contextlib.suppress(CommandError):  # it is stopped or gone meanwhile, or another has done it
+                with contextlib.suppress(DaemonError):  # it is stopped or gone meanwhile, or another has done it
                     await asyncio.to_thread(ask_to_evict, self._socket(member.name), name)
                     return
             await asyncio.sleep(POLL_SECONDS)
@@ -238,7 +239,7 @@ class Crowd:
             for name, status in found.items():
                 for gone in set(_names(status)) - self._present.keys():
                     self._note(f"{name} evicts {gone}, which is gone")
-                    with contextlib.suppress(CommandError):
+                    with contextlib.suppress(DaemonError):
                         await asyncio.to_thread(ask_to_evict, self._socket(name), gone)
 
     def _is_at_rest(self, status: dict[str, Any]) -> bool:
@@ -247,7 +248,7 @@ class Crowd:
     async def _statuses(self) -> dict[str, dict[str, Any]]:
         found = {}
         for member in self.present():
-            with contextlib.suppress(CommandError):
+            with contextlib.suppress(DaemonError):
                 found[member.name] = await asyncio.to_thread(ask_status, self._socket(member.name))
         return found
 

@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import member_name
-from causalcast.cli.control import ask_status
-from causalcast.cli.errors import EXIT_EVICTED, CommandError
+from causalcast.cli.errors import EXIT_EVICTED
+from causalcast.daemon.control import ask_status
+from causalcast.daemon.errors import DaemonError
 from chaos.crashes import crash_amid_broadcast
 from chaos.faults import SERVICE, plan
 from chaos.members import ChaosError, Member, Report, is_idle, lasting_port, suffer, workload
@@ -142,7 +143,7 @@ class Service:
             found = []
             for name, member in self._members.items():
                 member.check()
-                with contextlib.suppress(CommandError):
+                with contextlib.suppress(DaemonError):
                     found.append(await asyncio.to_thread(ask_status, self._sockets / name))
             if holds(found):
                 return

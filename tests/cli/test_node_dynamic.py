@@ -10,8 +10,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from causalcast.cli.control import ask_status
-from causalcast.cli.errors import CommandError
+from causalcast.daemon.control import ask_status
+from causalcast.daemon.errors import DaemonError
 from tests.audit.local import judge
 from tests.cli.command import Node, assert_one_line, free_ports, run
 
@@ -39,7 +39,7 @@ class Group:
         if join and not comes_back:
             node.wait_for(bool)
         while comes_back and node.process.poll() is None:
-            with suppress(CommandError):
+            with suppress(DaemonError):
                 self.ask(name)
                 break
             time.sleep(0.05)

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.cli.lines import LineError, Publish, Subscribe, Unsubscribe, parse_line
-from causalcast.cli.pipes import LongLine
+from causalcast.daemon.lines import LineError, Publish, Subscribe, Unsubscribe, parse_line
+from causalcast.daemon.pipes import LongLine
 from causalcast.model import PayloadTooLargeError
 from tests.cli.command import COMMAND, ENVIRONMENT, Node, assert_one_line, free_ports, run
 

@@ -8,7 +8,7 @@ from causalcast.model import CausalcastError, PayloadTooLargeError
 from causalcast.protocols.topics import MAX_TOPIC_BYTES
 
 if TYPE_CHECKING:
-    from causalcast.cli.pipes import LongLine
+    from causalcast.daemon.pipes import LongLine
 
 WORDS: Final = "sub TOPIC, unsub TOPIC, pub TOPIC TEXT"
 LONGEST_WORD: Final = 40
