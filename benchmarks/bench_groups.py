@@ -17,7 +17,6 @@ import asyncio
 import logging
 import multiprocessing
 import resource
-import socket
 import statistics
 import struct
 import sys
@@ -28,6 +27,7 @@ from typing import TYPE_CHECKING, Any
 import causalcast
 from benchmarks.report import Case, write
 from causalcast.protocols import STACKS
+from harness.ports import free_address
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -174,11 +174,7 @@ class Cluster:
         self._pipes: list[Connection] = []
         self._processes = []
         context = multiprocessing.get_context("spawn")
-        # Each port is held until its member starts, or an outgoing connection could take it.
-        held = [socket.socket() for _ in range(size)]
-        for each in held:
-            each.bind(("127.0.0.1", 0))
-        addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in held]
+        addresses = [free_address() for _ in range(size)]
         for _ in range(PROCESSES):
             ours, theirs = context.Pipe()
             process = context.Process(target=_serve, args=(theirs, stack, addresses), daemon=True)
@@ -188,7 +184,6 @@ class Cluster:
             self._processes.append(process)
         # In a mesh the smaller name dials, so it starts later.
         for place in sorted(range(size), reverse=stack in MESHES):
-            held[place].close()
             pipe = self._pipes[place % PROCESSES]
             pipe.send(("open", (place,)))
             pipe.recv()

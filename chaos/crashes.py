@@ -6,13 +6,13 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
-from chaos.members import ChaosError
+from harness.processes import RunError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from chaos.members import Member
-    from chaos.proxy import Network
+    from harness.network import Network
 
 POLL_SECONDS: Final = 0.05
 WITNESS_SECONDS: Final = 8.0
@@ -23,7 +23,7 @@ SURVIVOR_SECONDS: Final = 90.0
 async def crash_amid_broadcast(victim: Member, survivors: Sequence[Member], network: Network) -> bool:
     """Kill `victim` for good when its last message has reached only the first survivor; returns whether it had.
 
-    That survivor then answers. Raises `ChaosError` unless the answer reaches the others, though nobody evicts.
+    That survivor then answers. Raises `RunError` unless the answer reaches the others, though nobody evicts.
     """
     witness, *others = survivors
     pairs = [frozenset((victim.name, other.name)) for other in others]
@@ -37,7 +37,7 @@ async def crash_amid_broadcast(victim: Member, survivors: Sequence[Member], netw
     if last not in witness.marks:
         return False
     if deaf := await _missed_by(witness.say(marked=True), witness, others, SURVIVOR_SECONDS):
-        raise ChaosError(f"since {victim.name} crashed, nothing of {witness.name} is delivered at {', '.join(deaf)}")
+        raise RunError(f"since {victim.name} crashed, nothing of {witness.name} is delivered at {', '.join(deaf)}")
     return True
 
 

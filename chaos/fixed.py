@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.protocols.tree.shape import parent
 from chaos.faults import plan
-from chaos.members import ChaosError, Member, Report, lasting_port, rows, suffer, workload
-from chaos.proxy import Network
+from chaos.members import Member, Report, rows, suffer, workload
+from harness.network import Network
+from harness.ports import free_port
+from harness.processes import RunError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -36,7 +38,7 @@ async def run_tree(setting: Setting, count: int, durability: str) -> Report:
 
 async def _run(setting: Setting, names: Sequence[str], durability: str, *, tree: bool) -> Report:
     faults = list(plan(names, setting.seconds, setting.seed, pause=setting.pause))
-    ports = {name: lasting_port() for name in names}
+    ports = {name: free_port() for name in names}
     async with Network() as network:
         for name, port in ports.items():
             await network.add(name, port)
@@ -78,7 +80,7 @@ async def _opened(members: Sequence[Member]) -> None:
     deadline = time.monotonic() + OPEN_SECONDS
     while not all(member.opened for member in members):
         if time.monotonic() > deadline:
-            raise ChaosError(f"not all members have opened within {OPEN_SECONDS:.0f} s")
+            raise RunError(f"not all members have opened within {OPEN_SECONDS:.0f} s")
         for member in members:
             member.check()
         await asyncio.sleep(POLL_SECONDS)

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import random
 import signal
-import socket
 import sys
 import time
 from collections import Counter
@@ -17,6 +16,8 @@ import msgspec
 from prometheus_client.parser import text_string_to_metric_families
 
 from causalcast.cli.errors import EXIT_EVICTED
+from harness.ports import free_port
+from harness.processes import RunError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Sequence
@@ -28,19 +29,6 @@ BACKLOG_BYTES: Final = 1 << 14
 LAST_SECONDS: Final = 60.0
 MARK: Final = "marked/"
 """Begins a line whose arrival is checked while the run goes on."""
-_PORTS: Final = iter(random.sample(range(10_000, 32_768), 22_768))
-
-
-class ChaosError(Exception):
-    """The run could not be made, or a member did what it must not."""
-
-
-def lasting_port() -> int:
-    """A free port below those that the kernel hands out, so that it is still free after a restart."""
-    for port in _PORTS:
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            return port
-    raise ChaosError("no free port is left")
 
 
 def is_idle(status: dict[str, Any]) -> bool:
@@ -61,7 +49,7 @@ class Member:
         """An eviction is no error: it is started again."""
         self._command = ""
         self._port = port
-        self._http = lasting_port()
+        self._http = free_port()
         self._folder = folder
         self._options = options
         self._process: asyncio.subprocess.Process | None = None
@@ -125,9 +113,9 @@ class Member:
         return self.status is not None and not self._down and not self._changing.locked()
 
     def check(self) -> None:
-        """Raises `ChaosError` if it has ended and nobody has killed it."""
+        """Raises `RunError` if it has ended and nobody has killed it."""
         if self.ended_by_itself and not (self.supervised and self.status == EXIT_EVICTED):
-            raise ChaosError(f"{self.name} ended with {self.status}: {self.last_word}")
+            raise RunError(f"{self.name} ended with {self.status}: {self.last_word}")
 
     def say(self, *, marked: bool = False) -> str:
         """Have it broadcast a new line, and return that; empty if it is down or has not read the last ones."""
@@ -150,7 +138,7 @@ class Member:
                 await asyncio.sleep(0.1)
 
     async def scrape(self) -> None:
-        """Probe it and read its metrics. Raises `ChaosError` if a process that goes on does not answer well."""
+        """Probe it and read its metrics. Raises `RunError` if a process that goes on does not answer well."""
         life, deadline = self.lives, time.monotonic() + LAST_SECONDS
         while self.lives == life and self.status is None:
             with contextlib.suppress(OSError, ValueError):
@@ -159,7 +147,7 @@ class Member:
                 if any(family.name == "causalcast_broadcasts" and family.samples for family in families):
                     return
             if time.monotonic() > deadline:
-                raise ChaosError(f"{self.name} could not be scraped for {LAST_SECONDS:.0f} s")
+                raise RunError(f"{self.name} could not be scraped for {LAST_SECONDS:.0f} s")
             await asyncio.sleep(0.2)
 
     async def _get(self, path: str) -> str:
@@ -207,19 +195,19 @@ class Member:
             self._signal(signal.SIGCONT)
 
     async def end(self, *accepted: int) -> None:
-        """SIGTERM; raises `ChaosError` unless it ends with 0 or an accepted status."""
+        """SIGTERM; raises `RunError` unless it ends with 0 or an accepted status."""
         self._signal(signal.SIGTERM)
         status = await self.ended(LAST_SECONDS)
         if status and status not in accepted:
-            raise ChaosError(f"{self.name} ended with {status}: {self.last_word}")
+            raise RunError(f"{self.name} ended with {status}: {self.last_word}")
 
     async def ended(self, seconds: float) -> int:
-        """The status of its process, which ends within so many seconds; raises `ChaosError` if it does not."""
+        """The status of its process, which ends within so many seconds; raises `RunError` if it does not."""
         assert self._process is not None
         try:
             return await asyncio.wait_for(self._process.wait(), seconds)
         except TimeoutError:
-            raise ChaosError(f"{self.name} did not end within {seconds:.0f} s") from None
+            raise RunError(f"{self.name} did not end within {seconds:.0f} s") from None
 
     def destroy(self) -> None:
         """Leave nothing of it behind, whatever has happened."""

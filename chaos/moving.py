@@ -14,12 +14,14 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast import member_name
 from causalcast.cli.errors import EXIT_EVICTED
 from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_leave
-from causalcast.daemon.errors import DaemonError
+from causalcast.daemon.errors import ControlError
 from causalcast.runtime.limits import JOIN_ATTEMPTS
 from chaos.crashes import crash_amid_broadcast
 from chaos.faults import MOVING, open_plan
-from chaos.members import ChaosError, Member, Report, is_idle, lasting_port, suffer, workload
-from chaos.proxy import Network
+from chaos.members import Member, Report, is_idle, suffer, workload
+from harness.network import Network
+from harness.ports import free_port
+from harness.processes import RunError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -141,19 +143,19 @@ class Crowd:
             await member.start()
         status = await member.ended(EVICT_SECONDS)
         if status != EXIT_EVICTED:
-            raise ChaosError(f"{member.name} was evicted and ended with {status}: {member.last_word}")
+            raise RunError(f"{member.name} was evicted and ended with {status}: {member.last_word}")
 
     async def leave(self, member: Member) -> None:
-        """Have it leave, which one that is stopped does later; raises `ChaosError` if it does not end well."""
+        """Have it leave, which one that is stopped does later; raises `RunError` if it does not end well."""
         deadline = time.monotonic() + EVICT_SECONDS
         while member.status is None:
             if time.monotonic() > deadline:
-                raise ChaosError(f"{member.name} did not leave within {EVICT_SECONDS:.0f} s")
-            with contextlib.suppress(DaemonError):
+                raise RunError(f"{member.name} did not leave within {EVICT_SECONDS:.0f} s")
+            with contextlib.suppress(ControlError):
                 await asyncio.to_thread(ask_to_leave, self._socket(member.name))
             await asyncio.sleep(POLL_SECONDS)
         if member.status and not member.orphaned:
-            raise ChaosError(f"{member.name} left and ended with {member.status}: {member.last_word}")
+            raise RunError(f"{member.name} left and ended with {member.status}: {member.last_word}")
 
     def _possible(self, kind: Kind) -> Kind:
         may_go = len(self._present) - len(self._down) > FEWEST
@@ -179,7 +181,7 @@ class Crowd:
     async def join(self) -> None:
         """One more member, through one or another that is there; who is not let in is none."""
         name = f"m{len(self._all)}"
-        port = lasting_port()
+        port = free_port()
         contacts = self._draw.sample(list(self._present), min(CONTACTS, len(self._present)))
         join = ",".join(f"127.0.0.1:{self._network.ports[contact]}" for contact in contacts)
         options = (
@@ -196,7 +198,7 @@ class Crowd:
             deadline = time.monotonic() + JOIN_SECONDS
             while not member.opened and member.status is None:
                 if time.monotonic() > deadline:
-                    raise ChaosError(f"{name} has neither joined nor given up within {JOIN_SECONDS:.0f} s")
+                    raise RunError(f"{name} has neither joined nor given up within {JOIN_SECONDS:.0f} s")
                 await asyncio.sleep(POLL_SECONDS)
         finally:
             self._joining -= 1
@@ -212,24 +214,24 @@ class Crowd:
             for member in self._draw.sample(self.present(), len(self._present)):
                 if not member.running:
                     continue
-                with contextlib.suppress(DaemonError):  # it is stopped or gone meanwhile, or another has done it
+                with contextlib.suppress(ControlError):  # it is stopped or gone meanwhile, or another has done it
                     await asyncio.to_thread(ask_to_evict, self._socket(member.name), name)
                     return
             await asyncio.sleep(POLL_SECONDS)
             if not any(name in _names(status) for status in (await self._statuses()).values()):
                 return
-        raise ChaosError(f"nobody could evict {name} within {EVICT_SECONDS:.0f} s")
+        raise RunError(f"nobody could evict {name} within {EVICT_SECONDS:.0f} s")
 
     async def at_rest(self) -> None:
         """Wait until all know who is there, all is stable and no table holds anything; evict whoever is left of those
-        that are gone. Raises `ChaosError` if it does not come to that.
+        that are gone. Raises `RunError` if it does not come to that.
         """
         deadline = time.monotonic() + self._setting.heal_seconds
         found: dict[str, dict[str, Any]] = {}
         rest = 0
         while rest < REST_POLLS:
             if time.monotonic() > deadline:
-                raise ChaosError(f"not at rest after {self._setting.heal_seconds:.0f} s: {found}")
+                raise RunError(f"not at rest after {self._setting.heal_seconds:.0f} s: {found}")
             await asyncio.sleep(POLL_SECONDS)
             for member in self.present():
                 member.check()
@@ -239,7 +241,7 @@ class Crowd:
             for name, status in found.items():
                 for gone in set(_names(status)) - self._present.keys():
                     self._note(f"{name} evicts {gone}, which is gone")
-                    with contextlib.suppress(DaemonError):
+                    with contextlib.suppress(ControlError):
                         await asyncio.to_thread(ask_to_evict, self._socket(name), gone)
 
     def _is_at_rest(self, status: dict[str, Any]) -> bool:
@@ -248,7 +250,7 @@ class Crowd:
     async def _statuses(self) -> dict[str, dict[str, Any]]:
         found = {}
         for member in self.present():
-            with contextlib.suppress(DaemonError):
+            with contextlib.suppress(ControlError):
                 found[member.name] = await asyncio.to_thread(ask_status, self._socket(member.name))
         return found
 

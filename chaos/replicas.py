@@ -18,10 +18,10 @@ import msgspec
 import typer
 
 from chaos.faults import open_plan
-from chaos.members import ChaosError
-from chaos.proxy import Network
 from chaos.replica_member import Report
-from demo.processes import free_ports
+from harness.network import Network
+from harness.ports import free_port
+from harness.processes import RunError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -47,7 +47,7 @@ class Run:
     async def add(self) -> None:
         """Start a new member, and wait until it is one."""
         name = f"r{len(self._ports)}"
-        (self._ports[name],) = free_ports(1)
+        self._ports[name] = free_port()
         await self._network.add(name, self._ports[name])
         self._start(name)
         await self._until(f"the join of {name}", lambda: self._report(name) is not None)
@@ -88,7 +88,7 @@ class Run:
         for report in reports:
             confirmed = (self._folder / f"{report.identity}.confirmed").stat().st_size
             if report.batches.get(report.identity, 0) - confirmed not in (0, 1):  # a kill may precede the last note
-                raise ChaosError(f"{report.identity} confirmed {confirmed} batches, but the group has {report.batches}")
+                raise RunError(f"{report.identity} confirmed {confirmed} batches, but the group has {report.batches}")
         return sum(reports[0].batches.values())
 
     async def _strike(self, fault: Fault) -> None:
@@ -158,11 +158,11 @@ class Run:
         while True:
             for name, process in self.processes.items():
                 if (process.poll() or 0) > 0:
-                    raise ChaosError(f"{name} failed: {(self._folder / f'{name}.log').read_text()[-2000:]}")
+                    raise RunError(f"{name} failed: {(self._folder / f'{name}.log').read_text()[-2000:]}")
             if condition():
                 return
             if time.monotonic() > end:
-                raise ChaosError(f"waited {PATIENCE_SECONDS:g} s for {awaited}; see {self._folder}")
+                raise RunError(f"waited {PATIENCE_SECONDS:g} s for {awaited}; see {self._folder}")
             await asyncio.sleep(0.1)
 
 
@@ -180,7 +180,6 @@ async def _run(folder: Path, seconds: float, seed: int, rate: float) -> str:
             for process in run.processes.values():
                 process.kill()
                 process.wait()
-            await asyncio.sleep(0.5)  # the proxy sees its connections end; Python 3.11 logs each that is cancelled
     counts = ", ".join(f"{kind} {count}" for kind, count in sorted(run.faults.items()))
     return f"faults: {counts}\n{len(run.processes)} replicas are equal after {batches:,} batches, with no stamp left"
 
@@ -195,7 +194,7 @@ def main(
     out.mkdir(parents=True, exist_ok=True)
     try:
         print(asyncio.run(_run(Path(tempfile.mkdtemp(prefix="replicas-", dir=out)), seconds, seed, rate)))
-    except* ChaosError as errors:
+    except* RunError as errors:
         sys.exit(f"chaos: {errors.exceptions[0]}")
 
 

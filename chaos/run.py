@@ -19,9 +19,10 @@ from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import finding_lines, summary_table, write_report
 from chaos.faults import PAUSE_SECONDS
 from chaos.fixed import run_fixed, run_tree
-from chaos.members import ChaosError, Setting, rows
+from chaos.members import Setting, rows
 from chaos.moving import run_moving
 from chaos.service import run_service
+from harness.processes import RunError
 
 if TYPE_CHECKING:
     from causalcast.audit.result import AuditResult
@@ -106,7 +107,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         setting.say(f"{members} {WHAT[part]}, for {setting.seconds:g} s, faults from seed {seed}; then they heal")
         try:
             outcomes.append(_run_part(part, setting, members, durability, engine))
-        except (ChaosError, AuditError, OSError) as error:
+        except (RunError, AuditError, OSError) as error:
             print(f"chaos: {error}", file=sys.stderr)
             raise typer.Exit(1) from None
     verdict = "pass" if all(outcome.verdict == "pass" for outcome in outcomes) else "fail"

@@ -14,11 +14,13 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast import member_name
 from causalcast.cli.errors import EXIT_EVICTED
 from causalcast.daemon.control import ask_status
-from causalcast.daemon.errors import DaemonError
+from causalcast.daemon.errors import ControlError
 from chaos.crashes import crash_amid_broadcast
 from chaos.faults import SERVICE, plan
-from chaos.members import ChaosError, Member, Report, is_idle, lasting_port, suffer, workload
-from chaos.proxy import Network
+from chaos.members import Member, Report, is_idle, suffer, workload
+from harness.network import Network
+from harness.ports import free_port
+from harness.processes import RunError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -33,7 +35,7 @@ REST_POLLS: Final = 2
 
 async def run_service(setting: Setting, count: int, _durability: str) -> Report:
     """Everything but the audit."""
-    ports = {f"m{number}": lasting_port() for number in range(count)}
+    ports = {f"m{number}": free_port() for number in range(count)}
     with tempfile.TemporaryDirectory(prefix="chaos-") as sockets:  # whose names must be short
         async with Network() as network:
             join = [f"127.0.0.1:{await network.add(name, port)}" for name, port in ports.items()]
@@ -70,7 +72,7 @@ class Service:
         self._replaced: Member | None = None
 
     async def run(self) -> None:
-        """Start all, let the faults happen, wait for rest, and end all. Raises `ChaosError`."""
+        """Start all, let the faults happen, wait for rest, and end all. Raises `RunError`."""
         setting, members = self._setting, list(self._members.values())
         for member in self._draw.sample(members, len(members)):
             member.supervised = True
@@ -143,9 +145,9 @@ class Service:
             found = []
             for name, member in self._members.items():
                 member.check()
-                with contextlib.suppress(DaemonError):
+                with contextlib.suppress(ControlError):
                     found.append(await asyncio.to_thread(ask_status, self._sockets / name))
             if holds(found):
                 return
             if time.monotonic() > deadline:
-                raise ChaosError(f"waited {self._setting.heal_seconds:.0f} s for {what}: {found}")
+                raise RunError(f"waited {self._setting.heal_seconds:.0f} s for {what}: {found}")

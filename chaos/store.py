@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import redis
 
-from chaos.store_sites import Cluster, SiteProcess, connect, until
+from harness.store_sites import Cluster, SiteProcess, connect, until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

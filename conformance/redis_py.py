@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree
 
-from chaos.store_sites import Cluster, redis_server
 from conformance.redis_suite import FOLDER, skipped
+from harness.store_sites import Cluster, redis_server
 
 VERSION: Final = "8.1.0"
 FILES: Final = [

@@ -15,7 +15,8 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
-from chaos.store_sites import Cluster, free_port
+from harness.ports import free_port
+from harness.store_sites import Cluster
 
 FOLDER: Final = Path("build/conformance").resolve()
 UNITS: Final = (

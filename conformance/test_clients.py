@@ -18,8 +18,8 @@ from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache import caches
 from dramatiq.brokers.redis import RedisBroker
 
-from chaos.store_sites import Cluster, until
 from demo import store_tasks
+from harness.store_sites import Cluster, until
 
 HOMES = (*store_tasks.HOMES, "rq:*", "huey.*", "dramatiq*", "LIMITS*", "lock:*")
 

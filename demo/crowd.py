@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from demo.gossiper import Orders, Report
-from demo.processes import DemoError, free_ports, line_of, started
+from harness.ports import free_ports
+from harness.processes import RunError, line_of, started
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -84,11 +85,11 @@ class Actor:
         self.process.stdin.write(f"{line}\n".encode())
 
     async def follow(self, folder: Path) -> None:
-        """Keep its latest report; raises `DemoError` if it ends by itself."""
+        """Keep its latest report; raises `RunError` if it ends by itself."""
         while True:
             try:
                 line = await line_of(self.process, self.name, folder)
-            except DemoError:
+            except RunError:
                 if self.gone:
                     return
                 raise
@@ -114,7 +115,7 @@ class Crowd:
         self.joined: list[str] = []
 
     async def run(self) -> Outcome:
-        """The whole of it; raises `DemoError`."""
+        """The whole of it; raises `RunError`."""
         plan = self._plan
         first, *others = plan.names[: plan.members]
         async with self._processes, self._following():
@@ -165,7 +166,7 @@ class Crowd:
         traces = str(self._folder / "traces")
         orders = Orders(name, plan.stack, address, contact, traces, plan.interval_seconds, plan.seed)
         async with self._starting:
-            process = await self._processes.enter_async_context(started(self._folder, "gossiper", orders, name))
+            process = await self._processes.enter_async_context(started(self._folder, "demo.gossiper", orders, name))
             actor = Actor(name, address, process)
             actor.follows = asyncio.create_task(actor.follow(self._folder))
             self._follows.append(actor.follows)
@@ -177,7 +178,7 @@ class Crowd:
             if actor.follows in done:
                 actor.follows.result()
             if not done:
-                raise DemoError(f"{name} has not joined within {START_LIMIT:.0f} s")
+                raise RunError(f"{name} has not joined within {START_LIMIT:.0f} s")
         self.actors[name] = actor
         return actor
 
@@ -224,7 +225,7 @@ class Crowd:
                 return
             if time.monotonic() > deadline:
                 why = "; ".join(lacks[:3]) or "messages go on coming"
-                raise DemoError(f"the members do not agree {CONVERGENCE_LIMIT:.0f} s after the last message: {why}")
+                raise RunError(f"the members do not agree {CONVERGENCE_LIMIT:.0f} s after the last message: {why}")
 
     def _lacks(self) -> list[str]:
         """Who has not heard all that others have; who joined late need not have heard of who was silent since."""
@@ -243,7 +244,7 @@ class Crowd:
 
 
 async def perform(plan: Plan, folder: Path, news: Callable[[str], None]) -> Outcome:
-    """Run `plan` with traces below `folder`, and tell the news; raises `DemoError`."""
+    """Run `plan` with traces below `folder`, and tell the news; raises `RunError`."""
     shutil.rmtree(folder, ignore_errors=True)
     (folder / "traces").mkdir(parents=True)
     return await Crowd(plan, folder, news).run()

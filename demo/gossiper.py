@@ -15,7 +15,8 @@ import msgspec
 
 import causalcast
 from causalcast import Delivered
-from demo.bystanders import PromptTrace, commands
+from demo.prompt_trace import PromptTrace
+from harness.processes import commands
 
 if TYPE_CHECKING:
     from causalcast import Group

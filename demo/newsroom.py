@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from demo.processes import DemoError, end, free_ports, line_of, started
 from demo.publisher import Orders, Report
+from harness.ports import free_ports
+from harness.processes import RunError, end, line_of, started
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -112,13 +113,13 @@ class Writer:
         return self.report.done == self.told
 
     async def follow(self, folder: Path) -> None:
-        """Keep its latest report; raises `DemoError` if it ends."""
+        """Keep its latest report; raises `RunError` if it ends."""
         while True:
             self.report = msgspec.json.decode(await line_of(self.process, self.name, folder), type=Report)
 
 
 async def perform(plan: Plan, folder: Path, news: Callable[[str], None]) -> Outcome:
-    """Run `plan` with traces below `folder`, and tell the news; raises `DemoError`."""
+    """Run `plan` with traces below `folder`, and tell the news; raises `RunError`."""
     shutil.rmtree(folder, ignore_errors=True)
     traces = folder / "traces"
     traces.mkdir(parents=True)
@@ -130,7 +131,7 @@ async def perform(plan: Plan, folder: Path, news: Callable[[str], None]) -> Outc
             peers = {peer: where for peer, where in listen.items() if peer != name}
             orders = Orders(name, plan.stack, address, peers, str(traces))
             writers[name] = Writer(
-                name, await processes.enter_async_context(started(folder, "publisher", orders, name))
+                name, await processes.enter_async_context(started(folder, "demo.publisher", orders, name))
             )
         follows = [asyncio.create_task(writer.follow(folder)) for writer in writers.values()]
         try:
@@ -202,5 +203,5 @@ async def _until(condition: Callable[[], bool], limit: float, otherwise: str) ->
     deadline = time.monotonic() + limit
     while not condition():
         if time.monotonic() > deadline:
-            raise DemoError(f"{otherwise} after {limit:.0f} s")
+            raise RunError(f"{otherwise} after {limit:.0f} s")
         await asyncio.sleep(0.1)

@@ -19,10 +19,10 @@ from causalcast.audit.engine.session import spark_session
 from causalcast.audit.errors import AuditError
 from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import finding_lines, summary_rows, write_report
-from demo.processes import DemoError
-from demo.proxy import HIGH_SECONDS, LOW_SECONDS, SLOW, SLOW_FACTOR
+from demo.network import HIGH_SECONDS, LOW_SECONDS, SLOW, SLOW_FACTOR
 from demo.stage import PAUSE_SECONDS, PAUSED, Outcome, Watcher, perform
 from demo.workload import MEMBERS, SCRIPT, Plan, Score
+from harness.processes import RunError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -49,7 +49,7 @@ def main() -> int:
         outcomes = [_perform(stack, plan, console) for stack in (SUBJECT, CONTROL)]
         with console.status("Starting Spark ...") as status, spark_session(None):
             results = [_audit(outcome, console, status.update) for outcome in outcomes]
-    except (DemoError, AuditError, OSError) as error:
+    except (RunError, AuditError, OSError) as error:
         console.print(f"demo: {error}", markup=False, highlight=False, style="red")
         return EXIT_NOT_AS_EXPECTED
     except KeyboardInterrupt:

@@ -15,9 +15,10 @@ import msgspec
 
 from causalcast.protocols import stack
 from demo.member import Orders, Report
-from demo.processes import DemoError, end, free_ports, line_of, started
-from demo.proxy import Network
+from demo.network import Network
 from demo.workload import MEMBERS, Plan, Score
+from harness.ports import free_address
+from harness.processes import RunError, end, line_of, started
 
 LEAD_SECONDS: Final = 2.0
 """From starting the members to the first message: interpreters start slowly."""
@@ -49,31 +50,31 @@ async def perform(stack_name: str, folder: Path, plan: Plan, watcher: Watcher) -
     """Run the workload on one stack; traces are written below `folder`.
 
     Raises:
-        DemoError: a process failed, or the time limit passed.
+        RunError: a process failed, or the time limit passed.
     """
     traces = folder / "traces"
     shutil.rmtree(folder, ignore_errors=True)
     traces.mkdir(parents=True)
-    listen = dict(zip(MEMBERS, free_ports(len(MEMBERS)), strict=True))
+    listen = {name: free_address() for name in MEMBERS}
     stability = "P6" in stack(stack_name).promises
     async with contextlib.AsyncExitStack() as processes:
         network = Network(listen, plan.seed)
-        proxy = await processes.enter_async_context(started(folder, "proxy", network))
-        dials = msgspec.json.decode(await line_of(proxy, "proxy", folder), type=dict[str, dict[str, int]])
+        proxy = await processes.enter_async_context(started(folder, "demo.network", network, "proxy"))
+        dials = msgspec.json.decode(await line_of(proxy, "proxy", folder), type=dict[str, dict[str, str]])
         start_at = time.time() + LEAD_SECONDS
         members = {}
         for name in MEMBERS:
             orders = Orders(
                 name=name,
                 stack=stack_name,
-                listen=f"127.0.0.1:{listen[name]}",
-                peers={peer: f"127.0.0.1:{port}" for peer, port in dials[name].items()},
+                listen=listen[name],
+                peers=dials[name],
                 trace=str(traces),
                 stability=stability,
                 start_at=start_at,
                 plan=plan,
             )
-            members[name] = await processes.enter_async_context(started(folder, "member", orders, name))
+            members[name] = await processes.enter_async_context(started(folder, "demo.member", orders, name))
         reading = {name: _follow(process, name, folder, watcher) for name, process in members.items()}
         try:
             async with asyncio.timeout(TIME_LIMIT), asyncio.TaskGroup() as tasks:
@@ -82,7 +83,7 @@ async def perform(stack_name: str, folder: Path, plan: Plan, watcher: Watcher) -
                 scores = {name: tasks.create_task(follow) for name, follow in reading.items()}
             seconds = time.time() - start_at
         except TimeoutError:
-            raise DemoError(f"the members were not done after {TIME_LIMIT:.0f} s") from None
+            raise RunError(f"the members were not done after {TIME_LIMIT:.0f} s") from None
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
         await asyncio.gather(*(end(process, name, folder) for name, process in members.items()))
@@ -114,5 +115,5 @@ async def _reset(proxy: asyncio.subprocess.Process, start_at: float, watcher: Wa
     assert proxy.stdout is not None
     proxy.stdin.write(f"reset {' '.join(RESET)}\n".encode())
     if not int(await proxy.stdout.readline()):
-        raise DemoError(f"no connection between {' and '.join(RESET)} was there to reset")
+        raise RunError(f"no connection between {' and '.join(RESET)} was there to reset")
     watcher.news(f"the connection between {' and '.join(RESET)} is reset")

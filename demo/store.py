@@ -7,8 +7,8 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from chaos.store_sites import Cluster, SiteProcess, until
 from demo.store_tasks import HOMES, application, worker
+from harness.store_sites import Cluster, SiteProcess, until
 
 TASKS: Final = 20
 HITS: Final = 30

@@ -13,7 +13,7 @@ from rich.console import Console
 from causalcast.audit.errors import AuditError
 from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import finding_lines, summary_table, write_report
-from demo.processes import DemoError
+from harness.processes import RunError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -47,7 +47,7 @@ def judge(
             [traces], out=out, crashed=crashed, progress=lambda step: screen.print(f"  {step}", highlight=False)
         )
         write_report(result, out / "report.html")
-    except (DemoError, AuditError, OSError) as error:
+    except (RunError, AuditError, OSError) as error:
         screen.print(f"demo: {error}", markup=False, highlight=False, style="red")
         return 1
     except KeyboardInterrupt:

@@ -17,7 +17,7 @@ from typer.testing import CliRunner
 from causalcast.cli.app import app
 from causalcast.protocols import STACKS
 from causalcast.trace import EVENTS, TraceEvent
-from tests.cli.command import free_ports
+from harness.ports import free_ports
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*(ROOT / "docs").glob("*.md"), *ROOT.glob("*.md")])

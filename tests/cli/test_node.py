@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from causalcast.trace import read_jsonl
-from tests.cli.command import COMMAND, Node, assert_one_line, free_ports, run
+from harness.ports import free_ports
+from tests.cli.command import COMMAND, Node, assert_one_line, run
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

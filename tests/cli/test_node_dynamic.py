@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from causalcast.daemon.control import ask_status
-from causalcast.daemon.errors import DaemonError
+from causalcast.daemon.errors import ControlError
+from harness.ports import free_ports
 from tests.audit.local import judge
-from tests.cli.command import Node, assert_one_line, free_ports, run
+from tests.cli.command import Node, assert_one_line, run
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -39,7 +40,7 @@ class Group:
         if join and not comes_back:
             node.wait_for(bool)
         while comes_back and node.process.poll() is None:
-            with suppress(DaemonError):
+            with suppress(ControlError):
                 self.ask(name)
                 break
             time.sleep(0.05)

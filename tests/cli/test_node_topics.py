@@ -15,7 +15,8 @@ import pytest
 from causalcast.daemon.lines import LineError, Publish, Subscribe, Unsubscribe, parse_line
 from causalcast.daemon.pipes import LongLine
 from causalcast.model import PayloadTooLargeError
-from tests.cli.command import COMMAND, ENVIRONMENT, Node, assert_one_line, free_ports, run
+from harness.ports import free_ports
+from tests.cli.command import COMMAND, ENVIRONMENT, Node, assert_one_line, run
 
 if TYPE_CHECKING:
     from pathlib import Path

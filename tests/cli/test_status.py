@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cli.command import Node, assert_one_line, free_ports, run
+from harness.ports import free_ports
+from tests.cli.command import Node, assert_one_line, run
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -15,7 +15,7 @@ import typer
 from causalcast.cli.app import app
 from causalcast.lab import experiment, metrics
 from causalcast.protocols import stack
-from tests.cli.command import free_ports
+from harness.ports import free_ports
 
 
 def released(prefix):

@@ -15,7 +15,7 @@ import causalcast
 from causalcast import datatypes
 from causalcast.datatypes import BatchError, FormatError, HistoryError, Replica, TokenError, VersionError, feed
 from causalcast.model import EvictedError, GroupClosedError, NoRoomError, NotAMemberError, PayloadTooLargeError
-from tests.cli.command import free_ports
+from harness.ports import free_ports
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import subprocess
 import sys
 import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.runtime.crowd import port
+from harness.ports import free_address
 
 CACHE = Path(__file__).parents[2] / "examples" / "cache.py"
 
@@ -20,7 +19,7 @@ def ask(replica: subprocess.Popen[str], line: str) -> str:
 
 
 def test_the_cache_survives_a_kill_and_admits_a_joiner(tmp_path: Path) -> None:
-    at = {name: f"127.0.0.1:{asyncio.run(port())}" for name in "abc"}
+    at = {name: free_address() for name in "abc"}
     with ExitStack() as exits:
 
         def start(name: str) -> subprocess.Popen[str]:

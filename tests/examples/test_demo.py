@@ -1,14 +1,13 @@
-"""The demonstration's workload without its network, and its proxy without members."""
+"""The demonstration's workload without its network, and the delays of that network."""
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 
 import pytest
 
 from causalcast.model import Roster, Tag
-from demo.proxy import SLOW, SLOW_FACTOR, Direction, Network, Proxy
+from demo.network import SLOW, SLOW_FACTOR, delay
 from demo.workload import MEMBERS, SCRIPT, Participant, Plan
 
 PLAN = Plan(ticks=12, rounds=5)
@@ -78,44 +77,13 @@ def test_a_reply_before_its_question_is_noticed() -> None:
 
 
 def test_the_delay_of_a_direction_depends_on_seed_and_time_alone() -> None:
-    network = Network({}, seed=1)
     times = [slot / 100 for slot in range(300)]
 
     def delays(source: str, target: str, seed: int = 1) -> list[float]:
-        direction = Direction(Network({}, seed), source, target, started=0.0)
-        return [direction.delay(now) for now in times]
+        return [delay(seed, source, target, now) for now in times]
 
-    assert network.seed == 1
     assert delays("joey", "ross") == delays("joey", "ross")
     assert delays("joey", "ross") != delays("ross", "monica")
     assert delays("joey", "ross") != delays("joey", "ross", seed=2)
     slow, ordinary = delays(*SLOW), delays(*reversed(SLOW))
     assert sum(slow) / sum(ordinary) == pytest.approx(SLOW_FACTOR, rel=0.3)
-
-
-def test_the_proxy_keeps_order_and_can_reset() -> None:
-    async def scenario() -> tuple[bytes, int, bool]:
-        async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            while chunk := await reader.read(1000):
-                writer.write(chunk)
-
-        server = await asyncio.start_server(echo, "127.0.0.1", 0)
-        port = server.sockets[0].getsockname()[1]
-        proxy = Proxy(Network({"a": port, "b": port}, seed=1))
-        reader, writer = await asyncio.open_connection("127.0.0.1", (await proxy.start())["a"]["b"])
-        for number in range(200):
-            writer.write(b"%4d" % number)
-            if number % 20 == 0:
-                await asyncio.sleep(0.005)
-        echoed = await reader.readexactly(800)
-        ended = proxy.reset("b", "a")
-        try:
-            broken = await reader.read() == b""
-        except ConnectionResetError:
-            broken = True
-        server.close()
-        return echoed, ended, broken
-
-    echoed, ended, broken = asyncio.run(asyncio.wait_for(scenario(), 30))
-    assert echoed == b"".join(b"%4d" % number for number in range(200))
-    assert (ended, broken) == (2, True)

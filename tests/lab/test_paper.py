@@ -14,7 +14,7 @@ import pytest
 
 import causalcast
 from causalcast.lab.export import load
-from tests.cli.command import free_ports
+from harness.ports import free_ports
 from tests.lab.command import run
 from tests.simulation.own_stacks import HERE, SEQUENCER
 

@@ -1,4 +1,4 @@
-"""Members on loopback, the applications that use them, and a proxy that disturbs a link."""
+"""Members on loopback, the applications that use them, and proxies between them."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import causalcast
 from causalcast import Delivered, Stable
+from harness.proxy import Proxy
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
@@ -106,82 +107,6 @@ async def applications(groups: list[Group]) -> AsyncIterator[list[Application]]:
     await asyncio.gather(*(group.close() for group in groups))
     for app in apps:
         await app.finished()
-
-
-class Proxy:
-    """Between a dialling member and a listening one; can cut connections, and stop carrying."""
-
-    def __init__(self, target: str) -> None:
-        host, _, port = target.rpartition(":")
-        self._target = (host, int(port))
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._writers: set[asyncio.StreamWriter] = set()
-        self._server: asyncio.Server | None = None
-        self.open = asyncio.Event()
-        self.open.set()
-        self.connections = 0
-        self.cuts_after: int | None = None
-        """Cut each connection after so many bytes from the dialler."""
-
-    async def start(self) -> str:
-        self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
-        host, port = self._server.sockets[0].getsockname()
-        return f"{host}:{port}"
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        assert self._server is not None
-        if not self._server.is_serving():
-            writer.transport.abort()
-            return
-        self.connections += 1
-        self._spawn(self._serve(reader, writer))
-
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        try:
-            far_reader, far_writer = await asyncio.open_connection(*self._target)
-        except OSError:
-            writer.transport.abort()
-            return
-        except asyncio.CancelledError:
-            writer.transport.abort()
-            raise
-        self._writers |= {writer, far_writer}
-        for source, sink, counts in ((reader, far_writer, True), (far_reader, writer, False)):
-            self._spawn(self._pipe(source, sink, counts))
-
-    async def _pipe(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, counts: bool) -> None:
-        left = self.cuts_after if counts and self.cuts_after is not None else 1 << 60
-        try:
-            while data := await source.read(65536):
-                await self.open.wait()
-                sink.write(data[:left])
-                await sink.drain()
-                left -= len(data)
-                if left <= 0:
-                    self.cut()
-        except OSError:
-            pass
-        finally:
-            sink.close()
-
-    def cut(self) -> None:
-        """Reset every connection now."""
-        for writer in self._writers:
-            writer.transport.abort()
-        self._writers.clear()
-
-    async def stop(self) -> None:
-        assert self._server is not None
-        self._server.close()
-        self.cut()
-        for task in list(self._tasks):
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
 
 
 @asynccontextmanager

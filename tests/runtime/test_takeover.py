@@ -11,8 +11,8 @@ import pytest
 
 import causalcast
 from causalcast.audit import assert_causal
+from harness.ports import free_address
 from tests.runtime.cluster import Application, run
-from tests.runtime.crowd import port
 
 STORED = Path(__file__).parents[1] / "compat" / "stored" / "0.1.0" / "journals" / "tcb.tar.gz"
 
@@ -22,7 +22,7 @@ def test_the_group_goes_on_and_admits_a_member(tmp_path: Path) -> None:
         archive.extractall(tmp_path, filter="data")
 
     async def main() -> None:
-        addresses = {name: f"127.0.0.1:{await port()}" for name in ("london", "paris", "tokyo")}
+        addresses = {name: free_address() for name in ("london", "paris", "tokyo")}
         async with AsyncExitStack() as exits:
             apps = []
             for name, listen in addresses.items():

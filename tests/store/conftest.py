@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from chaos.store_sites import Cluster
+from harness.store_sites import Cluster
 
 
 @pytest.fixture

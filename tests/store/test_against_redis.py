@@ -9,7 +9,7 @@ import socket
 import pytest
 
 from causalcast.store.resp import encode, quoted
-from chaos.store_sites import redis_server
+from harness.store_sites import redis_server
 from tests.store.test_convergence import RUNS
 from tests.store.world import World
 

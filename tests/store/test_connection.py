@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from causalcast.store.resp import RequestParser, encode, flat, quoted, words
-from chaos.store_sites import Cluster, connect, redis_server, until
+from harness.store_sites import Cluster, connect, redis_server, until
 
 REQUESTS = st.lists(st.lists(st.binary() | st.sampled_from([b"\r\n", b"a\r\n$1\r\nb", b"*1"]), min_size=1))
 

@@ -22,7 +22,8 @@ import trustme
 import causalcast
 from causalcast.cli.app import _run
 from chaos.store import suffering
-from chaos.store_sites import connect, free_port, redis_server, until
+from harness.ports import free_port
+from harness.store_sites import connect, redis_server, until
 from tests.cli.test_operation import get
 
 EVERY_TYPE = r"""

@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from causalcast.store.resp import flat
-from chaos.store_sites import Cluster, connect, until
+from harness.store_sites import Cluster, connect, until
 
 MANUAL = Path(__file__).parents[2] / "docs/store.md"
 

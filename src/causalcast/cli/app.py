@@ -13,7 +13,8 @@ import typer
 from typer.core import TyperGroup
 
 from causalcast.cli.console import forget_stdout, open_standard_streams
-from causalcast.cli.errors import CommandError
+from causalcast.cli.errors import EXIT_NO_NODE, CommandError
+from causalcast.daemon.errors import ControlError
 from causalcast.extras import MissingExtraError
 from causalcast.model import CausalcastError
 from causalcast.version import __version__
@@ -120,6 +121,8 @@ def _run(arguments: list[str]) -> int:
         return 0
     except CommandError as error:
         return _complain(str(error), error.exit_code)
+    except ControlError as error:
+        return _complain(str(error), EXIT_NO_NODE)
     except MissingExtraError as error:
         return _complain(str(error), EXIT_ENVIRONMENT)
     except CausalcastError as error:

@@ -10,6 +10,7 @@ EXIT_PASS: Final = 0
 EXIT_VIOLATED: Final = 1
 EXIT_FAILED: Final = 1
 EXIT_UNDECIDED: Final = 2
+EXIT_NO_NODE: Final = 2
 EXIT_EVICTED: Final = 4
 """The others have taken this member for crashed."""
 

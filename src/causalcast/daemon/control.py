@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from causalcast.daemon.errors import DaemonError
+from causalcast.daemon.errors import ControlError, ListenError
 from causalcast.model import CausalcastError
 from causalcast.protocols import stack
 from causalcast.runtime.transport.identity import member_name
@@ -47,7 +47,7 @@ class Answer(msgspec.Struct, frozen=True, omit_defaults=True):
 @contextlib.asynccontextmanager
 async def answering(group: Group, path: Path, leave: asyncio.Event) -> AsyncIterator[None]:
     """Answer whoever asks at the Unix socket `path`, which only this user can reach; `leave` is set if somebody says
-    so. Raises `DaemonError`.
+    so. Raises `ListenError`.
     """
     await asyncio.to_thread(_make_way, path)
     listener = socket.socket(socket.AF_UNIX)
@@ -56,7 +56,7 @@ async def answering(group: Group, path: Path, leave: asyncio.Event) -> AsyncIter
         listener.bind(str(path))
     except OSError as error:
         listener.close()
-        raise DaemonError(f"cannot listen at {path}: {error.strerror or error}") from error
+        raise ListenError(f"cannot listen at {path}: {error.strerror or error}") from error
     finally:
         os.umask(before)
     server = await asyncio.start_unix_server(_handler(group, leave), sock=listener, limit=QUESTION_BYTES)
@@ -75,7 +75,7 @@ def _make_way(path: Path) -> None:
     except OSError:
         return
     if not stat.S_ISSOCK(kind):
-        raise DaemonError(f"{path} is there already and is no control socket; choose another path")
+        raise ListenError(f"{path} is there already and is no control socket; choose another path")
     with socket.socket(socket.AF_UNIX) as probe:
         probe.settimeout(ANSWER_SECONDS)
         try:
@@ -83,7 +83,7 @@ def _make_way(path: Path) -> None:
         except OSError:
             path.unlink(missing_ok=True)
             return
-    raise DaemonError(f"another node answers at {path}")
+    raise ListenError(f"another node answers at {path}")
 
 
 def _handler(group: Group, leave: asyncio.Event) -> Any:
@@ -145,19 +145,19 @@ async def _soon(condition: Callable[[], bool]) -> bool:
 
 
 def ask_to_found(path: Path) -> dict[str, Any]:
-    """Have the node whose control socket is `path` found its group; its status then. Raises `DaemonError`."""
+    """Have the node whose control socket is `path` found its group; its status then. Raises `ControlError`."""
     return _ask(path, "found").status or {}
 
 
 def ask_status(path: Path) -> dict[str, Any]:
-    """The status of the node whose control socket is `path`. Raises `DaemonError`."""
+    """The status of the node whose control socket is `path`. Raises `ControlError`."""
     return _ask(path, "status").status or {}
 
 
 def ask_to_evict(path: Path, name: str) -> bool:
     """Have the node whose control socket is `path` evict `name`; whether the members have agreed already.
 
-    Raises `DaemonError`.
+    Raises `ControlError`.
     """
     return bool(_ask(path, f"evict {name}").evicted)
 
@@ -165,7 +165,7 @@ def ask_to_evict(path: Path, name: str) -> bool:
 def ask_to_leave(path: Path) -> bool:
     """Have the node whose control socket is `path` leave its group and end; whether it has within `LEAVE_SECONDS`.
 
-    Raises `DaemonError`.
+    Raises `ControlError`.
     """
     _ask(path, "leave")
     deadline = time.monotonic() + LEAVE_SECONDS
@@ -187,11 +187,11 @@ def _ask(path: Path, question: str) -> Answer:
                 answer += chunk
         found = msgspec.json.decode(answer, type=Answer)
     except TimeoutError as error:
-        raise DaemonError(f"the node at {path} does not answer; is it stopped?") from error
+        raise ControlError(f"the node at {path} does not answer; is it stopped?") from error
     except OSError as error:
-        raise DaemonError(f"no node answers at {path}: {error.strerror or error}") from error
+        raise ControlError(f"no node answers at {path}: {error.strerror or error}") from error
     except msgspec.DecodeError as error:
-        raise DaemonError(f"what answers at {path} is no node of causalcast") from error
+        raise ControlError(f"what answers at {path} is no node of causalcast") from error
     if found.error is not None:
-        raise DaemonError(f"the node at {path}: {found.error}")
+        raise ControlError(f"the node at {path}: {found.error}")
     return found

@@ -1,9 +1,13 @@
-"""The error of this package."""
+"""The errors of this package."""
 
 from __future__ import annotations
 
 from causalcast.model import CausalcastError
 
 
-class DaemonError(CausalcastError):
-    """A control socket or a port for probes cannot be opened, or a node does not do what was asked of it."""
+class ListenError(CausalcastError):
+    """A control socket or the port for probes cannot be opened."""
+
+
+class ControlError(CausalcastError):
+    """No node answers at a control socket, or the node refuses the request."""

@@ -13,7 +13,7 @@ from socketserver import TCPServer, ThreadingMixIn
 from typing import TYPE_CHECKING, Any, Final
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 
-from causalcast.daemon.errors import DaemonError
+from causalcast.daemon.errors import ListenError
 from causalcast.extras import require
 
 if TYPE_CHECKING:
@@ -98,7 +98,7 @@ async def serving(
     collectors: Iterable[Collector] = (),
     loading: Callable[[], bool] = bool,
 ) -> AsyncIterator[None]:
-    """Serve the probes of `group`, which need not be entered yet, and perhaps its metrics. Raises `DaemonError`.
+    """Serve the probes of `group`, which need not be entered yet, and perhaps its metrics. Raises `ListenError`.
 
     While `loading()`, which any thread may call, the event loop is busy and the member alive, but not ready.
     """
@@ -107,7 +107,7 @@ async def serving(
         server = _Server(address)
     except OSError as error:
         what = "metrics" if metrics else "health probes"
-        raise DaemonError(f"cannot serve {what} on {address}: {error.strerror or error}") from error
+        raise ListenError(f"cannot serve {what} on {address}: {error.strerror or error}") from error
     with server:
         server.set_app(application)
         threading.Thread(target=server.serve_forever, args=(POLL_SECONDS,), name="http", daemon=True).start()

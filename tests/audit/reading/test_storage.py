@@ -6,7 +6,6 @@ import gzip
 import json
 import os
 import shutil
-import socket
 import subprocess
 import time
 from typing import TYPE_CHECKING
@@ -16,6 +15,7 @@ from pyarrow import fs
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading import spark_rows, storage
+from harness.ports import free_address
 from tests.audit.local import run_audit
 from tests.audit.reading.test_folders import THIRD
 from tests.audit.reading.test_rows import parquet
@@ -116,8 +116,7 @@ def test_a_hadoop_connector_of_the_session_serves_its_scheme(
 @pytest.fixture
 def minio(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[fs.FileSystem]:
     """A server on loopback. Endpoint, region and keys are explicit, so the client asks no other host."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    address = free_address()
     key = "only-for-this-test"
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         monkeypatch.delenv(name)

@@ -1,10 +1,9 @@
-"""Processes of a demonstration: started with their orders, read line by line, and gone when it ends."""
+"""Child processes are started with their orders, are told and read line by line, and end with their run."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import socket
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -19,29 +18,20 @@ LEAVE_SECONDS: Final = 20.0
 LONGEST_LINE: Final = 1 << 20
 
 
-class DemoError(Exception):
-    """The run could not be made or did not end."""
-
-
-def free_ports(number: int) -> list[int]:
-    """So many ports of the loopback interface that nobody listens on now."""
-    with contextlib.ExitStack() as sockets:
-        found = [sockets.enter_context(socket.socket()) for _ in range(number)]
-        for each in found:
-            each.bind(("127.0.0.1", 0))
-        return [each.getsockname()[1] for each in found]
+class RunError(Exception):
+    """A run could not be made, did not end, or had a member that did what it must not."""
 
 
 @contextlib.asynccontextmanager
 async def started(
-    folder: Path, module: str, orders: msgspec.Struct, name: str | None = None
+    folder: Path, module: str, orders: msgspec.Struct, name: str
 ) -> AsyncIterator[asyncio.subprocess.Process]:
-    """A process of the demonstration; nothing of it is left when the block ends."""
-    with (folder / f"{name or module}.log").open("wb") as log:
+    """Run `module` with a log in `folder`; nothing of it is left when the block ends."""
+    with (folder / f"{name}.log").open("wb") as log:
         process = await asyncio.create_subprocess_exec(
             sys.executable,
             "-m",
-            f"demo.{module}",
+            module,
             msgspec.json.encode(orders).decode(),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
@@ -59,23 +49,31 @@ async def started(
 
 
 async def line_of(process: asyncio.subprocess.Process, name: str, folder: Path) -> bytes:
-    """The next line that it prints; raises `DemoError` with its last words if it has ended instead."""
+    """The next line that it prints; raises `RunError` with its last words if it has ended instead."""
     assert process.stdout is not None
     line = await process.stdout.readline()
     if not line:
         await process.wait()
         said = (folder / f"{name}.log").read_text().strip().splitlines()
-        raise DemoError(f"{name} ended with {process.returncode}: {said[-1] if said else 'no word'}")
+        raise RunError(f"{name} ended with {process.returncode}: {said[-1] if said else 'no word'}")
     return line
 
 
 async def end(process: asyncio.subprocess.Process, name: str, folder: Path) -> None:
-    """End its input, at which it leaves; raises `DemoError` if it does not."""
+    """End its input, at which it leaves; raises `RunError` if it does not."""
     assert process.stdin is not None
     process.stdin.close()
     try:
         await asyncio.wait_for(process.wait(), LEAVE_SECONDS)
     except TimeoutError:
-        raise DemoError(f"{name} did not leave within {LEAVE_SECONDS:.0f} s") from None
+        raise RunError(f"{name} did not leave within {LEAVE_SECONDS:.0f} s") from None
     if process.returncode:
         await line_of(process, name, folder)
+
+
+async def commands() -> AsyncIterator[list[str]]:
+    """In the child, yield the words of each line of standard input until it ends."""
+    reader = asyncio.StreamReader()
+    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
+    while line := await reader.readline():
+        yield line.decode().split()

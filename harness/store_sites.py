@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import secrets
-import socket
 import subprocess
 import sys
 import tempfile
@@ -18,7 +16,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from chaos.proxy import Network
+from harness.network import Network
+from harness.ports import free_port
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator, Sequence
@@ -30,18 +29,6 @@ _SKEWED: Final = (
     "ahead, real = int(sys.argv.pop(1)), time.time_ns; time.time_ns = lambda: real() + ahead * 10**9\n"
     "from causalcast.cli import main; main()"
 )
-_given_ports: set[int] = set()
-
-
-def free_port() -> int:
-    """A free port below those that the kernel hands out, so that it stays free while its site is down."""
-    while True:
-        port = 12_000 + secrets.randbelow(20_000)
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind(("127.0.0.1", port))
-            if port not in _given_ports:
-                _given_ports.add(port)
-                return port
 
 
 def connect(port: int, **options: Any) -> Any:
@@ -128,14 +115,9 @@ class Cluster:
         return self
 
     def __exit__(self, *_: object) -> None:
-        async def close() -> None:
-            await self._network.__aexit__()
-            if tasks := asyncio.all_tasks() - {asyncio.current_task()}:
-                await asyncio.wait(tasks, timeout=1)
-
         for site in self.sites:
             site.kill()
-        self._run(close())
+        self._run(self._network.__aexit__())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
