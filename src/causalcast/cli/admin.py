@@ -98,16 +98,16 @@ def members(path: ControlSocket, *, json: AsJson = False) -> None:
     up = {link.peer: link.connected for link in state.links}
     console = stdout_console()
     for name in state.members:
-        state = "this node" if name == (state.identity or state.name) else "up" if up.get(name) else "down"
-        console.print(f"{name}  {state}", markup=False, highlight=False, soft_wrap=True)
+        shown = "this node" if name == (state.identity or state.name) else "up" if up.get(name) else "down"
+        console.print(f"{name}  {shown}", markup=False, highlight=False, soft_wrap=True)
 
 
 def _links(state: Status) -> Table:
     table = Table("link to", "state", "not acknowledged", "bytes", "why it was down last", title=None)
     for link in state.links:
-        state = "up" if link.connected else "down"
+        shown = "up" if link.connected else "down"
         table.add_row(
-            Text(link.peer), state, f"{link.unacknowledged:,}", f"{link.resend_bytes:,}", Text(link.reason or "")
+            Text(link.peer), shown, f"{link.unacknowledged:,}", f"{link.resend_bytes:,}", Text(link.reason or "")
         )
     return table
 
