@@ -17,11 +17,11 @@ from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, find_header, is_
 from causalcast.audit.reading.json_rows import is_document, parsed
 from causalcast.audit.reading.storage import Look, named_errors, open_file
 from causalcast.audit.reading.text import as_utf8, blocks
-from causalcast.audit.reading.values import FIELDS, REQUIRED, Refused, Unfit
+from causalcast.audit.reading.values import REQUIRED, Refused, Unfit, field_named
 from causalcast.trace.encoding import UTF8, compression_of, encoding_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
 Form: TypeAlias = Literal["lines", "document", "csv", "parquet", "archive"]
 
@@ -78,8 +78,8 @@ class Sniffed:
     """It has the words of a trace in whatever syntax, such as logfmt or JSON quoted by Docker."""
 
 
-def sniff(path: str, look: Look) -> Sniffed:
-    """Tell a file's format.
+def sniff(path: str, look: Look, partition: Iterable[tuple[str, str]] | None = None) -> Sniffed:
+    """Tell a file's format. `partition` has values for columns that it lacks; by default its folders give them.
 
     Raises:
         InputUnusable: the file cannot be read.
@@ -116,7 +116,8 @@ def sniff(path: str, look: Look) -> Sniffed:
                 form, rows = "csv", any(map(is_event, lines[:MOST_TITLE_LINES]))
                 events, foreign = header is not None, header is None and not rows
                 empty = whole and not rows and header is not None and not "".join(lines[header.line :]).strip(" ,;\t|")
-    file = File(path, look, form, compression, utf8, tuple(_partition(path)))
+    given = ((field_named(title), value) for title, value in (partition_in(path) if partition is None else partition))
+    file = File(path, look, form, compression, utf8, tuple((field, value) for field, value in given if field))
     return Sniffed(file, empty, events, foreign, events or _resembles(head))
 
 
@@ -153,8 +154,9 @@ def _hadoop_codec(path: str, raw: bytes) -> str:
     return "gzip" if ending == "deflate" and raw.startswith(b"x") else ""  # Arrow's gzip reads zlib too
 
 
-def _partition(path: str) -> Iterator[tuple[str, str]]:
+def partition_in(path: str) -> Iterator[tuple[str, str]]:
+    """Yield the columns and values that the folders of a path name: `process=paris/`."""
     for folder in path.split("/")[:-1]:
         name, _, value = folder.partition("=")
-        if name in FIELDS and value not in ("", _NO_PARTITION):
+        if value not in ("", _NO_PARTITION):
             yield name, unquote(value)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from causalcast.audit.errors import InputUnusable, NoTraceFile
 from causalcast.audit.reading import rotation, storage
 from causalcast.audit.reading.formats import ENDINGS, TRACE_NAME, File, Sniffed, sniff
+from causalcast.audit.reading.table_formats import Tables
 from causalcast.trace.importers.items import CLOCKS_FILE, REJECTED_FILE
 
 if TYPE_CHECKING:
@@ -92,9 +93,9 @@ def find_inputs(sources: Sequence[str | Path], *, without: str | Path | None = N
         logs.setdefault(rotation.log_of(sniffed.file.path), []).append(sniffed)
     files = [file for log in logs.values() for file in search.files_of(log)]
     read = {file.path for file in files}
-    unread = tuple(each for path, each in search.unread.items() if path not in read)
+    unread = (*(each for path, each in search.unread.items() if path not in read), *search.versions())
     if not files and not search.imports:
-        raise NoTraceFile(f"{next(iter(search.found))}: no rows")
+        raise NoTraceFile(f"{next(iter(search.found))}: no rows" if search.found else f"no rows: {unread[-1].detail}")
     return Inputs(tuple(files), unread, tuple(search.imports))
 
 
@@ -124,6 +125,7 @@ class _Search:
         self.unread: dict[str, Unread] = {}
         self.imports: dict[str, None] = {}
         self._named: set[str] = set()
+        self._tables = Tables()
 
     def add(self, source: str | Path, without: str | None) -> None:
         root = storage.canonical(source)
@@ -133,7 +135,9 @@ class _Search:
         if without is not None and without.startswith(f"{root}/"):
             entries = [entry for entry in entries if not _is_output(entry.path, without)]
         self._named.add(root)
-        entries = list(self._visible(root, entries))
+        loose, of_tables = self._tables.split(root, entries)
+        has_table = len(loose) < len(entries)
+        entries = [*self._visible(root, loose), *of_tables]
         imports = [entry for entry in entries if os.path.basename(entry.path) in (CLOCKS_FILE, REJECTED_FILE)]
         self.imports |= dict.fromkeys(storage.canonical(entry.path) for entry in imports)
         entries = [entry for entry in entries if entry not in imports]
@@ -141,11 +145,18 @@ class _Search:
         seen = _each(partial(_examine, any_name=not named), entries, remote=storage.is_remote(source))
         found = {each.file.path: each for each in seen if isinstance(each, Sniffed)}
         unread = {each.path: each for each in seen if isinstance(each, Unread)}
-        if not found and not imports:
+        if not (found or imports or has_table):
             example = f"; {max(unread.values(), key=lambda each: each.suspect).detail}" if unread else ""
             raise NoTraceFile(f"{source}: no trace file in this folder (looked for {_READ}){example}")
         self.found |= found
         self.unread |= unread
+
+    def versions(self) -> Iterator[Unread]:
+        """Yield a note on each Delta table."""
+        for root, table in self._tables.snapshots.items():
+            others = sum(not _BOOKKEEPING.fullmatch(os.path.basename(path)) for path in self._tables.left_out[root])
+            rest = f", without the other files of its folder ({others})" if others else ""
+            yield Unread(root, f"{_printable(root)} was read as version {table.version} of a Delta table{rest}", False)
 
     def files_of(self, log: Sequence[Sniffed]) -> list[File]:
         """Return the files of one log that are read."""
@@ -196,7 +207,7 @@ def _examine(entry: Entry, *, any_name: bool) -> Sniffed | Unread:
     if entry.look is None:
         raise InputUnusable(f"{entry.path}: cannot be read: it is a link to nothing, a pipe or a device")
     path = entry.path if entry.below and not os.path.islink(entry.path) else storage.canonical(entry.path)
-    sniffed = sniff(path, entry.look)
+    sniffed = sniff(path, entry.look, entry.partition)
     if sniffed.file.form == "archive":
         raise InputUnusable(f"{path}: is a workbook or an archive: save it as CSV, or unpack it")
     if sniffed.foreign and not sniffed.empty and entry.below:

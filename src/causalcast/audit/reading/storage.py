@@ -53,6 +53,8 @@ class Entry(NamedTuple):
     below: tuple[str, ...]
     look: Look | None
     """`None` for a dangling link, a pipe or a device."""
+    partition: tuple[tuple[str, str], ...] | None = None
+    """Columns that the log of a table gives for the file; `None` where the names of its folders do."""
 
 
 def is_remote(source: str | Path) -> bool:
