@@ -13,9 +13,20 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from causalcast.trace import TraceEvent
-from causalcast.trace.importers import ClockedEvent, ImportUnusable, Rejected, opentelemetry, schema1, shiviz, tla
+from causalcast.trace.importers import (
+    ClockedEvent,
+    ImportUnusable,
+    Rejected,
+    jaeger,
+    opentelemetry,
+    schema1,
+    shiviz,
+    tla,
+    zipkin,
+)
 from tests.trace.public_logs import EXCERPTS
 from tests.trace.test_importers import CHILD, LINKED, PARENT, document
+from tests.trace.test_importers_spans import CALLS, FORMS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -26,6 +37,8 @@ SEEDS: dict[Callable[[Path], Iterator[Item]], bytes] = {
     shiviz: (EXCERPTS / "shiviz_chord.log").read_bytes()[:600],
     tla: (EXCERPTS / "ewd998_EWD998ChanTrace.ndjson").read_bytes()[:600],
     opentelemetry: document(PARENT, CHILD, LINKED).encode(),
+    jaeger: FORMS["follows from"][1](CALLS[:3]).encode(),
+    zipkin: FORMS["shared"][1](CALLS[:3]).encode(),
     schema1: b'{"process":"a","seq":1,"event":"broadcast","origin":"a","counter":1,"context":[["b",2]]}\n' * 3,
 }
 

@@ -28,11 +28,15 @@ class Format(StrEnum):
     shiviz = "shiviz"
     tla = "tla"
     opentelemetry = "opentelemetry"
+    jaeger = "jaeger"
+    zipkin = "zipkin"
     schema1 = "schema1"
 
 
 def import_(  # noqa: PLR0913, PLR0917 - one argument an option
-    source: Annotated[Format, typer.Argument(metavar="FORMAT", help="shiviz, tla, opentelemetry or schema1.")],
+    source: Annotated[
+        Format, typer.Argument(metavar="FORMAT", help="shiviz, tla, opentelemetry, jaeger, zipkin or schema1.")
+    ],
     files: Annotated[list[Path], typer.Argument(metavar="FILE...", help="The logs of one run.")],
     out: Annotated[Path, typer.Option(metavar="DIR", help="A new or empty folder for the import.")],
     regex: Annotated[
@@ -99,7 +103,10 @@ def _importer(
     if source is Format.tla:
         fields = importers.TlaFields(**dict(_place(text) for text in field))
         return partial(importers.tla, fields=fields)
-    return partial(importers.opentelemetry, skipped=skipped) if source is Format.opentelemetry else importers.schema1
+    if source is Format.schema1:
+        return importers.schema1
+    spans = {Format.jaeger: importers.jaeger, Format.zipkin: importers.zipkin}.get(source, importers.opentelemetry)
+    return partial(spans, skipped=skipped)
 
 
 def _place(text: str) -> tuple[str, str]:

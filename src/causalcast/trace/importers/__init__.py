@@ -15,11 +15,13 @@ from causalcast.trace.importers.items import (
     Item,
     Rejected,
 )
+from causalcast.trace.importers.jaeger import jaeger
 from causalcast.trace.importers.opentelemetry import opentelemetry
 from causalcast.trace.importers.schema1 import schema1
 from causalcast.trace.importers.shiviz import ShivizPatterns, shiviz
 from causalcast.trace.importers.sink import Imported, write_import
 from causalcast.trace.importers.tla import TlaFields, tla
+from causalcast.trace.importers.zipkin import zipkin
 
 __all__ = [
     "CLOCKS_FILE",
@@ -33,9 +35,11 @@ __all__ = [
     "Rejected",
     "ShivizPatterns",
     "TlaFields",
+    "jaeger",
     "opentelemetry",
     "schema1",
     "shiviz",
     "tla",
     "write_import",
+    "zipkin",
 ]

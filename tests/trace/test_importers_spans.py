@@ -1,0 +1,140 @@
+"""Jaeger's and Zipkin's JSON say what the same spans say as OTLP, in each form that these systems write."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING
+
+import pytest
+
+from causalcast.cli.app import _run
+from causalcast.trace import TraceEvent
+from causalcast.trace.importers import ImportUnusable, Rejected, jaeger, opentelemetry, write_import, zipkin
+from tests.audit.local import run_audit
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+TRACE, START = "00000000000000000a0b0c0d0e0f1011", 1_700_000_000_000_000
+CALLS = [("shop", 1, None), ("shop", 2, 1), ("pay", 3, 2), ("pay", 4, 3), ("mail", 5, 4)]
+"""Service, span and parent; a span begins as many microseconds after `START` as its number says."""
+
+
+def otlp(calls: list) -> dict:
+    def part(service: str, span: int, parent: int | None) -> dict:
+        ids = {"traceId": TRACE, "spanId": f"{span:016x}", "parentSpanId": f"{parent or 0:016x}"}
+        resource = {"attributes": [{"key": "service.name", "value": {"stringValue": service}}]}
+        return {"resource": resource, "scopeSpans": [{"spans": [ids | {"startTimeUnixNano": (START + span) * 1000}]}]}
+
+    return {"resourceSpans": [part(*call) for call in calls]}
+
+
+def of_jaeger(calls: list, kind: str = "CHILD_OF") -> dict:
+    spans = [
+        {"traceID": TRACE, "spanID": f"{span:016x}", "startTime": START + span, "duration": 9, "processID": f"p{name}"}
+        | {"references": parent and [{"refType": kind, "traceID": TRACE.lstrip("0"), "spanID": f"{parent:X}"}]}
+        for name, span, parent in calls
+    ]
+    return {"spans": spans, "processes": {f"p{name}": {"serviceName": name, "tags": []} for name, _, _ in calls}}
+
+
+def of_zipkin(calls: list) -> list[dict]:
+    return [
+        {"traceId": TRACE, "id": f"{span:016x}", "timestamp": START + span, "localEndpoint": {"serviceName": name}}
+        | ({"parentId": f"{parent:016x}"} if parent else {})
+        for name, span, parent in calls
+    ]
+
+
+def stored(calls: list) -> list[dict]:
+    return [span | {"process": {"serviceName": span["processID"][1:]}} for span in of_jaeger(calls)["spans"]]
+
+
+def shared(calls: list, **mark: object) -> list[dict]:
+    """Span 3 is the server's half of span 2."""
+    renamed = [(name, span, 2 if parent == 3 else parent) for name, span, parent in calls]
+    spans = {int(span["id"], 16): span for span in of_zipkin(renamed)}
+    spans[2]["kind"] = "CLIENT"
+    spans[3] |= {"id": spans[2]["id"], "parentId": spans[2]["parentId"], "kind": "SERVER", **mark}
+    return list(spans.values())[::-1]
+
+
+def in_parts(calls: list) -> list[dict]:
+    return [{key: span[key] for key in ("traceId", "id", "localEndpoint")} for span in of_zipkin(calls)] + of_zipkin(
+        calls
+    )
+
+
+def lines(items: list) -> str:
+    return "".join(json.dumps(item) + "\n" for item in items)
+
+
+FORMS = {
+    "download": (jaeger, lambda calls: json.dumps({"data": [of_jaeger(calls)], "errors": None}, indent=2)),
+    "follows from": (jaeger, lambda calls: json.dumps(of_jaeger(calls, "FOLLOWS_FROM"))),
+    "traces twice": (jaeger, lambda calls: json.dumps([of_jaeger(calls)] * 2)),
+    "stored spans": (jaeger, lambda calls: lines(stored(calls))),
+    "spans": (zipkin, lambda calls: json.dumps(of_zipkin(calls), indent=2)),
+    "traces": (zipkin, lambda calls: f"[\n{json.dumps(of_zipkin(calls))}\n]"),
+    "lines": (zipkin, lambda calls: lines(of_zipkin(calls))),
+    "shared": (zipkin, lambda calls: json.dumps(shared(calls, shared=True))),
+    "shared without a mark": (zipkin, lambda calls: json.dumps(shared(calls))),
+    "parts": (zipkin, lambda calls: json.dumps(in_parts(calls))),
+}
+
+
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize(
+    ("calls", "counts"),
+    [(CALLS, {}), (CALLS[1:], {"unlogged-send": 1}), ([("shop", 1, 5), *CALLS[1:]], {"clock-order": 1})],
+)
+def test_each_form_gives_the_rows_and_the_verdict_of_otlp(tmp_path: Path, form: str, calls: list, counts: dict) -> None:
+    importer, text = FORMS[form]
+    (tmp_path / "theirs.json").write_text(text(calls))
+    (tmp_path / "otlp.json").write_text(json.dumps(otlp(calls)))
+    items, expected = list(importer(tmp_path / "theirs.json")), list(opentelemetry(tmp_path / "otlp.json"))
+    write_import(items, tmp_path / "out")
+
+    assert {item for item in items if type(item) is TraceEvent} == {e for e in expected if type(e) is TraceEvent}
+    assert run_audit(tmp_path / "out").counts == counts
+
+
+def test_several_servers_may_share_the_span_of_one_client(tmp_path: Path) -> None:
+    spans = shared(CALLS, shared=True)
+    server = next(span for span in spans if span.get("shared"))
+    (tmp_path / "spans.json").write_text(json.dumps([*spans, *(server | {"timestamp": START + n} for n in (7, 8, 8))]))
+
+    assert write_import(zipkin(tmp_path / "spans.json"), tmp_path / "out").clocked == len(CALLS) + 2
+    assert run_audit(tmp_path / "out").counts == {}
+
+
+@pytest.mark.parametrize(("name", "form"), [("jaeger", "download"), ("zipkin", "spans")])
+def test_the_command_imports_them_and_the_audit_finds_a_reused_id(tmp_path: Path, name: str, form: str) -> None:
+    (tmp_path / "spans.json").write_text(FORMS[form][1]([*CALLS, ("stock", 5, 1)]))
+
+    assert _run(["import", name, str(tmp_path / "spans.json"), "--out", str(tmp_path / "out")]) == 0
+    assert run_audit(tmp_path / "out").counts == {"reused-identifier": 1}
+
+
+@pytest.mark.parametrize(
+    ("importer", "document", "said"),
+    [
+        (jaeger, otlp(CALLS), "use the format opentelemetry"),
+        (jaeger, {"data": None, "errors": [{"code": 404, "msg": "trace not found"}]}, "an error.*trace not found"),
+        (zipkin, {"data": [of_jaeger(CALLS)]}, "no JSON of Zipkin"),
+        (zipkin, [{"traceId": "1", "id": "1", "binaryAnnotations": []}], "version 1"),
+    ],
+)
+def test_another_format_is_refused_by_name(tmp_path: Path, importer, document: object, said: str) -> None:
+    (tmp_path / "spans.json").write_text(json.dumps(document))
+
+    with pytest.raises(ImportUnusable, match=said):
+        list(importer(tmp_path / "spans.json"))
+
+
+@pytest.mark.parametrize("value", [-1, 1e300, "soon", [], {"a": 1}])
+def test_a_span_with_a_wrong_time_is_set_aside(tmp_path: Path, value: object) -> None:
+    for importer, spans, key in ((jaeger, stored(CALLS), "startTime"), (zipkin, of_zipkin(CALLS), "timestamp")):
+        (tmp_path / "spans.json").write_text(lines([*spans[:-1], spans[-1] | {key: value}]))
+
+        assert [item.line for item in importer(tmp_path / "spans.json") if isinstance(item, Rejected)] == [5]
