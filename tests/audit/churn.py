@@ -16,10 +16,17 @@ Dot = tuple[str, int]
 
 
 class Churn:
-    """A group whose members come and go. One that comes is given all that the others know of its topics."""
+    """A group whose members come and go. One that comes is given all that the others know of its topics.
 
-    def __init__(self, rng: random.Random) -> None:
+    With `across`, causal order holds between topics too. With `drains`, a process delivers what is under way before
+    it leaves. `times` is the step in which each row was written.
+    """
+
+    def __init__(self, rng: random.Random, *, across: bool = False, drains: bool = False) -> None:
         self.rng = rng
+        self.across = across
+        self.drains = drains
+        self.times: dict[tuple[str, int], int] = {}
         self.names = [f"p{i}" for i in range(rng.randint(2, 6))]
         self.topics: list[str | None] = [None] if rng.random() < 0.3 else ["a", "b", "c"][: rng.randint(1, 3)]
         self.pubsub = self.topics != [None] and rng.random() < 0.7
@@ -47,7 +54,8 @@ class Churn:
                 self._come(name, [topic for topic in self.topics if not self.pubsub or rng.random() < 0.7])
 
     def run(self, steps: int) -> list[Row]:
-        for _ in range(steps):
+        for step in range(steps):
+            self._stamp(step)
             draw = self.rng.random()
             name = self.rng.choice(self.names)
             if draw < 0.12:
@@ -57,13 +65,20 @@ class Churn:
             else:
                 self._deliver(name)
                 self._report_stable(name)
+        self._stamp(steps)
         while any(self._deliver(name) for name in self.names):
             pass
         while any(self._report_stable(name) for name in self.names):
             pass
+        self._stamp(steps + 1)
         return [
             {"process": name, "seq": seq} | row for name, log in self.logs.items() for seq, row in enumerate(log, 1)
         ]
+
+    def _stamp(self, step: int) -> None:
+        for name, log in self.logs.items():
+            for seq in range(1, len(log) + 1):
+                self.times.setdefault((name, seq), step)
 
     def _change_membership(self, name: str) -> None:
         if name in self.crashed:
@@ -73,6 +88,8 @@ class Churn:
             self.logs[name].append({"event": "join"})
             self._come(name, self.topics if not self.pubsub else sorted(self.subscribed[name], key=str))
             return
+        while self.drains and self._deliver(name):
+            pass
         draw = self.rng.random()
         if draw < 0.4 and self.pubsub:
             topic = self.rng.choice(self.topics)
@@ -131,7 +148,7 @@ class Churn:
         topic = self.rng.choice(topics)
         self.sent[name] += 1
         dot = (name, self.sent[name])
-        past = {d for d in self.seen[name] | self.knows[name] if self.topic_of[d] == topic}
+        past = {d for d in self.seen[name] | self.knows[name] if self.across or self.topic_of[d] == topic}
         past |= {d for seen in list(past) for d in self.past[seen]}
         self.topic_of[dot], self.past[dot] = topic, past
         self.entitled[dot] = {n: self.stay[n, topic] for n in self.names if self._here(n, topic)}

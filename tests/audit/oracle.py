@@ -5,11 +5,14 @@ Shares nothing with the pipeline. Exponential care is not needed: histories have
 
 from __future__ import annotations
 
+import re
+from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 Row = dict[str, Any]
 Dot = tuple[str, int]
+Message = tuple[str, Dot]
 
 FOREVER = 10**9
 
@@ -45,21 +48,58 @@ def _name(dot: Dot) -> str:
     return f"{dot[0]}:{dot[1]}"
 
 
-class Oracle:
-    """Judges one history."""
+def _message(row: Row) -> Message:
+    return row.get("topic") or "", _dot(row)
 
-    def __init__(self, rows: list[Row], crashed: tuple[str, ...] = ()) -> None:
+
+def _stands_for(row: Row, topic: str) -> bool:
+    name = row.get("topic") or ""
+    return name == topic or bool(topic and re.fullmatch(".*".join(map(re.escape, name.split("*"))), topic))
+
+
+def _closed(direct: dict[Any, set[Any]]) -> dict[Any, set[Any]]:
+    past = {}
+    for message, causes in direct.items():
+        found: set[Any] = set()
+        todo = list(causes)
+        while todo:
+            cause = todo.pop()
+            if cause not in found:
+                found.add(cause)
+                todo.extend(direct[cause])
+        if message in found:
+            raise Contradiction
+        past[message] = found
+    return past
+
+
+class Oracle:
+    """Judges one history. `grace` is in nanoseconds; a `*` in a subscription stands for any text."""
+
+    def __init__(
+        self,
+        rows: list[Row],
+        crashed: tuple[str, ...] = (),
+        *,
+        throughout: bool = False,
+        grace: int | None = None,
+        across: bool = False,
+    ) -> None:
+        self.throughout, self.grace = throughout, grace
+        self.across = across and len({row.get("topic") or "" for row in rows if "origin" in row}) > 1
+        self.entitlements: dict[tuple[str, str], Counter[str]] = {}
+        """By process and topic: how many messages were delivered, missing, and excused for each reason."""
         self.all_rows = rows
         self.logs: dict[str, Log] = {}
         self.faults: set[Fault] = set()
         for process in sorted({row["process"] for row in rows}):
             self.logs[process] = self._log(process, [row for row in rows if row["process"] == process])
         self.crashed = set(crashed)
-        self.evictions: dict[str, list[tuple[str, int]]] = {}
+        self.evictions: dict[str, list[Row]] = {}
         for log in self.logs.values():
             for row in log.rows:
                 if row["event"] == "evict":
-                    self.evictions.setdefault(row["peer"], []).append((log.process, row["seq"]))
+                    self.evictions.setdefault(row["peer"], []).append(row)
             crashes = [row["seq"] for row in log.rows if row["event"] == "crash"]
             recoveries = [row["seq"] for row in log.rows if row["event"] == "recover"]
             if crashes and max(crashes) >= max(recoveries, default=0):
@@ -75,9 +115,52 @@ class Oracle:
         return Log(process, rows, bool(missing), missing[0] if missing else FOREVER)
 
     def judge(self) -> set[Fault]:
-        for topic in sorted({row.get("topic") or "" for row in self.all_rows if "origin" in row}):
-            _Topic(self, topic).judge()
+        names = sorted({row.get("topic") or "" for row in self.all_rows if "origin" in row})
+        topics = {name: _Topic(self, name) for name in names}
+        self.past_across = self._pasts_across(topics) if self.across else {}
+        for topic in topics.values():
+            topic.judge()
+        for process in self.logs if self.across else ():
+            self._judge_across(process, topics)
         return self.faults
+
+    def _pasts_across(self, topics: dict[str, _Topic]) -> dict[Message, set[Message]]:
+        direct: dict[Message, set[Message]] = {}
+        for log in self.logs.values():
+            before: set[Message] = set()
+            for row in log.rows:
+                if row["event"] not in ("broadcast", "deliver"):
+                    continue
+                sent = topics[row.get("topic") or ""].sent.get(_dot(row))
+                if sent is row:
+                    direct[_message(row)] = set(before)
+                if sent is row or (sent is not None and row["origin"] != log.process):
+                    before.add(_message(row))
+        return _closed(direct)
+
+    def delivered_across(self, q: str) -> dict[Message, int]:
+        position: dict[Message, int] = {}
+        for row in self.logs[q].rows:
+            if row["event"] == "deliver" and _message(row) in self.past_across:
+                position.setdefault(_message(row), row["seq"])
+        return position
+
+    def first_effect(self, q: str, cause: Message) -> int:
+        effects = (at for m, at in self.delivered_across(q).items() if cause in self.past_across[m])
+        return min(effects, default=FOREVER)
+
+    def _judge_across(self, q: str, topics: dict[str, _Topic]) -> None:
+        position = self.delivered_across(q)
+        for m, at in position.items():
+            within, past = topics[m[0]], self.past_across[m]
+            after = [c for c in past if position.get(c, 0) > at]
+            if after and (q, m[1]) not in within.late:
+                cause = max(after, key=lambda c: position[c])
+                self.faults.add(Fault("causal-order", q, _name(m[1]), _name(cause[1])))
+            absent = [c for c in past if c[1] in topics[c[0]].lacking[q]]
+            if absent and (q, m[1]) not in within.causeless:
+                cause = min(absent, key=lambda c: (c[1][0], topics[c[0]].sent[c[1]]["seq"]))
+                self.faults.add(Fault("missing-cause", q, _name(m[1]), _name(cause[1])))
 
     def correct(self, process: str) -> bool:
         return process in self.logs and process not in self.crashed and process not in self.evictions
@@ -96,6 +179,9 @@ class _Topic:
             for process, log in oracle.logs.items()
         }
         self.sent: dict[Dot, Row] = {}
+        self.late: set[tuple[str, Dot]] = set()
+        self.causeless: set[tuple[str, Dot]] = set()
+        self.lacking: dict[str, set[Dot]] = {}
         for process, rows in self.rows.items():
             for row in rows:
                 if row["event"] == "broadcast":
@@ -123,7 +209,7 @@ class _Topic:
         for row in log.rows:
             before = {other["seq"] for other in log.rows if other["seq"] < row["seq"] and other["event"] == "subscribe"}
             at_the_start = len(before) == row["seq"] - 1
-            here = (row.get("topic") or "") == self.topic
+            here = _stands_for(row, self.topic)
             if row["event"] == "join" or (row["event"] == "subscribe" and here and not at_the_start):
                 found.append(row["seq"])
         return found
@@ -161,19 +247,7 @@ class _Topic:
                     direct[_dot(row)] |= before
                 elif row["event"] == "deliver" and _dot(row) in self.universe and row["origin"] != row["process"]:
                     before.add(_dot(row))
-        past = {}
-        for dot in self.universe:
-            found: set[Dot] = set()
-            todo = list(direct[dot])
-            while todo:
-                cause = todo.pop()
-                if cause not in found:
-                    found.add(cause)
-                    todo.extend(direct[cause])
-            if dot in found:
-                raise Contradiction
-            past[dot] = found
-        return past
+        return _closed(direct)
 
     def in_doubt(self, dot: Dot) -> bool:
         return any(self._own_doubt(cause) for cause in self.past[dot] | {dot})
@@ -195,6 +269,8 @@ class _Topic:
         gone = {m for m in owed_to_the_end if m not in position and self._agreement_owed(m)}
         for m in gone:
             self._fault("undelivered", q, m, root=not self.past[m] & gone)
+        self.lacking[q] = owed - position.keys()
+        self._account(q, position, gone)
         self._tags(q, position, owed)
         if self.stability:
             self._stable(q, position, owed)
@@ -245,6 +321,8 @@ class _Topic:
             absent = sorted(c for c in self.past[m] if c not in position and c in owed)
             if absent:
                 missing[m] = absent[0]
+        self.late |= {(q, m) for m in late}
+        self.causeless |= {(q, m) for m in missing}
         for m, (cause, at) in late.items():
             previous = max((c for c in self.universe if c[0] == m[0] and c[1] < m[1]), default=None)
             kind = "fifo-order" if cause == previous else "causal-order"
@@ -268,47 +346,116 @@ class _Topic:
 
     # ----------------------------------------------------------------------------------------------- entitlement
 
+    def _others(self, q: str) -> list[Row]:
+        return [row for row in self.rows[q] if row["event"] == "deliver" and row["origin"] != q]
+
     def _intervals(self, q: str) -> list[tuple[int, int]]:
-        member = not self.oracle.joined(q)
-        subscribed = not self.oracle.subscriptions
+        rows = self.oracle.logs[q].rows
+        told = [r for r in rows if r["event"] in ("subscribe", "unsubscribe") and _stands_for(r, self.topic)]
+        open_to_all = not any(
+            row["event"] == "subscribe" and (self.topic or not row.get("topic")) for row in self.oracle.all_rows
+        )
+        if self.oracle.throughout:
+            return [(0, FOREVER)] if open_to_all or told or self._others(q) else []
+
+        def member_after(seq: int) -> bool:
+            turns = [r["event"] for r in rows if r["event"] in ("join", "leave") and r["seq"] <= seq]
+            last = {r.get("topic") or "": r["event"] for r in told if r["seq"] <= seq}
+            unlogged = not last and not (told and told[0]["event"] == "subscribe")
+            shown = unlogged and any(row["seq"] <= seq for row in self._others(q))
+            subscribed = (open_to_all and not last) or shown or "subscribe" in last.values()
+            return subscribed and (turns[-1] == "join" if turns else not self.oracle.joined(q))
+
         found: list[tuple[int, int]] = []
-        start = 0 if member and subscribed else None
-        for row in self.oracle.logs[q].rows:
-            here = (row.get("topic") or "") == self.topic
-            if row["event"] in ("join", "leave"):
-                member = row["event"] == "join"
-            elif row["event"] in ("subscribe", "unsubscribe") and here:
-                subscribed = row["event"] == "subscribe"
-            if member and subscribed and start is None:
-                start = row["seq"]
-            if not (member and subscribed) and start is not None:
-                found.append((start, row["seq"]))
-                start = None
-        return found + ([(start, FOREVER)] if start is not None else [])
+        for seq in (0, *(row["seq"] for row in rows)):
+            inside = bool(found) and found[-1][1] == FOREVER
+            if member_after(seq) and not inside:
+                found.append((seq, FOREVER))
+            elif inside and not member_after(seq):
+                found[-1] = (found[-1][0], seq)
+        return found
+
+    def _time(self, q: str, seq: int) -> int | None:
+        return next((row.get("time_ns") for row in self.oracle.logs[q].rows if row["seq"] == seq), None)
+
+    def _evictions(self, q: str, start: int) -> list[Row]:
+        evictions = [] if self.oracle.throughout else self.oracle.evictions.get(q, [])
+        joins = [r.get("time_ns") for r in self.oracle.logs[q].rows if r["event"] == "join" and r["seq"] <= start]
+        if self.oracle.grace is None or not joins or joins[-1] is None:
+            return evictions
+        return [row for row in evictions if row.get("time_ns", joins[-1]) >= joins[-1]]
 
     def _owed(self, q: str, position: dict[Dot, int]) -> tuple[set[Dot], set[Dot]]:
         if self.oracle.logs[q].holes:
             return set(), set()
         owed: set[Dot] = set()
         to_the_end: set[Dot] = set()
+        grace = self.oracle.grace
         for start, end in self._intervals(q):
-            to_the_end_here = end == FOREVER and self.oracle.correct(q)
+            evictions = self._evictions(q, start)
+            correct = q not in self.oracle.crashed and not evictions
+            came, left = self._time(q, start), self._time(q, end)
             for m in self.universe:
                 if m[0] == q and not (self._explicit(q) and m in self.sent):
                     continue
-                if self._joined_before(q, m, start, end) and (
-                    to_the_end_here or self._not_gone(q, m, position, start, end)
-                ):
+                sent = self.sent.get(m, {}).get("time_ns")
+                timed = grace is not None and sent is not None
+                if not (self._joined_before(q, m, start, end) or (timed and came is not None and sent - came >= grace)):
+                    continue
+                if correct and (end == FOREVER or (timed and left is not None and left - sent >= grace)):
+                    to_the_end.add(m)
+                needed = not evictions and start < self.oracle.first_effect(q, (self.topic, m)) < end
+                if needed or self._not_gone(m, position, start, end, evictions):
                     owed.add(m)
-                    if to_the_end_here:
-                        to_the_end.add(m)
-        return owed, to_the_end
+        return owed | to_the_end, to_the_end
+
+    def _account(self, q: str, position: dict[Dot, int], gone: set[Dot]) -> None:
+        counted = {m for m in self.universe if m[0] != q or (self._explicit(q) and (m in self.sent or m in position))}
+        if not (self._intervals(q) or self._others(q)):
+            counted &= position.keys()
+        row: Counter[str] = Counter()
+        for m in counted:
+            needed = any(m in self.past[n] for n in position) or self.oracle.first_effect(q, (self.topic, m)) < FOREVER
+            if m in position:
+                row["delivered"] += 1
+            elif m in gone or (m in self.lacking[q] and needed):
+                row["missing"] += 1
+            else:
+                row[self._excuse(q, m, [n[1] for n in position if n[0] == m[0]])] += 1
+        if row:
+            self.oracle.entitlements[q, self.topic] = row
+
+    def _excuse(self, q: str, m: Dot, delivered: list[int]) -> str:
+        oracle, sent = self.oracle, self.sent.get(m, {}).get("time_ns")
+        times = [(self._time(q, start), self._time(q, end)) for start, end in self._intervals(q)]
+
+        def outside(margin: int) -> bool:
+            return sent is not None and all(
+                (came is not None and sent < came + margin) or (left is not None and sent > left - margin)
+                for came, left in times
+            )
+
+        earlier, later = any(n < m[1] for n in delivered), any(n > m[1] for n in delivered)
+        returned = any(row["event"] == "join" and row["seq"] > 1 for row in oracle.logs[q].rows)
+        reasons = {
+            "incomplete-log": oracle.logs[q].holes,
+            "sender-crashed": not self._agreement_owed(m),
+            "not-a-member": oracle.grace is not None and outside(0),
+            "crashed": q in oracle.crashed and not (earlier and later),
+            "evicted": q in oracle.evictions and not returned and not (earlier and later),
+            "grace-time": oracle.grace is not None and bool(self._others(q)) and outside(oracle.grace),
+            "gap": earlier and later,
+            "before-first": later,
+            "after-last": earlier,
+            "none-delivered": True,
+        }
+        return next(reason for reason, applies in reasons.items() if applies)
 
     def _joined_before(self, q: str, m: Dot, start: int, end: int) -> bool:
         if start == 0:
             return True
         for row in self.rows[q]:
-            inside = start < row["seq"] < end
+            inside = start <= row["seq"] < end
             dot = _dot(row)
             if inside and row["event"] == "broadcast" and self.sent[dot] is row and dot in self.past[m] | {m}:
                 return True
@@ -316,11 +463,11 @@ class _Topic:
                 return True
         return False
 
-    def _not_gone(self, q: str, m: Dot, position: dict[Dot, int], start: int, end: int) -> bool:
-        known = any(start < at < end and m in self.past[seen] | {seen} for seen, at in position.items())
-        for evictor, seq in self.oracle.evictions.get(q, []):
-            for after in self.sent:
-                if after[0] == evictor and self.sent[after]["seq"] > seq and after in self.past[m] | {m}:
+    def _not_gone(self, m: Dot, position: dict[Dot, int], start: int, end: int, evictions: list[Row]) -> bool:
+        known = any(start <= at < end and m in self.past[seen] | {seen} for seen, at in position.items())
+        for eviction in evictions:
+            for after, row in self.sent.items():
+                if after[0] == eviction["process"] and row["seq"] > eviction["seq"] and after in self.past[m] | {m}:
                     return False
         return known
 

@@ -91,8 +91,7 @@ def judged(digests: list[tuple[LogIndex, LogBody]], crashed: tuple[str, ...], **
         spreads,
         (sums.latency, sums.stability_delay, line.wait),
         line.counts.tolist(),
-        sums.excused,
-        sums.unproven,
+        sums.entitlements.table().to_pylist(),
     )
 
 
@@ -156,8 +155,8 @@ def test_a_digest_keeps_no_subscription_of_a_log_that_is_not_asked_for() -> None
     ]
     first, second = together(rows)
 
-    assert build_clock([first[0], second[0]]).clock.subscriptions
-    assert not build_clock([first[0]]).clock.subscriptions
+    assert build_clock([first[0], second[0]]).clock.subscriptions.used
+    assert not build_clock([first[0]]).clock.subscriptions.used
 
 
 def test_a_stable_report_of_what_nobody_broadcast_is_judged_with_a_time_too() -> None:

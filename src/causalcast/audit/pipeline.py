@@ -23,15 +23,17 @@ from causalcast.audit.errors import AuditError, FolderNotShared, InputUnusable
 from causalcast.audit.findings import notes
 from causalcast.audit.findings.coverage import PROPERTIES, absent_logs
 from causalcast.audit.findings.file import FindingsFile
-from causalcast.audit.findings.outputs import FINDINGS, write_outputs
+from causalcast.audit.findings.outputs import ENTITLEMENTS, FINDINGS, write_outputs, write_table
 from causalcast.audit.intake import Intake, read_connected, read_files, read_tables
 from causalcast.audit.logs.further import check_names, judge_further
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import BadRows, name_notes, parser_notes, time_notes
 from causalcast.audit.reading.sources import Inputs, find_inputs, refuse_changed
 from causalcast.audit.reading.storage import by_connector, connectors, is_remote, output_folder
+from causalcast.audit.result import NOT_ASKED
+from causalcast.audit.rules import Rules, Wildcards
 from causalcast.audit.stages import judge
-from causalcast.model.properties import is_further
+from causalcast.model.properties import ACROSS_TOPICS, NAMED, is_further
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator
@@ -58,6 +60,10 @@ def run_audit(  # noqa: PLR0913 - the options of the command
     processes: int | Collection[str] | None = None,
     properties: Collection[str] | None = None,
     gaps: bool = False,
+    members_throughout: bool = False,
+    grace: float | None = None,
+    across_topics: bool = False,
+    wildcards: Wildcards = "auto",
     progress: Callable[[str], None] | None = None,
 ) -> AuditResult:
     """Audit traces, as `causalcast audit` does.
@@ -75,6 +81,12 @@ def run_audit(  # noqa: PLR0913 - the options of the command
         properties: the properties that count, of `P1` to `P6`; by default all. Faults of the logs always count.
             `fifo`, `total-order` and `module:function` add further ones.
         gaps: whether imported logs with clocks hold only some of their events.
+        members_throughout: whether each process was a member, and a subscriber of its topics, from start to end.
+        grace: for logs with one clock, in seconds: a process is owed what was broadcast at least so long after it came
+            and before it left.
+        across_topics: whether causal order must hold between topics too.
+        wildcards: the syntax of subscriptions to patterns: `nats`, `mqtt`, `amqp`, `glob`, `none`, or `auto` for the
+            first of these that a subscription has the form of.
         progress: called with a short sentence at the start of each step, and from another thread while it lasts.
 
     Raises:
@@ -86,7 +98,8 @@ def run_audit(  # noqa: PLR0913 - the options of the command
         raise InputUnusable(f"there is no engine {engine!r}: choose spark or local")
     if engine == "local" and master is not None:
         raise InputUnusable(f"the local engine has no master: leave out {master}, or choose the engine spark")
-    audit = replace(_Audit.of(sources, crashed, processes, properties), gaps=gaps)
+    rules = Rules(members_throughout, grace, across_topics, wildcards)
+    audit = replace(_Audit.of(sources, crashed, processes, properties, rules), gaps=gaps)
     with _named_errors(out), contextlib.ExitStack() as stack:
         # Mistakes in paths show before Spark's start; a URI may need Spark's connectors.
         remote = engine == "spark" and any(map(is_remote, (*audit.names, out or "")))
@@ -118,13 +131,17 @@ class SessionAudit:
     """All findings, in the columns of `findings.parquet`; `result.findings` is a sample of them."""
 
 
-def audit_in_session(
+def audit_in_session(  # noqa: PLR0913 - the options of the command
     session: SparkSession,
     sources: Traces,
     *,
     crashed: Collection[str] = (),
     processes: int | Collection[str] | None = None,
     properties: Collection[str] | None = None,
+    members_throughout: bool = False,
+    grace: float | None = None,
+    across_topics: bool = False,
+    wildcards: Wildcards = "auto",
     progress: Callable[[str], None] | None = None,
 ) -> SessionAudit:
     """Audit paths or a DataFrame in a session, classic or Connect, which keeps its settings and goes on afterwards.
@@ -133,7 +150,8 @@ def audit_in_session(
     """
     from causalcast.audit.engine.spark import as_frame  # noqa: PLC0415 - the local engine needs no PySpark
 
-    audit = _Audit.of(sources, crashed, processes, properties)
+    rules = Rules(members_throughout, grace, across_topics, wildcards)
+    audit = _Audit.of(sources, crashed, processes, properties, rules)
     with _named_errors(None), tempfile.TemporaryDirectory() as folder, _connectors_of(session):
         audit = audit.listed(None, session)
         with _spark(session, None, progress) as engine:
@@ -194,6 +212,7 @@ class _Audit:
     processes: int | frozenset[str] | None
     unwanted: frozenset[str]
     further: frozenset[str]
+    rules: Rules
     gaps: bool = False
     inputs: Inputs = Inputs(())  # noqa: RUF009 - immutable
     session: SparkSession | None = None
@@ -206,15 +225,18 @@ class _Audit:
         crashed: Collection[str],
         processes: int | Collection[str] | None,
         properties: Collection[str] | None,
+        rules: Rules,
     ) -> _Audit:
         wanted = _names(PROPERTIES if properties is None else properties)
+        if rules.across_topics or ACROSS_TOPICS in wanted:
+            wanted, rules = wanted - {ACROSS_TOPICS} | {"P3"}, replace(rules, across_topics=True)
         further = frozenset(filter(is_further, wanted))
         check_names(further)
         if unknown := sorted(wanted.difference(PROPERTIES, further)):
-            choices = ", ".join((*PROPERTIES, "fifo", "total-order", "module:function"))
+            choices = ", ".join((*PROPERTIES, *NAMED, "module:function"))
             raise InputUnusable(f"the audit has no property {unknown[0]!r}: choose among {choices}")
         expected = processes if processes is None or isinstance(processes, int) else _names(processes)
-        asked = (_names(crashed), expected, frozenset(PROPERTIES) - wanted, further)
+        asked = (_names(crashed), expected, frozenset(PROPERTIES) - wanted, further, rules)
         if _is_frame(sources):
             return cls(("DataFrame",), sources, *asked)
         if type(sources).__name__ == "LazyFrame":
@@ -277,9 +299,8 @@ class _Audit:
         check_names(self.further, sum(facts.rows for _, facts in intake.facts))
         on_driver = any(map(by_connector, self.inputs.imports))
         carried = check_carried(LocalEngine(engine.say) if on_driver else engine, self.inputs.imports, gaps=self.gaps)
-        judged, dropped = judge(intake.rows, engine, crashed=self.crashed, doubtful=intake.doubtful).without(
-            self.unwanted
-        )
+        judged = judge(intake.rows, engine, crashed=self.crashed, doubtful=intake.doubtful, rules=self.rules)
+        judged, dropped = judged.without(self.unwanted)
         if not (judged.logs or carried.events or carried.counts):
             raise InputUnusable(f"{where}: {_nothing_usable(intake.bad)}")
         known, coverage = judged.known, judged.coverage
@@ -306,10 +327,12 @@ class _Audit:
             result = judged.result(judged.collect(found, file), intake.bad, self.crashed, self.names)
             if file is not None:
                 file.add_plain(carried.findings)
+        if out is not None:
+            write_table(judged.entitlements, out / ENTITLEMENTS)
         not_judged = coverage.not_judged()
         if carried.events and not (coverage.broadcasts or coverage.deliveries):
             not_judged = dict.fromkeys(PROPERTIES, "no broadcasts, so the verdict is on the clocks and causes alone")
-        not_judged = dict(sorted((not_judged | dict.fromkeys(self.unwanted, "not asked for")).items()))
+        not_judged = dict(sorted((not_judged | dict.fromkeys(self.unwanted, NOT_ASKED)).items()))
         said = [*notes.not_judged_notes(not_judged), *notes.unread_notes(unread), *time_notes(intake.facts)]
         said += parser_notes(intake.facts) + name_notes(logged | set(judged.known.absent))
         said += [f"Findings of properties that were not asked for, and do not count: {dropped}."] if dropped else []

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 FindingKind: TypeAlias = Literal[
     "duplicate",
@@ -24,6 +24,40 @@ FindingKind: TypeAlias = Literal[
     "unlogged-send",
     "property",
 ]
+
+NOT_ASKED: Final = "not asked for"
+"""Why a property that the user left out was not judged."""
+
+Excuse: TypeAlias = Literal[
+    "none-delivered",
+    "gap",
+    "before-first",
+    "after-last",
+    "shared-subscription",
+    "not-a-member",
+    "grace-time",
+    "crashed",
+    "evicted",
+    "sender-crashed",
+    "incomplete-log",
+]
+UNDECIDED: Final[dict[Excuse, str]] = {
+    "none-delivered": "it delivered nothing of their sender",
+    "gap": "it delivered earlier and later ones of their sender",
+    "before-first": "they may have been sent before it came",
+    "after-last": "they may have been sent after it left",
+    "shared-subscription": "another subscriber may have got them",
+}
+"""The excuses that a loss would have too: the logs do not show whether the process was entitled to these messages."""
+EXCUSES: Final[dict[Excuse, str]] = UNDECIDED | {
+    "not-a-member": "by the clock it was no member then",
+    "grace-time": "sent within the grace time of its coming or leaving",
+    "crashed": "it crashed",
+    "evicted": "it was evicted",
+    "sender-crashed": "their sender crashed or was evicted, and nobody delivered them",
+    "incomplete-log": "rows of its log are missing",
+}
+"""Why messages that a process did not deliver are no findings."""
 
 Role: TypeAlias = Literal["message", "cause", "path", "context"]
 """Why an event is in a picture: it is of the offending message, of its cause, on the path between, or beside."""
@@ -138,6 +172,29 @@ class ProcessSummary:
 
 
 @dataclass(frozen=True, slots=True)
+class Entitlement:
+    """What became of the messages of one topic at one process. Its own count only if it logs their delivery."""
+
+    process: str = ""
+    topic: str = ""
+    delivered: int = 0
+    missing: int = 0
+    """Owed and not delivered."""
+    excused: dict[Excuse, int] = field(default_factory=dict)
+    """Neither delivered nor held against it, by reason."""
+
+    @property
+    def owed(self) -> int:
+        """How many it delivered or should have."""
+        return self.delivered + self.missing
+
+    @property
+    def undecided(self) -> int:
+        """How many of the excused ones may have been lost."""
+        return sum(self.excused.get(reason, 0) for reason in UNDECIDED)
+
+
+@dataclass(frozen=True, slots=True)
 class AuditResult:
     """All that an audit knows when it is done."""
 
@@ -169,3 +226,15 @@ class AuditResult:
     """`None` where the trace has no sends and receptions."""
     not_judged: dict[str, str] = field(default_factory=dict)
     """The properties that the verdict says nothing about, each with the reason."""
+    entitlements: tuple[Entitlement, ...] = ()
+    """By process and topic, those with missing or excused messages first; the output folder has all."""
+    entitlement_rows: int = 0
+    """How many there are, shown or not."""
+    entitlement_total: Entitlement = field(default_factory=Entitlement)
+
+    @property
+    def loss_undecided(self) -> bool:
+        """Whether there is no finding, but messages are absent that may have been lost."""
+        return (
+            self.verdict == "pass" and self.entitlement_total.undecided > 0 and self.not_judged.get("P2") != NOT_ASKED
+        )

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from causalcast.audit.causality.clock import Clock, build_clock
+from causalcast.audit.causality.across_topics import AcrossTopics, Numbering
+from causalcast.audit.causality.clock import Clock, Known, build_clock
 from causalcast.audit.checks.replay import Replays, replay_logs
 from causalcast.audit.columns import merge
 from causalcast.audit.engine.base import Engine, Keep, LocalEngine, Output, Tasks
@@ -23,6 +24,8 @@ from causalcast.audit.findings.judged import Judged
 from causalcast.audit.logs import bundle_file
 from causalcast.audit.logs.bundles import Bundle
 from causalcast.audit.logs.digesting import digest_logs
+from causalcast.audit.logs.faults import LogFinding
+from causalcast.audit.rules import DEFAULT_RULES, Rules
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -55,6 +58,7 @@ def judge(
     *,
     crashed: Collection[str] = (),
     doubtful: Callable[[Mapping[str, LogIndex]], Collection[str]] = lambda _: (),
+    rules: Rules = DEFAULT_RULES,
     pruned: bool = False,
     inspect: Callable[[View], None] | None = None,
 ) -> Judged:
@@ -65,6 +69,7 @@ def judge(
         engine: runs the stages; by default this process.
         crashed: processes whose obligations end with their logs.
         doubtful: returns the processes that may have lost rows to the quarantine.
+        rules: the user's word on the system.
         pruned: whether rows were removed on purpose, so that their absence is no hole.
         inspect: is shown each process in each topic; for the local engine only.
     """
@@ -76,12 +81,36 @@ def judge(
         logs = {name: replace(log, missing=(), missing_rows=0) for name, log in logs.items()}
     messages = sum(log.broadcasts for log in logs.values())
     with step(engine.say, f"Ordering the messages ({messages:,})"):
-        known = build_clock(list(logs.values()), crashed, doubtful(logs), engine)
-        replay = partial(_replay, store(known.clock, engine.folder), inspect)
+        known = build_clock(list(logs.values()), crashed, doubtful(logs), engine, rules)
+    if rules.across_topics and len(known.clock.topics) > 1 and messages:
+        known = _ordered_across(known, engine, digests.kept)
+    replay = partial(_replay, store(known.clock, engine.folder), inspect)
     deliveries = sum(log.deliveries for log in logs.values())
     return Judged.of(
         logs, known, engine.run(f"Replaying the deliveries ({deliveries:,})", replay, digests.kept).results
     )
+
+
+def _ordered_across(known: Known, engine: Engine, bodies: Tasks) -> Known:
+    """Add the order across topics to the clock."""
+    numbering = Numbering.of(known.clock.topics)
+    stage = partial(_digest_across, store(numbering, engine.folder))
+    digests: list[Indices] = engine.run("Following causes across topics", stage, bodies).results
+    # These logs have only broadcasts and deliveries, so gaps in their rows mean nothing.
+    logs = {
+        name: replace(some.log(i), missing=(), missing_rows=0, conflicts=())
+        for some in digests
+        for i, name in enumerate(some.processes)
+    }
+    with step(engine.say, "Ordering the messages across topics"):
+        merged = build_clock(list(logs.values()), engine=engine)
+    findings = known.findings
+    if not any(finding.kind == "not-broadcast" for finding in findings):
+        detail = "by way of other topics, a broadcast of it follows from itself: the logs contradict"
+        senders = sorted({finding.process or "" for finding in merged.findings if finding.kind == "not-broadcast"})
+        findings = [*findings, *(LogFinding("not-broadcast", name, None, None, "", detail) for name in senders)]
+    clock = replace(known.clock, across=AcrossTopics(numbering, merged.clock.topics[""]))
+    return replace(known, clock=clock, findings=findings, logs_across=logs)
 
 
 def by_process(parts: Sequence[Part], most: int) -> list[list[Part]]:
@@ -120,6 +149,10 @@ def _digest(parts: Sequence[Part]) -> Iterator[Indices | Keep]:
         indices, bodies = digest_logs(list(processes), rows, np.concatenate(owners))
         yield indices
         yield Keep(min(processes), bodies)
+
+
+def _digest_across(numbering: Stored[Numbering], task: list[Bodies]) -> Iterator[Indices]:
+    return filter(None, map(numbering.get().digest, task))
 
 
 def _replay(clock: Stored[Clock], inspect: Callable[[View], None] | None, task: list[Bodies]) -> Iterator[Replays]:

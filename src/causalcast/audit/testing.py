@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.errors import InputUnusable
@@ -11,6 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
     from causalcast.audit.result import AuditResult
+    from causalcast.audit.rules import Wildcards
 
 SHOWN: Final = 3
 """Findings in the text of a failure."""
@@ -22,19 +24,36 @@ def assert_causal(
     crashed: Collection[str] = (),
     processes: int | Collection[str] | None = None,
     properties: Collection[str] | None = None,
+    members_throughout: bool = False,
+    grace: float | None = None,
+    across_topics: bool = False,
+    wildcards: Wildcards = "auto",
 ) -> AuditResult:
     """Audit rows or files in this process, without Java, and return the result if it is a pass.
 
-    The arguments are those of `run_audit`.
+    The arguments are those of `run_audit`. A pass in which absent messages may have been lost gives a `UserWarning`.
 
     Raises:
         AssertionError: with the first findings and their pictures, or with the reason why nothing could be judged.
     """
     __tracebackhide__ = True  # pytest then shows the caller's line
     try:
-        result = run_audit(sources, engine="local", crashed=crashed, processes=processes, properties=properties)
+        result = run_audit(
+            sources,
+            engine="local",
+            crashed=crashed,
+            processes=processes,
+            properties=properties,
+            members_throughout=members_throughout,
+            grace=grace,
+            across_topics=across_topics,
+            wildcards=wildcards,
+        )
     except InputUnusable as error:
         raise AssertionError(str(error)) from None
+    if result.loss_undecided:
+        advice = "give members_throughout=True, or grace=SECONDS if the logs have one clock"
+        warnings.warn(f"loss was not judged, since {result.not_judged['P2']}: {advice}", stacklevel=2)
     if result.verdict == "pass":
         return result
     from causalcast.audit.report import finding_lines  # noqa: PLC0415 - slow to import

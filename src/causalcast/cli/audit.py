@@ -41,6 +41,25 @@ ProcessesOption = Annotated[
     list[str] | None,
     typer.Option(metavar="N|NAMES", help="The number of processes, or their names with commas: each must have a log."),
 ]
+ThroughoutOption = Annotated[
+    bool,
+    typer.Option("--members-throughout", help="All were members, and subscribers of their topics, from start to end."),
+]
+GraceOption = Annotated[
+    float | None,
+    typer.Option(
+        metavar="SECONDS",
+        help="The logs have one clock: what was sent this long after a join and before a leave is owed.",
+    ),
+]
+AcrossOption = Annotated[
+    bool | None,
+    typer.Option("--across-topics/--no-across-topics", help="Judge causal order between topics too."),
+]
+WildcardsOption = Annotated[
+    Literal["auto", "nats", "mqtt", "amqp", "glob", "none"],
+    typer.Option(help="The syntax of subscriptions to patterns; auto tells it from each."),
+]
 
 
 def audit(  # noqa: PLR0913, PLR0917 - the options of the command
@@ -67,6 +86,10 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     properties: Annotated[
         str, typer.Option(metavar="P,...", help="Judge these: P1 to P6, fifo, total-order, module:function.")
     ] = "",
+    members_throughout: ThroughoutOption = False,
+    grace: GraceOption = None,
+    across_topics: AcrossOption = None,
+    wildcards: WildcardsOption = "auto",
 ) -> None:
     """Check traces against the properties of causal broadcast, and measure them.
 
@@ -78,6 +101,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     - `causalcast audit build/traces`
 
     - `causalcast audit paris.jsonl london.jsonl --crashed london --out build/audit`
+
+    - `causalcast audit build/traces --grace 0.5 --across-topics`
 
     - `causalcast audit build/traces --engine local --processes 5 --json | jq .counts`
     """
@@ -96,6 +121,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
         from causalcast.protocols import stack  # noqa: PLC0415 - for a quick start
 
         wanted |= stack(stack_name).promises - UNTRACED
+        if across_topics is None:
+            across_topics = stack(stack_name).orders_topics
     try:
         with showing_progress(stderr_console()) as progress:
             result = run_audit(
@@ -108,6 +135,10 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
                 properties=wanted if wanted or stack_name else None,
                 report=True,
                 gaps=gaps,
+                members_throughout=members_throughout,
+                grace=grace,
+                across_topics=bool(across_topics),
+                wildcards=wildcards,
                 progress=progress,
             )
     except AuditError as error:
@@ -177,12 +208,14 @@ def showing_progress(console: Console) -> Iterator[Callable[[str], None]]:
 
 def print_result(result: AuditResult, out: str | None, console: Console) -> None:
     """The table a person reads first, then the first root findings, then where the rest is."""
-    from causalcast.audit.report import finding_lines, summary_table  # noqa: PLC0415 - see audit
+    from causalcast.audit.report import entitlement_table, finding_lines, summary_table  # noqa: PLC0415 - see audit
 
     def line(text: str = "") -> None:
         console.print(text, markup=False, highlight=False, soft_wrap=True)
 
     console.print(summary_table(result, title="Audit of " + ", ".join(result.sources)))
+    if result.entitlements:
+        console.print(entitlement_table(result))
     roots = [finding for finding in result.findings if finding.root]
     for finding in roots[:ROOTS_SHOWN]:
         line()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import signal
 import time
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -15,8 +16,12 @@ from rich.table import Table
 
 from causalcast.cli.audit import (
     NEEDED,
+    AcrossOption,
     EngineOption,
+    GraceOption,
     ProcessesOption,
+    ThroughoutOption,
+    WildcardsOption,
     expected,
     showing_progress,
 )
@@ -33,7 +38,7 @@ if TYPE_CHECKING:
     from causalcast.audit.live.watcher import Progress, Watcher
 
 
-def watch(
+def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     folder: Annotated[Path, typer.Argument(metavar="TRACE_DIR", help="The folder that the members write to.")],
     until_quiet: Annotated[
         float | None,
@@ -48,6 +53,10 @@ def watch(
     json: Annotated[bool, typer.Option("--json", help="At the end print one JSON object and nothing else.")] = False,
     processes: ProcessesOption = None,
     engine: EngineOption = "spark",
+    members_throughout: ThroughoutOption = False,
+    grace: GraceOption = None,
+    across_topics: AcrossOption = False,
+    wildcards: WildcardsOption = "auto",
 ) -> None:
     """Judge the traces of running members, line by line as they come.
 
@@ -65,13 +74,15 @@ def watch(
     require("watch", "audit", *NEEDED, *(("pyspark", "pandas") if engine == "spark" else ()))
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark
     from causalcast.audit.live.watcher import Watcher  # noqa: PLC0415
+    from causalcast.audit.rules import Rules  # noqa: PLC0415
 
     screen = _Screen(stderr_console())
 
     try:
-        watcher = Watcher(folder, state, crashed or (), engine=engine, processes=expected(processes))
+        rules = Rules(members_throughout, grace, bool(across_topics), wildcards)
+        watcher = Watcher(folder, state, crashed or (), engine=engine, processes=expected(processes), rules=rules)
         if watcher.discarded:
-            text = f"{watcher.state}: is damaged, or of another version, folder or --crashed: beginning anew"
+            text = f"{watcher.state}: is damaged, or of another version, folder, --crashed or rule: beginning anew"
             stderr_console().print(text, markup=False, highlight=False)
         with _collecting_interrupts() as stopped, screen:
             watcher.run(screen.show, lambda quiet: bool(stopped) or (until_quiet is not None and quiet > until_quiet))
@@ -102,7 +113,12 @@ def _verdict(watcher: Watcher) -> dict[str, Any]:
         console.print(f"Auditing the whole trace, since: {'; '.join(doubts[:3])}", markup=False, highlight=False)
         with showing_progress(console) as say:
             result = run_audit(
-                folder, engine=watcher.engine, crashed=window.crashed, processes=watcher.processes, progress=say
+                folder,
+                engine=watcher.engine,
+                crashed=window.crashed,
+                processes=watcher.processes,
+                progress=say,
+                **asdict(window.rules),
             )
         events, counts, not_judged, said = result.events, result.counts, result.not_judged, list(result.notes)
     else:

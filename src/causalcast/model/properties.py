@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import combinations, pairwise
+from itertools import combinations, islice, pairwise
 from typing import Final, NamedTuple, TypeAlias
 
 from causalcast.model.loading import LoadError, describe, load
@@ -12,6 +12,8 @@ CORE: Final = frozenset(f"P{number}" for number in range(1, 9))
 """The properties that have checkers of their own."""
 UNTRACED: Final = frozenset({"P7", "P8"})
 """Those that concern the tables of a process, which no trace shows."""
+ACROSS_TOPICS: Final = "across-topics"
+"""Causal order between topics; P3 alone is judged topic by topic, unless the stack promises this too."""
 
 
 class Entry(NamedTuple):
@@ -85,7 +87,39 @@ def total_order(history: History) -> Iterator[tuple[str, str]]:
                 break
 
 
-NAMED: Final[dict[str, Property]] = {"fifo": fifo, "total-order": total_order}
+def across_topics(history: History) -> Iterator[tuple[str, str]]:
+    """Causal order over all topics: no process delivers a message before one that happened before it, in any topic.
+
+    Broadcasts do not count as deliveries. O(n) operations on sets of n bits.
+    """
+    bits: dict[str, int] = {}
+    pasts: dict[str, int] = {}
+    sent = {entry.message for log in history.logs.values() for entry in log if entry.event == "broadcast"}
+    places, seen = dict.fromkeys(history.logs, 0), dict.fromkeys(history.logs, 0)
+    moved = True
+    while moved:  # each log goes on until it delivers what is not broadcast yet
+        moved = False
+        for process, log in history.logs.items():
+            for entry in islice(log, places[process], None):
+                message = entry.message
+                if entry.event == "broadcast" and message not in bits:
+                    bits[message], pasts[message] = 1 << len(bits), seen[process]
+                if entry.event != "stable" and message in sent:
+                    if message not in bits:
+                        break
+                    seen[process] |= bits[message] | pasts[message]
+                places[process] += 1
+                moved = True
+    messages = list(bits)
+    for process, log in history.logs.items():
+        later = 0
+        for message in reversed(dict.fromkeys(entry.message for entry in log if entry.event == "deliver")):
+            if overtaken := pasts.get(message, 0) & later:
+                yield process, f"{message} before its cause {messages[overtaken.bit_length() - 1]}"
+            later |= bits.get(message, 0)
+
+
+NAMED: Final[dict[str, Property]] = {"fifo": fifo, "total-order": total_order, ACROSS_TOPICS: across_topics}
 
 
 def is_further(name: str) -> bool:
@@ -94,7 +128,7 @@ def is_further(name: str) -> bool:
 
 
 def property_named(name: str) -> Property:
-    """`fifo`, `total-order`, or the function of `module:function`. Raises `LoadError`."""
+    """One of `NAMED`, or the function of `module:function`. Raises `LoadError`."""
     found = load(name) if ":" in name else NAMED.get(name)
     if not callable(found):
         raise LoadError(f"{name!r} is no property; choose from P1 to P8, {', '.join(NAMED)}, or write module:function")

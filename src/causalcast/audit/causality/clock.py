@@ -5,7 +5,7 @@ Topics that are small and have nothing odd are ordered together (`many_topics`),
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
@@ -16,17 +16,20 @@ from causalcast.audit.causality.closure_many_origins import MANY_ORIGINS
 from causalcast.audit.causality.many_topics import order_plain
 from causalcast.audit.causality.one_topic import TopicBuilder, doubts_of, joiners_of
 from causalcast.audit.causality.side_by_side import FlatClock, PlainClocks, TopicClocks, side_by_side
-from causalcast.audit.events import JOIN, SUBSCRIBE
+from causalcast.audit.events import JOIN, SUBSCRIBE, UNSUBSCRIBE
 from causalcast.audit.logs.faults import LogFinding, findings_in
 from causalcast.audit.logs.membership import Attendance, Member, find_members
 from causalcast.audit.logs.sections import Overview, overview
+from causalcast.audit.logs.subscriptions import Subscriptions
 from causalcast.audit.measures.timeline import Grid
+from causalcast.audit.rules import DEFAULT_RULES, Rules
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
     from numpy.typing import NDArray
 
+    from causalcast.audit.causality.across_topics import AcrossTopics
     from causalcast.audit.causality.topic_clock import Joiner, TopicClock
     from causalcast.audit.engine.base import Engine
     from causalcast.audit.logs.digests import LogIndex
@@ -46,12 +49,15 @@ class Clock:
     flat: tuple[FlatClock, ...]
     """The same of topics with known predecessors, side by side."""
     members: dict[str, Member]
-    subscriptions: bool
+    subscriptions: Subscriptions
     grid: Grid
     messages: int
     """Of all topics."""
     ambiguous: tuple[str, ...]
     """Names that two logs were written under: their numbers may stand for two messages each."""
+    rules: Rules
+    across: AcrossTopics | None = None
+    """The order across topics, where it is judged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +68,8 @@ class Known:
     findings: list[LogFinding]
     absent: tuple[str, ...]
     """Origins without a log."""
+    logs_across: dict[str, LogIndex] = field(default_factory=dict)
+    """The indices that `Clock.across` was made of."""
 
 
 def build_clock(
@@ -69,6 +77,7 @@ def build_clock(
     crashed: Collection[str] = (),
     doubtful: Collection[str] = (),
     engine: Engine | None = None,
+    rules: Rules = DEFAULT_RULES,
 ) -> Known:
     """Order the messages of all `logs`.
 
@@ -77,11 +86,14 @@ def build_clock(
         crashed: processes that the user says crashed.
         doubtful: processes some of whose rows were set aside, or may have been.
         engine: computes the blocks of large clocks.
+        rules: the user's word on the system.
     """
     logs = sorted(logs, key=lambda log: log.process)
     members = find_members(logs, crashed, doubtful)
     findings = [finding for log in logs for finding in findings_in(log)]
-    subscriptions = any(SUBSCRIBE in log.source.marks.events(log.place) for log in logs)
+    seen = overview(logs)
+    topics = (seen.names[code] for code in np.unique(seen.topic).tolist())
+    subscriptions = Subscriptions.of(_named(logs, SUBSCRIBE), _named(logs, UNSUBSCRIBE), topics, rules.wildcards)
     by_name = {log.process: log for log in logs}
 
     @cache
@@ -93,7 +105,6 @@ def build_clock(
         return _numbers_across_topics(by_name[process]) if process in by_name else {}
 
     stopped = any(member.crashed and not member.evictions for member in members.values())
-    seen = overview(logs)
     plain = order_plain(logs, members, seen, MANY_ORIGINS, stopped=stopped)
     plain = _with_exceptions(plain, logs, members, attendance)
     built: dict[str, TopicClock] = {}
@@ -106,8 +117,20 @@ def build_clock(
     quick = [clock for clock in built.values() if clock.predecessors is not None and clock.messages <= QUICK]
     flat = (plain.flat, side_by_side(quick))
     ambiguous = tuple(log.process for log in logs if log.conflicts)
-    clock = Clock(TopicClocks(plain, built), flat, members, subscriptions, Grid.over(logs), messages, ambiguous)
+    clock = Clock(TopicClocks(plain, built), flat, members, subscriptions, Grid.over(logs), messages, ambiguous, rules)
     return Known(clock, findings, absent)
+
+
+def _named(logs: Sequence[LogIndex], event: int) -> set[str]:
+    """Return the topics and patterns in the rows of one event."""
+    names: set[str] = set()
+    for log in logs:
+        marks = log.source.marks
+        topics = marks.topic[marks.starts[log.place] : marks.starts[log.place + 1]]
+        if topics.size:
+            codes = topics[marks.events(log.place) == event].tolist()
+            names.update(marks.names[code] if code >= 0 else "" for code in codes)
+    return names
 
 
 def _left(logs: Sequence[LogIndex], seen: Overview, plain: PlainClocks) -> Iterator[tuple[str, list[LogIndex]]]:

@@ -210,6 +210,9 @@ class TopicClocks(Mapping[str, TopicClock]):
             found = self._made[topic] = self._plain.clock(self._plain.flat.number[topic])
         return found
 
+    def __contains__(self, topic: object) -> bool:
+        return topic in self._built or topic in self._plain.flat.number
+
     def __iter__(self) -> Iterator[str]:
         return iter(self._names)
 

@@ -90,6 +90,16 @@ class TopicClock:
         chosen[edges.cause[chosen[edges.effect] & chosen[edges.cause]]] = False
         return np.flatnonzero(chosen)
 
+    def first_absent(self, absent: Bools, rows: Ints) -> tuple[Ints, Ints]:
+        """Of `rows`, return those with an absent message in their past, and for each the first such message."""
+        cause = np.full(rows.size, -1, dtype=np.int64)
+        gone = np.flatnonzero(absent)
+        origins, at = np.unique(self.owner[gone], return_index=True)
+        for a, first in zip(origins[::-1].tolist(), gone[at][::-1].tolist(), strict=True):
+            cause[self.past[a][rows] > first - self.starts[a]] = first
+        found = cause >= 0
+        return rows[found], cause[found]
+
     def block(self, origin: int) -> slice:
         """Return the rows of one origin's messages."""
         return slice(int(self.starts[origin]), int(self.starts[origin + 1]))

@@ -6,42 +6,62 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from causalcast.audit.events import NO_VALUE
 from causalcast.audit.logs.membership import FOREVER
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from numpy.typing import NDArray
 
     from causalcast.audit.checks.view import View
-    from causalcast.audit.logs.membership import Interval
+    from causalcast.audit.logs.membership import Eviction, Interval
 
     Ints = NDArray[np.int64]
 
 
 def entitle(view: View) -> None:
     """Find, per origin, the ranges of numbers that the process is entitled to; see `membership`."""
-    topic = view.topic
+    topic, grace = view.topic, view.clock.rules.grace_ns
     for span in view.spans:
-        if span.start == 0 and span.end == FOREVER and view.member.correct:
+        evictions = _evictions(view, span)
+        correct = not (view.member.crashed or evictions or span.evicted)
+        if span.start == 0 and span.end == FOREVER and correct:
             view.owed[:] = True
             view.owed_to_the_end[:] = True
             continue
-        first, last = np.minimum(_met(view, span), _followed(view, span)), _not_gone(view, span)
         rank = np.arange(1, topic.messages + 1) - topic.starts[topic.owner]
-        entitled = (rank >= first[topic.owner]) & (rank <= last[topic.owner])
-        view.owed |= entitled
-        if span.end == FOREVER and view.member.correct:
-            view.owed_to_the_end |= entitled
+        came = rank >= np.minimum(_met(view, span), _followed(view, span))[topic.owner]
+        if grace is not None and span.start_ns != NO_VALUE:
+            came |= topic.time >= span.start_ns + grace
+        if correct and span.end == FOREVER:
+            view.owed_to_the_end |= came
+            continue
+        view.owed |= came & (rank <= _not_gone(view, span, evictions)[topic.owner])
+        if view.across is not None and not evictions and not span.evicted:
+            effect = view.across.first_effects(topic.topic, came & (view.position == 0))
+            view.owed |= (effect > span.start) & (effect < span.end)
+        if correct and grace is not None and span.end_ns != NO_VALUE:
+            view.owed_to_the_end |= came & (topic.time != NO_VALUE) & (topic.time <= span.end_ns - grace)
+    view.owed |= view.owed_to_the_end
     if view.own >= 0:
         block = topic.block(view.own)
         mine = topic.logged[block] if view.explicit else np.zeros(block.stop - block.start, dtype=bool)
         view.owed[block] &= mine
         view.owed_to_the_end[block] &= mine
-    absent = view.position == 0
-    view.sums.excused += int((absent & ~view.owed).sum())
     if view.member.holes:
-        view.sums.unproven += int((absent & view.owed).sum())
         view.owed[:] = False
         view.owed_to_the_end[:] = False
+
+
+def _evictions(view: View, span: Interval) -> Sequence[Eviction]:
+    """Return the evictions that may have ended an interval: with one clock, not those before its join."""
+    rules = view.clock.rules
+    if rules.members_throughout:
+        return ()
+    if rules.grace is None:
+        return view.member.evictions
+    return [each for each in view.member.evictions if each.time == NO_VALUE or each.time >= span.joined_ns]
 
 
 def _met(view: View, span: Interval) -> Ints:
@@ -52,7 +72,7 @@ def _met(view: View, span: Interval) -> Ints:
         return np.ones(count, dtype=np.int64)
     first = np.full(count, FOREVER, dtype=np.int64)
     if view.log is not None:
-        inside = (view.delivered_at > span.start) & (view.delivered_at < span.end)
+        inside = (view.delivered_at >= span.start) & (view.delivered_at < span.end)
         rows = view.delivered[inside]
         np.minimum.at(first, topic.owner[rows], rows - topic.starts[topic.owner[rows]] + 1)
     return first
@@ -74,19 +94,14 @@ def _followed(view: View, span: Interval) -> Ints:
     return first
 
 
-def _not_gone(view: View, span: Interval) -> Ints:
+def _not_gone(view: View, span: Interval, evictions: Sequence[Eviction]) -> Ints:
     """Return, per origin, the last rank whose broadcast surely comes before the end of the interval."""
     topic = view.topic
-    count = len(topic.origins)
-    start, end = span.start, span.end
-    last = np.full(count, FOREVER, dtype=np.int64)
-    if end == FOREVER and view.member.correct:
-        return last
-    inside = np.flatnonzero((view.position > start) & (view.position < end))
-    last[:] = topic.past[:, topic.maximal(inside)].max(axis=1, initial=0)
+    inside = np.flatnonzero((view.position >= max(span.start, 1)) & (view.position < span.end))
+    last: Ints = topic.past[:, topic.maximal(inside)].max(axis=1, initial=0).astype(np.int64)
     owners = topic.owner[inside]
     np.maximum.at(last, owners, inside - topic.starts[owners] + 1)
-    for evictor, seq in view.member.evictions:
+    for evictor, seq, _ in evictions:
         _before_eviction(view, last, evictor, seq)
     return last
 

@@ -6,13 +6,15 @@ What is plainly right is found for many processes and topics at once. The rest i
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cache, cached_property
 from typing import TYPE_CHECKING
 
 import numpy as np
 
 from causalcast.audit.arrays import keys_of, places
+from causalcast.audit.checks.across_topics import AcrossView
 from causalcast.audit.checks.entitlement import entitle
+from causalcast.audit.checks.excuses import account
 from causalcast.audit.checks.integrity import check_payloads, place_deliveries
 from causalcast.audit.checks.order import check_order, check_undelivered
 from causalcast.audit.checks.screening import Chosen, screen
@@ -25,7 +27,7 @@ from causalcast.audit.logs.membership import Attendance
 from causalcast.audit.measures.sums import Measures
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Container, Iterator, Sequence
 
     from numpy.typing import NDArray
 
@@ -55,8 +57,9 @@ class _Replaying:
         self.chosen = np.arange(len(bodies.processes))
         self.clock = clock
         self.inspect = inspect
-        # A process is excused from every message, but in the topics that it is judged in.
-        self.sums = Measures(excused=clock.messages * len(bodies.processes))
+        self.sums = Measures()
+        self._delivered: Ints | None = None
+        """The place of each delivery in the order across topics."""
 
     def run(self) -> Replays:
         bodies = self.bodies
@@ -65,7 +68,7 @@ class _Replaying:
         sections = np.arange(bodies.topic.size)
         log = np.repeat(self.chosen, np.diff(bodies.sections))
         clean = np.zeros(sections.size, dtype=bool) if self.inspect else self._screen(sections, log)
-        closer: dict[int, set[str]] = {}
+        closer: dict[int, set[str]] = {place: set() for place in self.chosen.tolist() if self.clock.across}
         for place, code in zip(log[~clean].tolist(), bodies.topic[sections[~clean]].tolist(), strict=True):
             closer.setdefault(place, set()).add(self._names[code])
         for place, topic in self._silent(log, bodies.topic[sections]):
@@ -93,17 +96,23 @@ class _Replaying:
             chosen = Chosen(sections[fit], log[fit], topic[fit])
             right = screen(bodies, flat, chosen, self.sums, self.clock.grid)
             clean[np.flatnonzero(fit)[right]] = True
-            self.sums.excused -= int(np.diff(flat.messages.first)[chosen.topic[right]].sum())
+            whole = chosen.part(right)
+            delivered = np.diff(bodies.starts)[whole.sections]
+            self.sums.entitlements.add_complete(bodies.processes, whole.log, flat.topics, whole.topic, delivered)
         return clean
 
     def _silent(self, log: Ints, topic: Ints) -> Iterator[tuple[int, str]]:
         """Yield the logs and topics of which they were members, or may have been, and of which they say nothing."""
         marks, clock = self.bodies.marks, self.clock
-        if not clock.subscriptions:
+
+        @cache
+        def spoken(place: int) -> Container[str]:
+            return self.bodies.log(place).topics.sections
+
+        if not clock.subscriptions.used:
             number = np.bincount(log, minlength=len(self.bodies.processes))
             for place in self.chosen[number[self.chosen] < len(clock.topics)].tolist():
-                mine = {self._names[code] for code in topic[log == place].tolist()}
-                yield from ((place, name) for name in clock.topics if name not in mine)
+                yield from ((place, name) for name in clock.topics if name not in spoken(place))
             return
         sizes = marks.starts[self.chosen + 1] - marks.starts[self.chosen]
         at, who = places(marks.starts[self.chosen], sizes), np.repeat(self.chosen, sizes)
@@ -111,22 +120,35 @@ class _Replaying:
         who, about = who[told], marks.topic[at[told]]
         both = keys_of(np.concatenate((who, log)), np.concatenate((about, topic)))
         for i in np.flatnonzero(~np.isin(both[: who.size], both[who.size :])).tolist():
-            if (name := self._names[about[i]]) in clock.topics:
-                yield int(who[i]), name
+            for name in clock.subscriptions.topics_of(self._names[about[i]]):
+                if name in clock.topics and name not in spoken(int(who[i])):
+                    yield int(who[i]), name
+        if "" in clock.topics and not clock.subscriptions.to_group:
+            yield from ((place, "") for place in self.chosen.tolist() if "" not in spoken(place))
 
     def _closely(self, body: LogBody, topics: Sequence[str]) -> Replay:
         """Judge one process in some topics, one after the other."""
         clock, result = self.clock, Replay(body.process, body.names)
         marks = self.bodies.marks.of(body.place)
         attendance = Attendance(body.process, marks, clock.subscriptions)
+        across = self._across(body.place)
         for name in topics:
             topic = clock.topics[name]
-            self.sums.excused -= topic.messages
-            view = View(body, attendance, clock, topic, body.topics.get(name), result, self.sums)
+            view = View(body, attendance, clock, topic, body.topics.get(name), result, self.sums, across)
             _replay_topic(view)
             if self.inspect is not None:
                 self.inspect(view)
+        if across is not None:
+            across.check(result)
         return result
+
+    def _across(self, place: int) -> AcrossView | None:
+        if self.clock.across is None:
+            return None
+        if self._delivered is None:
+            self._delivered = self.clock.across.numbering.delivered(self.bodies)
+        rows = slice(*self.bodies.starts[self.bodies.sections[place : place + 2]])
+        return AcrossView(self.clock.across, self._delivered[rows], self.bodies.seq[rows])
 
 
 def _replay_topic(view: View) -> None:
@@ -137,6 +159,9 @@ def _replay_topic(view: View) -> None:
     if view.position.size and int(view.position.max()) < 2**31:
         view.position = view.position.astype(np.int32)
     entitle(view)
+    account(view)
+    if view.across is not None:
+        view.across.lacks(view.topic.topic, view.owed & (view.position == 0))
     check_order(view, view.position, stable=False)
     check_undelivered(view)
     if view.log is not None:

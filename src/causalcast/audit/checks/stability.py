@@ -8,7 +8,8 @@ import numpy as np
 
 from causalcast.audit.arrays import portions
 from causalcast.audit.causality.topic_clock import NEVER
-from causalcast.audit.checks.order import check_order, first_per_cause
+from causalcast.audit.checks.order import check_order
+from causalcast.audit.checks.overtaking import first_per_cause
 from causalcast.audit.checks.violations import (
     CONCURRENT_AFTER_STABLE,
     STABLE_BEFORE_DELIVERY,

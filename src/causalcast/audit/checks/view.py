@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from causalcast.audit.checks.violations import CODE, NO_REASON, Violations
+from causalcast.audit.events import NO_VALUE, SUBSCRIBE
+from causalcast.audit.logs.digests import Mark
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -16,6 +18,7 @@ if TYPE_CHECKING:
 
     from causalcast.audit.causality.clock import Clock
     from causalcast.audit.causality.topic_clock import Joiner, TopicClock
+    from causalcast.audit.checks.across_topics import AcrossView
     from causalcast.audit.checks.violations import Replay
     from causalcast.audit.logs.digests import LogBody, TopicBody
     from causalcast.audit.logs.membership import Attendance, Member
@@ -38,6 +41,7 @@ class View:
         log: TopicBody | None,
         result: Replay,
         sums: Measures,
+        across: AcrossView | None,
     ) -> None:
         self.names = body.names
         self.clock = clock
@@ -45,11 +49,14 @@ class View:
         self.log = log
         self.result = result
         self.sums = sums
+        self.across = across
         self.process = body.process
         self.member: Member = clock.members[body.process]
         self.arrivals = attendance.arrivals(topic.topic)
-        self.spans = attendance.intervals(topic.topic)
+        self.first_delivery = None if log is None else _first_delivery(body, log)
+        self.spans = attendance.intervals(topic.topic, self.first_delivery, throughout=clock.rules.members_throughout)
         """When it was a member of the topic."""
+        self.shared = attendance.shares(topic.topic)
         self.own = topic.place.get(body.process, -1)
         self.position = np.zeros(topic.messages, dtype=np.int64)
         self.explicit = False
@@ -94,17 +101,6 @@ class View:
             )
         )
 
-    def first_absent(self, absent: Bools, rows: Ints) -> tuple[Ints, Ints]:
-        """Of `rows`, return those with an absent message in their past, and for each the first such message."""
-        topic = self.topic
-        cause = np.full(rows.size, -1, dtype=np.int64)
-        gone = np.flatnonzero(absent)
-        origins, at = np.unique(topic.owner[gone], return_index=True)
-        for a, first in zip(origins[::-1].tolist(), gone[at][::-1].tolist(), strict=True):
-            cause[topic.past[a][rows] > first - topic.starts[a]] = first
-        found = cause >= 0
-        return rows[found], cause[found]
-
     def add_absent(self, kind: FindingKind, message: Ints, because: Ints, at: Ints | None = None) -> None:
         """Add absent messages; `because` is what `explain` says of them."""
         if message.size:
@@ -114,7 +110,7 @@ class View:
     def explain(self, absent: Bools, rows: Ints) -> Ints:
         """Return, for each of the rising `rows`, the first absent message in its past, -1 where there is none."""
         because = np.full(rows.size, -1, dtype=np.int64)
-        explained, first = self.first_absent(absent, rows)
+        explained, first = self.topic.first_absent(absent, rows)
         because[np.searchsorted(rows, explained)] = first
         return because
 
@@ -136,3 +132,15 @@ class View:
         found &= rows - topic.starts[joiner][:, None] + 1 >= rank[:, None]
         found |= topic.past[np.ix_(joiner, rows)] >= rank[:, None]
         return found
+
+
+def _first_delivery(body: LogBody, log: TopicBody) -> Mark | None:
+    """Return the first delivery of another's message as the subscription that it shows."""
+    if log.origin.size == 0:
+        return None
+    at = 0
+    if body.names[log.origin[0]] == body.process:
+        at = int((log.origin != log.origin[0]).argmax())
+        if at == 0:
+            return None
+    return Mark(int(log.seq[at]), SUBSCRIBE, None, None, NO_VALUE if log.time is None else int(log.time[at]))

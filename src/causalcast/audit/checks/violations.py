@@ -80,6 +80,8 @@ class Violations:
     counter: Ints | None = None
     because: Ints | None = None
     """The absent message of the same kind in the past of each, -1 for roots; `None` where the cause tells."""
+    message_topic: str | None = None
+    """For violations of the order across topics, the topic of `message`; `topic` is then that of the cause."""
 
     def __len__(self) -> int:
         return int(self.message.size)

@@ -28,6 +28,8 @@ class Case:
     effect_at: int = 0
     culprit: str | None = None
     explains: int = 0
+    cause_topic: str | None = None
+    """The topic of `cause_row`, in a violation of the order across topics."""
 
     @property
     def order(self) -> tuple[Any, ...]:

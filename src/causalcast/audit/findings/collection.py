@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from causalcast.audit.causality.clock import Clock
+    from causalcast.audit.causality.topic_clock import TopicClock
     from causalcast.audit.checks.violations import Replay, Violations
     from causalcast.audit.findings.file import FindingsFile
     from causalcast.audit.logs.faults import LogFinding
@@ -139,6 +140,8 @@ class Collection:
         violations, names, culprits = naming.replay.violations[number], naming.replay.names, naming.culprits[number]
         process, effects = naming.replay.process, naming.effects
         topic = self.clock.topics[violations.topic]
+        across = violations.message_topic is not None
+        own_topic = topic if violations.message_topic is None else self.clock.topics[violations.message_topic]
         kind = KINDS[violations.kind]
         cases = []
         for i in chosen.tolist():
@@ -146,15 +149,17 @@ class Collection:
             dot = None
             if violations.origin is not None and violations.counter is not None:
                 dot = f"{names[int(violations.origin[i])]}:{int(violations.counter[i])}"
-            message = topic.name(row) if row >= 0 else dot
+            message = own_topic.name(row) if row >= 0 else dot
             cause_name = topic.name(cause) if cause >= 0 else dot if row >= 0 else None
             effect = effects.get((violations.topic, row), (-1, 0)) if kind == "undelivered" else (-1, 0)
             at, cause_at = int(violations.at[i]), int(violations.cause_at[i])
+            names_in_detail = (_in(message, own_topic), _in(cause_name, topic)) if across else (message, cause_name)
             cases.append(
                 Case(
                     kind=kind,
                     process=process,
-                    topic=violations.topic,
+                    topic=own_topic.topic,
+                    cause_topic=topic.topic if across else None,
                     message=message,
                     cause=cause_name,
                     row=row,
@@ -162,7 +167,7 @@ class Collection:
                     at=at,
                     cause_at=cause_at,
                     root=bool(violations.root[i]),
-                    detail=_detail(kind, violations.reason, process, message, cause_name, at, cause_at),
+                    detail=_detail(kind, violations.reason, process, *names_in_detail, at, cause_at),
                     effect_row=effect[0],
                     effect_at=effect[1],
                     culprit=topic.name(int(culprits[i])) if culprits[i] >= 0 else dot,
@@ -180,11 +185,15 @@ class _Naming:
     culprits: list[Ints]
 
 
+def _in(message: str | None, topic: TopicClock) -> str:
+    return f"{message} of {topic.topic or 'the group'}"
+
+
 def _first_effects(replay: Replay) -> dict[tuple[str, int], tuple[int, int]]:
     """Return, per topic and missing message, the first message delivered in spite of it and where."""
     found: dict[tuple[str, int], tuple[int, int]] = {}
     for violations in replay.violations:
-        if KINDS[violations.kind] != "missing-cause":
+        if KINDS[violations.kind] != "missing-cause" or violations.message_topic is not None:
             continue
         for i in np.argsort(violations.at, kind="stable").tolist():
             key = (violations.topic, int(violations.cause[i]))

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.errors import NothingJudged
 from causalcast.audit.logs.faults import LogFinding
+from causalcast.model.properties import ACROSS_TOPICS
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
@@ -24,10 +25,14 @@ class Coverage:
     stables: bool = False
     stability_owed: bool = True
     gone: frozenset[str] = frozenset()
+    undecided: int = 0
+    """Absent deliveries that may have been owed."""
+    topics_apart: bool = False
+    """Whether there are several topics, and each was judged by itself."""
 
     def after(self, earlier: Coverage) -> Coverage:
         """Return the coverage of a window, with that of the rows that it has pruned."""
-        kinds = ("broadcasts", "deliveries", "tags", "stables")
+        kinds = ("broadcasts", "deliveries", "tags", "stables", "topics_apart")
         return replace(self, **{kind: getattr(self, kind) or getattr(earlier, kind) for kind in kinds})
 
     def not_judged(self) -> dict[str, str]:
@@ -35,12 +40,17 @@ class Coverage:
         found: dict[str, str] = {}
         if not self.deliveries:
             found |= dict.fromkeys(("P1", "P3") if self.broadcasts else ("P1", "P2", "P3"), "no row is a delivery")
+        if self.undecided:
+            number = "1 absent delivery was" if self.undecided == 1 else f"{self.undecided:,} absent deliveries were"
+            found["P2"] = f"the logs do not show whether {number} owed"
         if not self.tags:
             found["P4"] = "no broadcast carries a tag"
         if not self.stables:
             found |= dict.fromkeys(("P5", "P6"), "no process reports stability")
         elif not self.stability_owed:
             found["P6"] = "a crashed member was not evicted, so nothing need become stable"
+        if self.topics_apart:
+            found[ACROSS_TOPICS] = "each topic was judged by itself, since --across-topics was not given"
         return found
 
     def refuse_empty(self, where: str) -> None:
@@ -53,7 +63,7 @@ class Coverage:
 
     def refuse_unjudged(self, where: str, wanted: Collection[str]) -> None:
         """Raise `NothingJudged` if properties are `wanted` and no row speaks of any of them."""
-        reasons = self.not_judged()
+        reasons = replace(self, undecided=0).not_judged()
         if wanted and all(name in reasons for name in wanted):
             raise NothingJudged(
                 f"{where}: nothing was judged, since only {', '.join(sorted(wanted))} was asked for and "

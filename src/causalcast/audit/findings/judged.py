@@ -5,18 +5,21 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from causalcast.audit.checks.order import first_per_cause
+from causalcast.audit.checks.overtaking import first_per_cause
 from causalcast.audit.checks.violations import KINDS, PROPERTY, STABLE_SKIPPED
 from causalcast.audit.findings.collection import Collection
 from causalcast.audit.findings.coverage import Coverage
 from causalcast.audit.findings.notes import notes, summaries
-from causalcast.audit.findings.witness import Witness
+from causalcast.audit.findings.witness import picture_of
+from causalcast.audit.measures.entitlements import first_rows, total
 from causalcast.audit.measures.sums import Measures, summary
 from causalcast.audit.measures.timeline import summarise, transport
 from causalcast.audit.result import AuditResult, Finding
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Iterator
+
+    import pyarrow as pa
 
     from causalcast.audit.causality.clock import Known
     from causalcast.audit.checks.replay import Replays
@@ -39,6 +42,8 @@ class Judged:
     known: Known
     measures: Measures
     faulty: list[Replay]
+    entitlements: pa.Table
+    """See `Entitlements.table`."""
 
     @classmethod
     def of(cls, logs: dict[str, LogIndex], known: Known, replays: Iterable[Replays]) -> Judged:
@@ -48,7 +53,7 @@ class Judged:
         for some in replays:
             sums.add(some.sums)
             found += some.found
-        return cls(logs, known, sums, sorted(found, key=lambda replay: replay.process))
+        return cls(logs, known, sums, sorted(found, key=lambda replay: replay.process), sums.entitlements.table())
 
     @property
     def coverage(self) -> Coverage:
@@ -60,6 +65,8 @@ class Judged:
             stables=any(log.stables for log in logs),
             stability_owed=self.known.clock.topics.stability_owed,
             gone=frozenset(mark.peer for log in logs for mark in log.turns if mark.peer is not None),
+            undecided=total(self.entitlements).undecided,
+            topics_apart=len(self.known.clock.topics) > 1 and not self.known.clock.rules.across_topics,
         )
 
     def without(self, properties: Container[str]) -> tuple[Judged, int]:
@@ -93,7 +100,8 @@ class Judged:
         """Return the result, with pictures."""
         logs, known, measures = self.logs, self.known, self.measures
         latency, grid = measures.latency, known.clock.grid
-        said = notes(logs, known, crashed, bad, latency, measures.excused, measures.unproven)
+        owed = total(self.entitlements)
+        said = notes(logs, known, crashed, bad, latency, owed)
         return AuditResult(
             verdict="fail" if collection.counts else "pass",
             events=sum(log.rows for log in logs.values()),
@@ -102,7 +110,7 @@ class Judged:
             deliveries=sum(log.deliveries for log in logs.values()),
             quarantined=bad.count,
             counts=dict(sorted(collection.counts.items())),
-            findings=tuple(_with_pictures(collection.sample(), Witness(known.clock, logs))),
+            findings=tuple(_with_pictures(collection.sample(), known, logs)),
             quarantine=bad.rows,
             latency=latency.milliseconds(),
             stability_delay=measures.stability_delay.milliseconds(),
@@ -114,10 +122,13 @@ class Judged:
             suspects=collection.suspects,
             timeline=summarise(measures.timeline, measures.broadcasts, grid, logs),
             transport=transport(measures.timeline, logs.values(), latency.count),
+            entitlements=first_rows(self.entitlements),
+            entitlement_rows=self.entitlements.num_rows,
+            entitlement_total=owed,
         )
 
 
-def _with_pictures(cases: list[Case], witness: Witness) -> Iterator[Finding]:
+def _with_pictures(cases: list[Case], known: Known, logs: dict[str, LogIndex]) -> Iterator[Finding]:
     drawn: set[int] = set()
     roots = [i for i, case in enumerate(cases) if case.root]
     per_kind: dict[str, int] = {}
@@ -129,4 +140,4 @@ def _with_pictures(cases: list[Case], witness: Witness) -> Iterator[Finding]:
     drawn.update([i for i in roots if i not in drawn][: PICTURES - len(drawn)])
     for i, case in enumerate(cases):
         finding = case.finding()
-        yield replace(finding, picture=witness.picture(case)) if i in drawn else finding
+        yield replace(finding, picture=picture_of(case, known, logs)) if i in drawn else finding

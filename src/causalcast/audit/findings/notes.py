@@ -6,17 +6,20 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.logs.faults import LogFinding
 from causalcast.audit.result import ProcessSummary
+from causalcast.model.properties import ACROSS_TOPICS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from causalcast.audit.causality.clock import Known
+    from causalcast.audit.causality.clock import Clock, Known
     from causalcast.audit.logs.digests import LogIndex
     from causalcast.audit.measures.histogram import Histogram
     from causalcast.audit.reading.quarantine import BadRows
     from causalcast.audit.reading.sources import Unread
+    from causalcast.audit.result import Entitlement
 
 MAX_NOTED: Final = 8
+_SPELT: Final = {ACROSS_TOPICS: "order across topics"}
 
 
 def bad_row_findings(bad: BadRows) -> Iterator[LogFinding]:
@@ -70,8 +73,7 @@ def notes(
     crashed: frozenset[str],
     bad: BadRows,
     latency: Histogram,
-    excused: int,
-    unproven: int,
+    total: Entitlement,
 ) -> Iterator[str]:
     """Say what the verdict rests on."""
     members = known.clock.members
@@ -84,6 +86,8 @@ def notes(
         "left": "they owe nothing after they left",
         "joined late": "they owe what was broadcast after their join, as far as the logs tell",
     }
+    if known.clock.rules.members_throughout:
+        why = {"crashed": why["crashed"]}
     for fate, reason in why.items():
         if fate in fates:
             yield f"{fate}: {listed(fates[fate])}; {reason}."
@@ -92,12 +96,12 @@ def notes(
     if unknown := sorted(crashed - members.keys()):
         yield f"Named as crashed, but not in the trace: {listed(unknown)}."
     if holes := [process for process, member in members.items() if member.holes]:
+        unproven = total.excused.get("incomplete-log", 0)
         yield (
             f"Rows are missing or in doubt in the logs of {listed(holes)}: what is absent there proves nothing, "
             f"so {unproven} messages that they do not show as delivered are not held against them."
         )
-    if excused:
-        yield f"{excused} deliveries did not take place and were not owed: those processes were not entitled to them."
+    yield from _membership_notes(known.clock, total)
     if bad.count:
         yield f"{bad.count} rows were set aside; what they held is unknown, so the verdict cannot be a pass."
     if repeated := sum(log.repeated for log in logs.values()):
@@ -106,12 +110,32 @@ def notes(
         yield f"{latency.negative} latencies are below zero: clocks disagree. Clocks never decide order here."
 
 
+def _membership_notes(clock: Clock, total: Entitlement) -> Iterator[str]:
+    rules, subscriptions = clock.rules, clock.subscriptions
+    if rules.members_throughout:
+        yield "Every process is taken to have been a member, and a subscriber of its topics, throughout."
+    elif rules.grace is not None:
+        yield f"Membership is judged by one clock too, with a grace time of {rules.grace:g} s."
+    if clock.across is not None:
+        yield "Causal order was judged across topics too."
+    if total.undecided > total.excused.get("shared-subscription", 0):
+        advice = "or, if the logs have one clock, --grace SECONDS"
+        if rules.grace is not None:
+            advice = "or a shorter --grace, with a time in each broadcast and row of membership"
+        yield f"To have absent messages judged as lost, give --members-throughout {advice}."
+    for syntax in sorted(set(subscriptions.syntaxes.values())):
+        patterns = [name for name, read_as in subscriptions.syntaxes.items() if read_as == syntax]
+        yield f"Read as patterns, as with --wildcards {syntax}: {listed(patterns)}."
+    if subscriptions.unmatched:
+        yield f"Nothing was published to these subscriptions: {listed(subscriptions.unmatched)}."
+
+
 def not_judged_notes(not_judged: Mapping[str, str]) -> Iterator[str]:
     """Say which properties were not judged, those with one reason together."""
     for reason in dict.fromkeys(not_judged.values()):
-        *others, last = (name for name, why in not_judged.items() if why == reason)
+        *others, last = (_SPELT.get(name, name) for name, why in not_judged.items() if why == reason)
         names = f"{', '.join(others)} and {last} were" if others else f"{last} was"
-        yield f"{reason.capitalize()}: {names} not judged."
+        yield f"{reason[:1].upper()}{reason[1:]}: {names} not judged."
 
 
 def listed(names: Sequence[str]) -> str:

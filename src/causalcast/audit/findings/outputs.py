@@ -14,9 +14,10 @@ from causalcast.version import __version__
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from causalcast.audit.result import AuditResult, Distribution, Finding, Transport
+    from causalcast.audit.result import AuditResult, Distribution, Entitlement, Finding, Transport
 
 FINDINGS: Final = "findings.parquet"
+ENTITLEMENTS: Final = "entitlements.parquet"
 JSON_FINDINGS: Final = 200
 
 
@@ -47,6 +48,7 @@ def to_json(result: AuditResult) -> dict[str, Any]:
         "findings": [_finding_json(finding) for finding in result.findings[:JSON_FINDINGS]],
         "counts": result.counts,
         "roots": result.roots,
+        **entitlements_json(result),
         "suspects": dict(result.suspects),
         "quarantine": [
             {"file": row.file, "line": row.line, "reason": row.reason} for row in result.quarantine[:JSON_FINDINGS]
@@ -59,6 +61,19 @@ def to_json(result: AuditResult) -> dict[str, Any]:
         "notes": list(result.notes),
         "version": __version__,
     }
+
+
+def entitlements_json(result: AuditResult) -> dict[str, Any]:
+    """Return the fields that say what was owed, delivered and excused."""
+    rows = [{"process": row.process, "topic": row.topic or None} | _counts_json(row) for row in result.entitlements]
+    return {
+        "entitlements": rows,
+        "entitlement_total": {"rows": result.entitlement_rows} | _counts_json(result.entitlement_total),
+    }
+
+
+def _counts_json(row: Entitlement) -> dict[str, Any]:
+    return {name: getattr(row, name) for name in ("owed", "delivered", "missing", "excused", "undecided")}
 
 
 def _finding_json(finding: Finding) -> dict[str, Any]:
@@ -95,10 +110,10 @@ def write_outputs(result: AuditResult, out: Path) -> None:
         "reason": pa.array([row.reason for row in result.quarantine], pa.string()),
         "text": pa.array([row.text for row in result.quarantine], pa.string()),
     }
-    _write_table(pa.table(quarantine), out / "quarantine.parquet")
+    write_table(pa.table(quarantine), out / "quarantine.parquet")
     names = ("process", "events", "broadcasts", "deliveries", "stables", "fate")
     columns = {name: [getattr(process, name) for process in result.processes] for name in names}
-    _write_table(pa.table(columns), out / "processes.parquet")
+    write_table(pa.table(columns), out / "processes.parquet")
     measured = {
         "measure": ["latency", "stability_delay", "payload_bytes", "overhead_bytes"],
         **{
@@ -109,17 +124,18 @@ def write_outputs(result: AuditResult, out: Path) -> None:
             for name in ("unit", "count", "mean", "p50", "p90", "p99", "maximum")
         },
     }
-    _write_table(pa.table(measured), out / "metrics.parquet")
+    write_table(pa.table(measured), out / "metrics.parquet")
     if result.timeline is not None:
         starts = range(len(next(iter(result.timeline.columns.values()), ())))
         times = [result.timeline.start_ns + i * result.timeline.width_ns for i in starts]
-        _write_table(pa.table({"start_ns": times, **result.timeline.columns}), out / "timeline.parquet")
+        write_table(pa.table({"start_ns": times, **result.timeline.columns}), out / "timeline.parquet")
     else:
         (out / "timeline.parquet").unlink(missing_ok=True)
     text = json.dumps(to_json(result), indent=2, ensure_ascii=False) + "\n"
     write_whole(out / "audit.json", text.encode())
 
 
-def _write_table(table: pa.Table, path: Path) -> None:
+def write_table(table: pa.Table, path: Path) -> None:
+    """Write a Parquet file whole or not at all."""
     pq.write_table(table, unfinished(path))
     unfinished(path).replace(path)

@@ -6,7 +6,7 @@ log holds.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -17,7 +17,7 @@ from causalcast.audit.result import PictureEvent, SpaceTime
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from causalcast.audit.causality.clock import Clock
+    from causalcast.audit.causality.clock import Known
     from causalcast.audit.causality.topic_clock import TopicClock
     from causalcast.audit.findings.case import Case
     from causalcast.audit.logs.digests import LogIndex
@@ -35,16 +35,41 @@ class _Event:
     message: str
 
 
+def picture_of(case: Case, known: Known, logs: Mapping[str, LogIndex]) -> SpaceTime | None:
+    """Return the picture of one finding; across topics its messages are written `origin:counter@topic`."""
+    across = known.clock.across
+    if across is None or case.cause_topic is None:
+        return Witness(known.clock.topics, logs).picture(case)
+    numbering, topic = across.numbering, across.topic
+    row = int(numbering.of_topic(case.topic)[case.row])
+    cause = int(numbering.of_topic(case.cause_topic)[case.cause_row])
+    merged = replace(case, topic="", row=row, cause_row=cause, message=topic.name(row), cause=topic.name(cause))
+    # The indices across topics count only some rows, and `never` has to stand behind all.
+    indices = {
+        **logs,
+        **{name: replace(logs[name], names=log.names, topics=log.topics) for name, log in known.logs_across.items()},
+    }
+    picture = Witness({"": topic}, indices).picture(merged)
+    if picture is None:
+        return None
+
+    def renamed(message: str) -> str:
+        origin, _, number = message.rpartition(":")
+        return numbering.name(int(topic.starts[topic.place[origin]]) + int(number) - 1)
+
+    return replace(picture, events=tuple(replace(event, message=renamed(event.message)) for event in picture.events))
+
+
 class Witness:
     """Draws pictures from the clock and the indices of the logs."""
 
-    def __init__(self, clock: Clock, logs: Mapping[str, LogIndex]) -> None:
-        self.clock = clock
+    def __init__(self, topics: Mapping[str, TopicClock], logs: Mapping[str, LogIndex]) -> None:
+        self.topics = topics
         self.logs = logs
 
     def picture(self, case: Case) -> SpaceTime | None:
         """Return the picture of one finding, `None` where the logs hold nothing to draw."""
-        topic = self.clock.topics.get(case.topic)
+        topic = self.topics.get(case.topic)
         if topic is None or case.process is None:
             return None
         events: dict[_Event, Role] = {}

@@ -30,6 +30,7 @@ from causalcast.audit.logs.bundles import bundle_logs, split
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.sources import WATCH_STATE
 from causalcast.audit.result import Finding  # noqa: TC001 - msgspec reads the annotations
+from causalcast.audit.rules import DEFAULT_RULES, Rules
 from causalcast.audit.state import locked, version
 
 if TYPE_CHECKING:
@@ -61,7 +62,8 @@ class Progress:
     def needs_batch(self) -> list[str]:
         """Why the window's verdict is not the last word; empty in ordinary runs."""
         bad = [f"{self.bad} rows could not be used"] if self.bad else []
-        return [*bad, *self.unread, *self.window.open_questions]
+        excused = ["messages were excused, and the whole trace shows how many and why"] if self.window.excused else []
+        return [*bad, *self.unread, *self.window.open_questions, *excused]
 
 
 class _Saved(msgspec.Struct):
@@ -83,6 +85,7 @@ class Watcher:
         *,
         engine: EngineName = "spark",
         processes: int | Collection[str] | None = None,
+        rules: Rules = DEFAULT_RULES,
     ) -> None:
         if not folder.is_dir():
             raise InputUnusable(f"{folder}: no such folder; watch needs the folder that the members write to")
@@ -93,11 +96,11 @@ class Watcher:
         self.engine = engine
         self.processes = processes
         saved = self._load()
-        if saved is not None and not saved.window.crashed.issubset(crashed):
+        if saved is not None and not (saved.window.crashed.issubset(crashed) and saved.window.rules == rules):
             saved = None  # it has pruned messages that a process owes after all
         self.discarded = saved is None and any((self.state / name).exists() for name in (SAVED, "window.pickle"))
         """Whether there is a state that cannot be used."""
-        self.progress = saved or Progress()
+        self.progress = saved or Progress(window=Window(rules=rules))
         self.progress.window.crashed |= frozenset(crashed)
 
     def run(self, show: Callable[[Progress], None], stop: Callable[[float], bool]) -> Progress:

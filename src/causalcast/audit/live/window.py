@@ -28,6 +28,7 @@ from causalcast.audit.columns import merge, select
 from causalcast.audit.events import BROADCAST, JOIN, LAST_MESSAGE_EVENT, SUBSCRIBE
 from causalcast.audit.findings.coverage import Coverage
 from causalcast.audit.logs.bundles import bundle_logs
+from causalcast.audit.rules import DEFAULT_RULES, Rules
 from causalcast.audit.stages import judge
 
 if TYPE_CHECKING:
@@ -58,6 +59,7 @@ class Window:
     """The rows that may still matter, and what was found so far."""
 
     crashed: frozenset[str] = frozenset()
+    rules: Rules = DEFAULT_RULES
     logs: dict[str, Any] = field(default_factory=dict)
     """`LogColumns` by process; all other fields are plain data, which msgspec writes and checks."""
     last_seq: dict[str, int] = field(default_factory=dict)
@@ -76,6 +78,8 @@ class Window:
     """Why the verdict needs the batch audit; empty in all ordinary runs."""
     unexplained: list[str] = field(default_factory=list)
     """What would make the logs incomplete if they ended here: origins without a log, contradictions."""
+    excused: bool = False
+    """Whether any message was excused at any step; a window cannot count these."""
     rows_read: int = 0
     coverage: Coverage = field(default_factory=Coverage)
     lag: int = LAG
@@ -182,9 +186,12 @@ class Window:
         def inspect(view: View) -> None:
             self._find_pending(view, pending.setdefault(view.topic.topic, _Pending(view.topic)))
 
-        judged = judge(bundle_logs(self.logs), crashed=self.crashed, pruned=True, inspect=inspect)
+        judged = judge(bundle_logs(self.logs), crashed=self.crashed, rules=self.rules, pruned=True, inspect=inspect)
         known, clock, collection = judged.known, judged.known.clock, judged.collect()
         self.coverage = judged.coverage.after(self.coverage)
+        self.excused |= bool(judged.entitlements["excused"].to_numpy().any())
+        if clock.across is not None:
+            self._doubt("the order across topics may rest on rows that were dropped")
         frontiers = {name: topic.frontier() for name, topic in pending.items()}
         self.unexplained = [finding.detail for finding in known.findings if self._is_unexplained(finding)]
         cases = [case for case in collection.sample() if not self._is_completed(case, clock)]

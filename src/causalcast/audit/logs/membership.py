@@ -16,19 +16,23 @@ evicted process, `m` does not come after the eviction.
 Both hold in every execution with these logs in which the process was a member from before the broadcast until
 after it, as far as messages can tell; where they cannot, the process is excused, so a correct system never fails
 for who happened to join late. A process that never appears to join or leave was a member from start to end.
+
+The user's `Rules` add to this: with a grace time the clock shows either condition too, and with `members_throughout`
+each process has one interval, from start to end, in every topic that it ever has to do with.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast.audit.events import CRASH, EVICT, JOIN, LEAVE, RECOVER, SUBSCRIBE, UNSUBSCRIBE
+from causalcast.audit.events import CRASH, EVICT, JOIN, LEAVE, NO_VALUE, RECOVER, SUBSCRIBE, UNSUBSCRIBE
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Sequence
+    from collections.abc import Collection, Sequence
 
     from causalcast.audit.logs.digests import LogIndex, Mark
+    from causalcast.audit.logs.subscriptions import Subscriptions
 
 FOREVER: Final = 2**62
 
@@ -39,6 +43,20 @@ class Interval:
 
     start: int
     end: int
+    start_ns: int = NO_VALUE
+    end_ns: int = NO_VALUE
+    joined_ns: int = NO_VALUE
+    """The times of these rows, and of the last `join` up to its start."""
+    evicted: bool = False
+    """Whether the process's own `evict` ends it."""
+
+
+class Eviction(NamedTuple):
+    """A row that evicts another process."""
+
+    evictor: str
+    seq: int
+    time: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,16 +64,18 @@ class Member:
     """What the whole trace says of one process.
 
     `evictions` are the rows, in others' logs, that evict it. `holes` is true when rows of its log are missing
-    or in doubt, so that what is absent from it proves nothing.
+    or in doubt, so that what is absent from it proves nothing. `returned` is true when it joins after
+    its first row, so that an eviction may be of an earlier membership.
     """
 
     process: str
     logged: bool
     crashed: bool
-    evictions: tuple[tuple[str, int], ...]
+    evictions: tuple[Eviction, ...]
     holes: bool
     joined_late: bool
     left: bool
+    returned: bool
 
     @property
     def correct(self) -> bool:
@@ -79,12 +99,12 @@ class Member:
 def find_members(logs: Sequence[LogIndex], crashed: Collection[str], doubtful: Collection[str]) -> dict[str, Member]:
     """Judge every process that has a log. `crashed` is the user's word, `doubtful` have rows set aside."""
     fallen = set(crashed)
-    evictions: dict[str, list[tuple[str, int]]] = {}
+    evictions: dict[str, list[Eviction]] = {}
     for log in logs:
         fallen |= _crashed(log)
         for mark in log.turns:
             if mark.event == EVICT and mark.peer is not None and mark.peer != log.process:
-                evictions.setdefault(mark.peer, []).append((log.process, mark.seq))
+                evictions.setdefault(mark.peer, []).append(Eviction(log.process, mark.seq, mark.time))
             if mark.event == CRASH and mark.peer is not None and mark.peer != log.process:
                 fallen.add(mark.peer)
     return {
@@ -96,6 +116,7 @@ def find_members(logs: Sequence[LogIndex], crashed: Collection[str], doubtful: C
             holes=bool(log.missing or log.conflicts) or log.process in doubtful,
             joined_late=_first(log.turns, JOIN, LEAVE) == JOIN,
             left=_last(log.turns, JOIN, LEAVE) == LEAVE,
+            returned=any(mark.event == JOIN and mark.seq > 1 for mark in log.turns),
         )
         for log in logs
     }
@@ -117,19 +138,21 @@ def _last(marks: Sequence[Mark], *events: int) -> int | None:
 
 
 class Attendance:
-    """When one process was in which topic, from the marks of its log; `subscriptions` says that the trace has any.
+    """When one process was in which topic, from the marks of its log."""
 
-    Where the trace has `subscribe` events, whoever has none is no subscriber.
-    """
-
-    def __init__(self, process: str, marks: Sequence[Mark], subscriptions: bool) -> None:
+    def __init__(self, process: str, marks: Sequence[Mark], subscriptions: Subscriptions) -> None:
         self._process = process
         self._subscriptions = subscriptions
         self._general = [mark for mark in marks if mark.event not in (SUBSCRIBE, UNSUBSCRIBE)]
         self._topics: dict[str, list[Mark]] = {}
+        self._shared: set[str] = set()
         for mark in marks:
             if mark.event in (SUBSCRIBE, UNSUBSCRIBE):
-                self._topics.setdefault(mark.topic or "", []).append(mark)
+                for topic in subscriptions.topics_of(mark.topic or ""):
+                    if subscriptions.is_shared(mark.topic or ""):
+                        self._shared.add(topic)
+                    else:
+                        self._topics.setdefault(topic, []).append(mark)
         self._opening = 0
         while (
             self._opening < len(marks)
@@ -138,9 +161,9 @@ class Attendance:
         ):
             self._opening += 1
 
-    def topics(self, known: Iterable[str]) -> Iterable[str]:
-        """Return the topics, of those `known`, in which the process can ever have been a member."""
-        return self._topics.keys() if self._subscriptions else known
+    def shares(self, topic: str) -> bool:
+        """Return whether the process has no other than shared subscriptions to the topic."""
+        return topic in self._shared and topic not in self._topics
 
     def arrivals(self, topic: str) -> tuple[int, ...]:
         """Return the rows at which the process may have been given a state that its log does not show.
@@ -153,28 +176,39 @@ class Attendance:
         )
         return tuple(sorted(joins))
 
-    def intervals(self, topic: str) -> list[Interval]:
-        """Return the intervals in which the process was a member of the topic, in order."""
-        marks = self._general
-        if topic in self._topics:
-            marks = sorted([*marks, *self._topics[topic]], key=lambda mark: mark.seq)
-        joined = _first(marks, JOIN, LEAVE) != JOIN
-        subscribed = not self._subscriptions
-        start: int | None = 0 if joined and subscribed else None
+    def intervals(self, topic: str, first_delivery: Mark | None, *, throughout: bool) -> list[Interval]:
+        """Return the intervals in which the process was a member of the topic, in order.
+
+        `first_delivery` is of another's message. It stands for a `subscribe` that the log lacks, and lasts until the
+        first `unsubscribe`.
+        """
+        if self.shares(topic):
+            return []
+        told = self._topics.get(topic, [])
+        needed = self._subscriptions.needed_for(topic)
+        if throughout:
+            return [Interval(0, FOREVER)] if told or first_delivery or not needed else []
+        unlogged = not told or told[0].event == UNSUBSCRIBE
+        if not (needed and unlogged and first_delivery and (not told or first_delivery.seq < told[0].seq)):
+            first_delivery = None
+        marks = sorted([*self._general, *told, *filter(None, [first_delivery])], key=lambda mark: mark.seq)
+        joined, joined_ns = _first(marks, JOIN, LEAVE) != JOIN, NO_VALUE
+        # The names and patterns that it is subscribed to; `None` stands for a subscription without a row.
+        names: set[str | None] = set() if needed else {None}
+        begun = Interval(0, FOREVER) if joined and names else None
         found: list[Interval] = []
         for mark in marks:
             if mark.event == JOIN:
-                joined = True
+                joined, joined_ns = True, mark.time
             elif mark.event == LEAVE or (mark.event == EVICT and mark.peer == self._process):
                 joined = False
-            elif mark.event in (SUBSCRIBE, UNSUBSCRIBE):
-                subscribed = mark.event == SUBSCRIBE
-            member = joined and subscribed
-            if member and start is None:
-                start = mark.seq
-            elif not member and start is not None:
-                found.append(Interval(start, mark.seq))
-                start = None
-        if start is not None:
-            found.append(Interval(start, FOREVER))
-        return found
+            elif mark.event == SUBSCRIBE:
+                names.add(None if mark is first_delivery else mark.topic or "")
+            elif mark.event == UNSUBSCRIBE:
+                names -= {None, mark.topic or ""}
+            if joined and names and begun is None:
+                begun = Interval(mark.seq, FOREVER, start_ns=mark.time, joined_ns=joined_ns)
+            elif not (joined and names) and begun is not None:
+                found.append(replace(begun, end=mark.seq, end_ns=mark.time, evicted=mark.event == EVICT))
+                begun = None
+        return found if begun is None else [*found, begun]

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from causalcast.audit.events import NO_VALUE
+from causalcast.audit.measures.entitlements import Entitlements
 from causalcast.audit.measures.histogram import Histogram, exact_sum
 from causalcast.audit.measures.timeline import ALL_SLICES, BROADCASTS, ProcessTimeline, Spread
 from causalcast.audit.result import Distribution
@@ -29,13 +30,11 @@ class Measures:
     """The measures of a trace, or of a part of it.
 
     `messages` are those of all topics, `payload` and `overhead` how many of them have each size, `broadcasts` what
-    `timeline.BROADCASTS` says of each slice. `excused` counts deliveries that did not take place and were not owed,
-    `unproven` those that a log with holes does not show.
+    `timeline.BROADCASTS` says of each slice.
     """
 
     messages: int = 0
-    excused: int = 0
-    unproven: int = 0
+    entitlements: Entitlements = field(default_factory=Entitlements)
     latency: Histogram = field(default_factory=Histogram)
     stability_delay: Histogram = field(default_factory=Histogram)
     timeline: ProcessTimeline = field(default_factory=ProcessTimeline)
@@ -57,8 +56,7 @@ class Measures:
     def add(self, other: Measures) -> None:
         """Add the measures of another part of the trace, on the same grid."""
         self.messages += other.messages
-        self.excused += other.excused
-        self.unproven += other.unproven
+        self.entitlements.merge(other.entitlements)
         self.latency.merge(other.latency)
         self.stability_delay.merge(other.stability_delay)
         self.timeline.merge(other.timeline)

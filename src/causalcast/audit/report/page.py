@@ -22,14 +22,15 @@ from markupsafe import Markup, escape
 from causalcast.audit.report.charts import CHARTS, draw_chart
 from causalcast.audit.report.groups import Group, group_findings
 from causalcast.audit.report.picture import SVG_DARK, SVG_LIGHT, SVG_STYLE, draw_svg, draw_text, visible
-from causalcast.audit.report.words import clip, count, elapsed, percent, plural, quantity
+from causalcast.audit.report.words import clip, count, elapsed, excuses, percent, plural, quantity, verdict
+from causalcast.audit.result import EXCUSES
 from causalcast.version import __version__
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
 
-    from causalcast.audit.result import AuditResult, Distribution, ProcessSummary, SpaceTime
+    from causalcast.audit.result import AuditResult, Distribution, Entitlement, ProcessSummary, SpaceTime
 
 MAX_PAGE_BYTES: Final = 5_000_000
 """What a page may weigh; where it would weigh more, it shows less of everything and says so."""
@@ -44,6 +45,7 @@ class _Limits:
     roots: int = 100
     derived: int = 20
     processes: int = 20_000
+    entitlements: int = 1_000
     quarantined: int = 1_000
     listed: int = 200
     text: int = 400
@@ -96,6 +98,7 @@ def _render(result: AuditResult, limits: _Limits) -> str:
         .render(
             result=result,
             version=__version__,
+            verdict=verdict(result),
             sentence=_sentence(result, groups),
             first=next((root for group in groups for root in group.roots), None),
             groups=groups,
@@ -105,6 +108,8 @@ def _render(result: AuditResult, limits: _Limits) -> str:
             fates=Counter(p.fate for p in result.processes).most_common(20),
             suspects=result.suspects[: limits.listed],
             processes=_process_table(processes[: limits.processes]),
+            entitlements=_entitlement_table(result.entitlements[: limits.entitlements]),
+            excuses=EXCUSES,
             quarantine=_quarantine_table(result, limits),
             first_rows=FIRST_ROWS,
             listed=limits.listed,
@@ -182,6 +187,13 @@ def _process_table(processes: Sequence[ProcessSummary]) -> list[tuple[str | int,
     return [(clip(p.process), clip(p.fate), p.events, p.broadcasts, p.deliveries, p.stables) for p in processes]
 
 
+def _entitlement_table(rows: Sequence[Entitlement]) -> list[tuple[str | int, ...]]:
+    return [
+        (clip(r.process), clip(r.topic) or "-", r.owed, r.delivered, r.missing, sum(r.excused.values()), excuses(r))
+        for r in rows
+    ]
+
+
 def _quarantine_table(result: AuditResult, limits: _Limits) -> list[tuple[str | int, ...]]:
     return [
         (clip(row.file), "-" if row.line is None else row.line, clip(row.reason), clip(row.text, limits.text))
@@ -210,6 +222,9 @@ def _sentence(result: AuditResult, groups: Sequence[Group]) -> str:
         said = f"{plural(total, 'finding')} of {plural(len(groups), 'kind')} among {scope}."
         if 0 < roots < total:
             said += f" {plural(roots, 'root')} {'explains' if roots == 1 else 'explain'} all of them."
+    if result.loss_undecided:
+        absent = plural(result.entitlement_total.undecided, "absent delivery", "absent deliveries")
+        said += f" {absent} may have been owed."
     if result.not_judged:
         said += f" Not judged: {', '.join(result.not_judged)}."
     if result.quarantined:

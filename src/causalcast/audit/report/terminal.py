@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from rich.table import Table
 from rich.text import Text
 
 from causalcast.audit.report.picture import draw_text, visible
-from causalcast.audit.report.words import clip, count, quantity
+from causalcast.audit.report.words import clip, count, excuses, quantity, verdict
+from causalcast.audit.result import EXCUSES
 
 if TYPE_CHECKING:
     from causalcast.audit.result import AuditResult, Finding
+
+ENTITLEMENTS_SHOWN: Final = 10
+_STYLES: Final = {"pass": "bold green", "fail": "bold red"}
 
 
 def summary_rows(result: AuditResult) -> list[tuple[str, str]]:
@@ -27,7 +31,7 @@ def summary_rows(result: AuditResult) -> list[tuple[str, str]]:
         ("events", count(result.events)),
         ("rows quarantined", count(result.quarantined)),
         ("findings", count(sum(result.counts.values()))),
-        ("verdict", result.verdict),
+        ("verdict", verdict(result)),
     ]
 
 
@@ -37,8 +41,31 @@ def summary_table(result: AuditResult, *, title: str) -> Table:
     table.add_column("figure")
     table.add_column("value", justify="right")
     for label, value in summary_rows(result):
-        style = "" if label != "verdict" else "bold green" if value == "pass" else "bold red"
+        style = _STYLES.get(value, "bold yellow") if label == "verdict" else ""
         table.add_row(Text(label), Text(value, style=style), end_section=label == "findings")
+    return table
+
+
+def entitlement_table(result: AuditResult) -> Table:
+    """Return what the first processes and topics were owed, delivered and excused, and the sum over all."""
+    total = result.entitlement_total
+    reasons = "\n".join(f"{reason}: {EXCUSES[reason]}" for reason in total.excused)
+    table = Table(caption=Text(reasons) if reasons else None, caption_justify="left")
+    for heading in ("process", "topic", "owed", "delivered", "missing", "excused"):
+        table.add_column(
+            heading, justify="right" if heading in ("owed", "delivered", "missing") else "left", overflow="fold"
+        )
+    shown = result.entitlements[:ENTITLEMENTS_SHOWN]
+    for row in (*shown, total):
+        names = (clip(row.process), clip(row.topic) or "-")
+        if row is total:
+            table.add_section()
+            names = (
+                f"all {count(result.entitlement_rows)} rows" if result.entitlement_rows > len(shown) else "all",
+                "",
+            )
+        cells = (*names, count(row.owed), count(row.delivered), count(row.missing), excuses(row) or "0")
+        table.add_row(*map(Text, cells), style="red" if row.missing else "yellow" if row.undecided else "")
     return table
 
 

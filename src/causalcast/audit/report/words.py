@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from causalcast.audit.report.picture import visible
 
 if TYPE_CHECKING:
-    from causalcast.audit.result import FindingKind
+    from causalcast.audit.result import AuditResult, Entitlement, FindingKind
 
 MAX_TEXT: Final = 400
 """Characters shown of a quarantined line or of another text that a trace decides."""
@@ -37,6 +37,16 @@ MEANINGS: Final[dict[FindingKind, str]] = {
 def count(number: int) -> str:
     """Return a number with its thousands set apart."""
     return f"{number:,}"
+
+
+def verdict(result: AuditResult) -> str:
+    """Return the verdict, with what keeps a pass from being a plain one."""
+    return "pass, loss not judged" if result.loss_undecided else result.verdict
+
+
+def excuses(row: Entitlement) -> str:
+    """Return how many messages were excused for which reason."""
+    return ", ".join(f"{count(number)} {reason}" for reason, number in row.excused.items())
 
 
 def quantity(value: float | None, unit: str) -> str:

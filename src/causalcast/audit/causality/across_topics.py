@@ -1,0 +1,128 @@
+"""What happens before what when topics order each other: the clock of the trace with its topics taken away.
+
+Each sender's broadcasts are numbered anew, in the order of its log and over all topics. The logs are then digested
+again under these numbers, and ordered as one topic. A broadcast whose row is lost has no place in its sender's log, and
+is left out.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from causalcast.audit.arrays import order_of, places
+from causalcast.audit.causality.side_by_side import side_by_side
+from causalcast.audit.columns import LogColumns
+from causalcast.audit.events import BROADCAST, DELIVER, NO_VALUE
+from causalcast.audit.logs.digesting import digest_logs
+
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
+
+    from causalcast.audit.causality.side_by_side import FlatClock, TopicClocks
+    from causalcast.audit.causality.topic_clock import TopicClock
+    from causalcast.audit.logs.digests import Bodies, Indices
+
+    Ints = NDArray[np.int64]
+
+_NONE: Final[Ints] = np.zeros(0, dtype=np.int64)
+
+
+@dataclass(frozen=True, slots=True)
+class Numbering:
+    """The messages of all topics in one sequence: by sender, then as they stand in its log."""
+
+    flat: FlatClock
+    merged: Ints
+    """For each row of `flat`, its place in the sequence, or -1. One more -1 stands behind, for the row -1."""
+    source: Ints
+    """For each place, its row of `flat`."""
+    sender: Ints
+    """For each place, an index into the origins of `flat`."""
+    starts: Ints
+    """Where each of these origins' places begin."""
+
+    @classmethod
+    def of(cls, topics: TopicClocks) -> Numbering:
+        """Number the logged broadcasts of all topics."""
+        flat = side_by_side([replace(topic, predecessors=None) for topic in topics.values()])
+        origin = np.repeat(flat.messages.origin, np.diff(flat.messages.starts))
+        logged = np.flatnonzero(flat.logged)
+        source = logged[order_of(origin[logged], flat.seq[logged])]
+        merged = np.full(origin.size + 1, -1, dtype=np.int64)
+        merged[source] = np.arange(source.size)
+        starts = np.searchsorted(origin[source], np.arange(len(flat.messages.origins) + 1))
+        return cls(flat, merged, source, origin[source], starts)
+
+    def of_topic(self, topic: str) -> Ints:
+        """Return the place of each message of a topic."""
+        number, first = self.flat.number[topic], self.flat.messages.first
+        return self.merged[first[number] : first[number + 1]]
+
+    def origin_of(self, merged: Ints) -> tuple[Ints, Ints]:
+        """Return, for places, the topic as a number of `flat`, and the row in that topic's clock."""
+        first, row = self.flat.messages.first, self.source[merged]
+        topic = np.searchsorted(first, row, side="right") - 1
+        return topic, row - first[topic]
+
+    def name(self, merged: int) -> str:
+        """Return `origin:counter@topic` of a place."""
+        messages = self.flat.messages
+        topic = self.flat.topics[int(self.origin_of(np.array([merged]))[0][0])]
+        dot = f"{messages.origins[self.sender[merged]]}:{messages.counters[self.source[merged]]}"
+        return f"{dot}@{topic}" if topic else dot
+
+    def delivered(self, bodies: Bodies) -> Ints:
+        """Return the place of each delivery of some logs, -1 where its message has none."""
+        flat, messages = self.flat, self.flat.messages
+        codes = {name: code for code, name in enumerate(messages.origins)}
+        origins = np.array([*(codes.get(name, -1) for name in bodies.names), -1], dtype=np.int64)
+        topics = np.array([flat.number.get(name, -1) for name in (*bodies.names, "")], dtype=np.int64)
+        group = messages.groups_of(np.repeat(topics[bodies.topic], np.diff(bodies.starts)), origins[bodies.origin])
+        return self.merged[messages.rows_of(group, bodies.counter.astype(np.int64))]
+
+    def digest(self, bodies: Bodies) -> Indices | None:
+        """Return the indices of those logs that broadcast, as of one topic; `None` where none does."""
+        names = self.flat.messages.origins
+        codes = {name: code for code, name in enumerate(names) if self.starts[code] < self.starts[code + 1]}
+        senders = [place for place, process in enumerate(bodies.processes) if process in codes]
+        if not senders:
+            return None
+        own = np.array([codes[bodies.processes[place]] for place in senders], dtype=np.int64)
+        sizes = np.diff(self.starts)[own]
+        sent = places(self.starts[own], sizes)
+        bounds = bodies.starts[bodies.sections]
+        lengths = np.diff(bounds)[senders]
+        rows, log = places(bounds[senders], lengths), np.repeat(np.arange(own.size), lengths)
+        got = self.delivered(bodies)[rows]
+        known = got >= 0
+        message = np.concatenate((sent, got[known]))
+        nothing = np.full(message.size, NO_VALUE, dtype=np.int64)
+        columns = LogColumns(
+            names=names,
+            seq=np.concatenate((self.flat.seq[self.source[sent]], bodies.seq[rows[known]])),
+            event=np.where(np.arange(message.size) < sent.size, BROADCAST, DELIVER).astype(np.int8),
+            origin=self.sender[message],
+            counter=message - self.starts[self.sender[message]] + 1,
+            topic=np.full(message.size, -1, dtype=np.int64),
+            time=nothing,
+            payload=nothing,
+            overhead=nothing,
+            peers={},
+            context_rows=_NONE,
+            context_ends=_NONE,
+            context_origin=_NONE,
+            context_counter=_NONE,
+        )
+        whose = np.concatenate((np.repeat(np.arange(own.size), sizes), log[known]))
+        return digest_logs([bodies.processes[place] for place in senders], columns, whose)[0]
+
+
+@dataclass(frozen=True, slots=True)
+class AcrossTopics:
+    """The order of all messages; the rows of `topic` are the places of `numbering`."""
+
+    numbering: Numbering
+    topic: TopicClock

@@ -1,0 +1,43 @@
+"""What the user says of a system beyond its logs: who was a member when, and what order it promises."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, Literal, TypeAlias, get_args
+
+from causalcast.audit.errors import InputUnusable
+
+Wildcards: TypeAlias = Literal["auto", "nats", "mqtt", "amqp", "glob", "none"]
+
+MAX_GRACE: Final = 10**9
+"""Seconds; a time plus the grace time must fit in 64 bits of nanoseconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rules:
+    """The assumptions of an audit. Raises `InputUnusable` for a value that is none of those below."""
+
+    members_throughout: bool = False
+    """Whether each process was, from start to end, a member and a subscriber of all that it ever subscribed to."""
+    grace: float | None = None
+    """For logs with one clock: the seconds that a join may take to have effect, and a message to arrive."""
+    across_topics: bool = False
+    """Whether causal order holds between topics too."""
+    wildcards: Wildcards = "auto"
+    """The syntax of subscriptions to patterns."""
+
+    def __post_init__(self) -> None:
+        grace: object = self.grace
+        if grace is not None and not (isinstance(grace, int | float) and 0 <= grace <= MAX_GRACE):
+            raise InputUnusable(f"the grace time is {grace!r}: give a number of seconds from 0 to {MAX_GRACE:,}")
+        if self.wildcards not in get_args(Wildcards):
+            choices = ", ".join(get_args(Wildcards))
+            raise InputUnusable(f"there are no wildcards of {self.wildcards!r}: choose among {choices}")
+
+    @property
+    def grace_ns(self) -> int | None:
+        """The grace time in nanoseconds."""
+        return None if self.grace is None else round(self.grace * 1e9)
+
+
+DEFAULT_RULES: Final = Rules()
