@@ -1,11 +1,20 @@
 """Settings of all tests: their order among workers, and less garbage collection."""
 
+import functools
 import gc
 
 import pytest
 
+from tests.limits import set_limits
+
 GC_THRESHOLD = 20_000
 """Allocations between two collections; with Python's 700 the simulations spend much of their time in them."""
+
+
+@pytest.fixture
+def limits(monkeypatch):
+    """`limits(JOIN_S=0.4)` sets limits for one test, wherever they are imported."""
+    return functools.partial(set_limits, assign=monkeypatch.setattr)
 
 
 def pytest_configure(config):

@@ -19,7 +19,7 @@ from causalcast.trace import TraceEvent
 from tests.audit.foreign_traces import write_jsonl
 from tests.audit.local import run_audit
 from tests.audit.test_trouble import PAIR, log
-from tests.cli.test_commands import main_in_process
+from tests.cli.command import main_in_process
 
 Command = Callable[..., tuple[int, str]]
 THIRD = log("c", "deliver b:1", "deliver a:1", "deliver a:2")

@@ -29,7 +29,7 @@ from tests.audit.local import run_audit, table
 from tests.audit.oracle import Contradiction, Oracle
 from tests.audit.test_agreement import comparable, spoil
 from tests.audit.test_coverage import command  # noqa: F401 - a fixture
-from tests.cli.test_commands import main_in_process
+from tests.cli.command import main_in_process
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -9,20 +9,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.cli import app
 from causalcast.protocols import PROPERTIES, STACKS
-from tests.cli.command import COMMAND, assert_one_line, run
+from tests.cli.command import COMMAND, assert_one_line, main_in_process, run
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-
-def main_in_process(monkeypatch: pytest.MonkeyPatch, *arguments: str) -> int:
-    monkeypatch.setattr(sys, "argv", ["causalcast", *arguments])
-    with pytest.raises(SystemExit) as ended:
-        app.main()
-    assert isinstance(ended.value.code, int)
-    return ended.value.code
 
 
 @pytest.mark.parametrize("command", [[], ["node"], ["simulate"], ["audit"], ["stacks"]])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from causalcast.trace import TraceEvent
@@ -24,3 +24,7 @@ class Memory:
     def of(self, process: str) -> list[TraceEvent]:
         """The rows of one process."""
         return [row for row in self.rows if row.process == process]
+
+
+class Rows(list[Any]):
+    write = list.append

@@ -11,8 +11,8 @@ from causalcast.protocols import Dissemination, stack
 from causalcast.protocols.parameters import split
 from causalcast.simulation import Pause, World, simulate
 from causalcast.simulation.explorer import Case
+from tests.simulation.counterexamples import NAMES, counter_example
 from tests.simulation.own_stacks import RUMOURS
-from tests.simulation.test_own_protocols import NAMES, counter_example
 
 
 class Later(Dissemination):

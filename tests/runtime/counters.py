@@ -1,0 +1,39 @@
+"""An application whose state is counters."""
+
+from __future__ import annotations
+
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import TYPE_CHECKING, Any
+
+from tests.runtime.crowd import Crowd
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+    from pathlib import Path
+
+    from causalcast import Group, Message
+
+
+class Counters:
+    """Members that count how often each payload was applied."""
+
+    def __init__(self, exits: AsyncExitStack, folder: Path | None) -> None:
+        self._exits = exits
+        self._crowd = Crowd(exits, {"trace": folder and folder / "trace"}, folder)
+        self.kill = self._crowd.drop
+
+    async def open(self, name: str, *contacts: Group, **options: Any) -> Group:
+        def apply(message: Message) -> None:
+            key = message.payload.decode()
+            group.state[key] = b"%d" % (int(group.state.get(key, b"0")) + 1)
+            if key == f"poison for {name}":
+                raise ValueError("no such thing")
+
+        group = self._crowd.member(name, **{"join": [each.address for each in contacts], "apply": apply, **options})
+        return await self._exits.enter_async_context(group)
+
+
+@asynccontextmanager
+async def counters(folder: Path | None = None) -> AsyncIterator[Counters]:
+    async with AsyncExitStack() as exits:
+        yield Counters(exits, folder)

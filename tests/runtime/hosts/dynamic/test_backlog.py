@@ -1,0 +1,268 @@
+"""What an absent member lacks, on sockets and on disk. All bounds are small."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+from typing import TYPE_CHECKING
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from causalcast import JournalError, NoRoomError
+from causalcast.audit import assert_causal
+from causalcast.protocols.tcb_dynamic import backlog
+from causalcast.runtime.hosts.dynamic import flow_control
+from causalcast.runtime.journal.page_file import PageFile
+from tests.clock import until
+from tests.runtime.cluster import Application, members, proxies, run
+from tests.runtime.counters import counters
+from tests.runtime.crowd import host_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from causalcast import Group
+
+
+@pytest.fixture(autouse=True, scope="module")
+def small_bounds() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(backlog, "PAGE_WEIGHT", 10 * backlog.DOT_WEIGHT)
+        patch.setattr(backlog, "MARKS", 12)
+        patch.setattr(flow_control, "UNSTABLE_MESSAGES", 50)
+        patch.setattr("causalcast.protocols.tcb_dynamic.repair.SUPPLY_WEIGHT", 40 * backlog.DOT_WEIGHT)
+        patch.setattr("causalcast.runtime.hosts.dynamic.failure_detector.SILENCE_S", 3.0)
+        yield
+
+
+async def send(group: Group, count: int) -> None:
+    for _ in range(count):
+        await group.broadcast(b"x")
+
+
+async def all_have(count: int, *groups: Group) -> None:
+    await until(lambda: all(int(group.state.get("x", 0)) == count for group in groups))
+
+
+def test_the_backlog_survives_kills_and_is_given_back(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with counters(tmp_path) as crowd:
+            a = await crowd.open("a")
+            b, c = await crowd.open("b", a), await crowd.open("c", a)
+            crowd.kill(c)
+            for turn in (1, 2):
+                await asyncio.gather(send(a, 400), send(b, 100))
+                await all_have(500 * turn, a, b)
+                crowd.kill(a)
+                a = await crowd.open("a", b)
+            assert host_of(a).process.tables()["graph"] < 100
+            files = list(tmp_path.rglob("*-backlog"))
+            assert len(files) == 2
+            assert a.status().backlog_bytes == a.links()[-1].backlog_bytes > 10_000
+            c = await crowd.open("c", a)
+            await send(c, 1)
+            await all_have(1_001, a, b, c)
+            await until(lambda: not any(file.stat().st_size for file in files))
+
+    run(main())
+    assert_causal(tmp_path / "trace")
+
+
+def test_a_member_catches_up_from_one_that_joined_in_its_absence(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with counters(tmp_path) as crowd:
+            a = await crowd.open("a", journal=None)
+            b, c = await crowd.open("b", a, journal=None), await crowd.open("c", a)
+            address = c.address
+            crowd.kill(c)
+            await send(a, 500)
+            d = await crowd.open("d", a)
+            await a.close()
+            await b.close()
+            c = await crowd.open("c", d, listen=address)
+            await send(d, 1)
+            await all_have(501, c, d)
+            assert c.members.names == ("c", "d")
+
+    run(main())
+
+
+def test_at_the_limit_a_majority_evicts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(flow_control, "VOTING_S", 20)
+
+    async def main() -> None:
+        async with counters(tmp_path) as crowd:
+            a = await crowd.open("a", backlog_limit=5_000)
+            b = await crowd.open("b", a)
+            crowd.kill(await crowd.open("c", a))
+            await send(a, 1_000)
+            await all_have(1_000, a, b)
+            assert a.members.names == ("a", "b")
+
+    run(main())
+
+
+def test_without_a_majority_the_error_names_the_absent_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(flow_control, "VOTING_S", 0.1)
+
+    async def main() -> None:
+        async with counters() as crowd:
+            a = await crowd.open("a", backlog_limit=5_000)
+            crowd.kill(await crowd.open("b", a))
+            with pytest.raises(NoRoomError, match=r"b \(silent for \d+ s, since 2.* UTC\).* 5,000 bytes"):
+                await send(a, 1_000)
+            host_of(a).evict("b")
+            await send(a, 1_000)
+
+    run(main())
+
+
+def test_a_busy_member_does_not_wait_for_one_that_hangs() -> None:
+    async def main() -> None:
+        async with proxies() as (made, through), members("ab", through, stack="tcb-dynamic") as (a, b):
+            host = host_of(a)
+            await until(lambda: host.mesh.is_connected("b"))
+            connection = host.mesh.connection("b")
+            assert connection is not None
+            made["a", "b"].open.clear()
+            for _ in range(2):
+                sending = asyncio.create_task(send(a, 200))
+                async with asyncio.timeout(20):
+                    while not sending.done():
+                        # As when the queue of events fills and empties.
+                        connection.pause_reading()
+                        connection.resume_reading()
+                        await asyncio.sleep(0.01)
+                await sending
+                connection.pause_reading()
+                connection.resume_reading()
+                host.flow_control.tick(())
+                assert not host.flow_control.allowances()
+            await asyncio.gather(a.close(timeout=0.1), b.close(timeout=0.1))
+
+    run(main())
+
+
+@pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
+def test_a_member_whose_queue_keeps_filling_notices_one_that_hangs(stack: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("causalcast.runtime.hosts.base.QUEUED_EVENTS", 2)
+    monkeypatch.setattr("causalcast.runtime.links.mesh.ABSENT_S", 0.2)
+    monkeypatch.setattr("causalcast.runtime.transport.endpoint.HEARTBEAT_S", 0.3)
+    monkeypatch.setattr("causalcast.runtime.transport.endpoint.SILENCE_S", 1.0)
+
+    async def main() -> None:
+        async with proxies() as (made, through), members("abc", through, stack=stack) as (a, b, c):
+            await until(lambda: a.status().connected == 2)
+            made["a", "c"].open.clear()
+            made["b", "c"].open.clear()
+            async with asyncio.timeout(20):
+                while any(link.connected for link in a.links() if link.peer == "c"):
+                    await send(b, 4)
+                    await asyncio.sleep(0.05)
+                    for _ in range(4):
+                        await anext(a)
+            await asyncio.gather(*(group.close(timeout=0.1) for group in (a, b, c)))
+
+    run(main())
+
+
+@pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
+def test_an_overdue_member_that_speaks_again_is_not_read_into_a_full_queue(
+    stack: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("causalcast.runtime.hosts.base.QUEUED_EVENTS", 4)
+    monkeypatch.setattr("causalcast.runtime.links.mesh.ABSENT_S", 0.3)
+
+    async def main() -> None:
+        async with proxies() as (made, through), members("abc", through, stack=stack) as (a, b, c):
+            await until(lambda: a.status().connected == 2)
+            made["a", "c"].open.clear()
+            await asyncio.sleep(0.4)
+            await send(b, 8)
+            await until(lambda: len(a._running.queue) >= 8)
+            made["a", "c"].open.set()
+            for _ in range(30):
+                await send(c, 1)
+                await asyncio.sleep(0.01)
+            assert len(a._running.queue) < 30
+            await asyncio.gather(*(group.close(timeout=0.1) for group in (a, b, c)))
+
+    run(main())
+
+
+def test_a_full_disk_stops_the_sender_and_loses_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def full(_: PageFile) -> int:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    async def main() -> None:
+        async with counters(tmp_path) as crowd:
+            a = await crowd.open("a")
+            crowd.kill(await crowd.open("b", a))
+            with monkeypatch.context() as patch:
+                patch.setattr(PageFile, "_open", full)
+                sending = asyncio.create_task(send(a, 500))
+                await until(lambda: "No space left" in a.status().obstacle)
+            await sending
+            await all_have(500, await crowd.open("b", a))
+
+    run(main())
+
+
+@pytest.mark.parametrize("stack", ["tcb", "cbcast", "unordered"])
+def test_fixed_members_relay_what_reached_only_one(stack: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("causalcast.runtime.hosts.suspicion.SUSPECT_S", 0.5)
+
+    async def main() -> None:
+        async with proxies() as (made, through), members("abc", through, stack=stack) as (a, b, c):
+            made["b", "c"].open.clear()
+            await c.broadcast(b"question")
+            await anext(a)
+            made["a", "c"].open.clear()
+            await a.broadcast(b"answer")
+            reader = Application(b)
+            await reader.until_delivered(2)
+            assert sorted(reader.payloads()) == [b"answer", b"question"]
+            await asyncio.gather(*(group.close(timeout=0.1) for group in (a, b, c)))
+            await reader.finished()
+
+    run(main())
+
+
+@settings(max_examples=40, deadline=None)
+@given(steps=st.lists(st.tuples(st.integers(0, 4), st.binary(max_size=9), st.booleans())))
+def test_the_pages_of_the_last_snapshot_stay_whole(
+    steps: list[tuple[int, bytes, bool]], tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    path = tmp_path_factory.mktemp("pages") / "file"
+    pages, snapshot = PageFile(path, print), b""
+    model: dict[int, bytes] = {}
+    saved = dict(model)
+    for number, data, saves in steps:
+        for mapping in (pages, model):
+            mapping.update({number: data}) if data else mapping.pop(number, None)
+        if saves:
+            snapshot, saved = pages.snapshot(), dict(model)
+            pages.reuse(pages.released)
+            pages.released.clear()
+        pages.maintain()
+        restarted = PageFile(path, print)
+        restarted.restore(snapshot)
+        assert (dict(pages), dict(restarted)) == (model, saved)
+
+
+def test_a_damaged_or_missing_file_is_named(tmp_path: Path) -> None:
+    path = tmp_path / "a.journal-backlog"
+    errors: list[JournalError] = []
+    pages = PageFile(path, errors.append)
+    pages[1] = b"page"
+    path.write_bytes(b"rage")
+    with pytest.raises(JournalError, match="journal-backlog is damaged") as raised:
+        pages[1]
+    assert errors == [raised.value]
+    path.unlink()
+    with pytest.raises(JournalError, match="journal-backlog is missing"):
+        PageFile(path, print).restore(pages.snapshot())

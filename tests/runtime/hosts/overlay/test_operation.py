@@ -1,0 +1,200 @@
+"""Overlays on sockets through deploys, sleep, lag and loss: they stay one group, and the application is told."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+import causalcast
+from causalcast import Gap, MembershipChanged
+from causalcast.cli.node import event_line
+from causalcast.runtime.transport.frames import EARLY, LinkError
+from harness.ports import free_ports
+from tests.clock import until
+from tests.runtime.cluster import run
+from tests.runtime.crowd import Listener
+from tests.runtime.overlays import addresses, kill, starter, told
+
+each_stack = pytest.mark.parametrize("stack", ["pc", "prc", "cptcast"])
+
+
+@pytest.fixture(autouse=True)
+def _quick(monkeypatch):
+    for name, seconds in {
+        "hosts.overlay.failure_detector.REVIEW_S": 0.05,
+        "hosts.overlay.failure_detector.SEEK_S": 0.1,
+        "hosts.overlay.bootstrap.FOUNDING_S": 0,
+        "transport.endpoint.HEARTBEAT_S": 0.05,
+        "hosts.overlay.health.HEARTBEAT_S": 0.05,
+        "hosts.overlay.health.LAG_S": 0.2,
+    }.items():
+        monkeypatch.setattr(f"causalcast.runtime.{name}", seconds)
+    monkeypatch.setattr("causalcast.protocols.dissemination.safelinks.GAP_NS", 200_000_000)
+
+
+async def assert_one_group(apps, word=b"all"):
+    for app in apps:
+        await app.group.broadcast(word)
+    await until(lambda: all(app.payloads().count(word) == len(apps) - 1 for app in apps), 20)
+    assert len({app.group.id for app in apps}) == 1
+
+
+@each_stack
+def test_one_configuration_forms_one_group_that_outlives_a_rolling_deploy(stack):
+    async def main():
+        where = dict(zip("cab", addresses(3), strict=True))
+        async with starter(stack) as start:
+            apps = await asyncio.gather(*(start(name, where.values(), where[name]) for name in where))
+            await assert_one_group(apps)
+            for place, name in enumerate(where):
+                await apps[place].group.close()
+                apps[place] = await start(name, where.values(), where[name])
+            await assert_one_group(apps, b"after")
+            assert {app.group.identity for app in apps}.isdisjoint(where)
+
+    run(main())
+
+
+def test_a_seed_says_what_it_waits_for_and_founds_when_told_to():
+    async def main():
+        own, other = addresses(2)
+        group = causalcast.open("a", listen=own, join=[own, other], stack="prc")
+        entering = asyncio.create_task(group.__aenter__())
+        await asyncio.sleep(0)
+        await until(lambda: f"{other} cannot be reached" in group.status().waiting)
+        group.found()
+        await entering
+        assert (group.status().phase, group.status().waiting) == ("member", "")
+        await group.close()
+
+    run(main())
+
+
+@each_stack
+def test_members_outlive_both_contacts_and_take_them_in_again(stack, monkeypatch):
+    async def main():
+        seeds = addresses(2)
+        async with starter(stack) as start:
+            contacts = await asyncio.gather(*map(start, "ab", [seeds] * 2, seeds))
+            apps = await asyncio.gather(*(start(f"m{each}", seeds) for each in range(12)))
+            for contact in contacts:
+                await kill(contact.group)
+            await assert_one_group(apps)
+            monkeypatch.setattr("causalcast.runtime.hosts.overlay.bootstrap.FOUNDING_S", 20)
+            apps += await asyncio.gather(*map(start, "ab", [seeds] * 2, seeds))
+            await assert_one_group(apps, b"after")
+
+    run(main(), 60)
+
+
+def test_a_founder_that_restarts_without_a_join_list_is_a_conflict_at_both_sides():
+    async def main():
+        async with starter("pc") as start:
+            a = await start("a", (), *addresses(1))
+            b = await start("b", a.group.address)
+            await a.group.close()
+            again = await start("a", listen=a.group.address)
+            await until(lambda: all("two groups" in app.group.status().conflict for app in (again, b)))
+            assert b.group.status().alone
+            assert not b.group.status().silent
+
+    run(main())
+
+
+def test_a_joiner_turns_to_the_next_contact_when_one_dies_before_it_answers(monkeypatch):
+    async def main():
+        async with starter("prc") as start:
+            a = await start("a")
+            b = await start("b", a.group.address)
+            # An earlier life, so that the attempt that fails has a new identity already.
+            await (await start("c", a.group.address)).group.close()
+            await until(lambda: all(link.peer != "c" for app in (a, b) for link in app.group.links()))
+            asked = []
+            monkeypatch.setattr(a.group._host, "received", lambda session, _: asked.append(session.peer))
+            monkeypatch.setattr("causalcast.runtime.hosts.overlay.bootstrap.NEXT_ADDRESS_S", 10)
+            joining = asyncio.create_task(start("c", [a.group.address, b.group.address]))
+            await until(lambda: any(name.startswith("c+") for name in asked))
+            for entry in a.group._host.mesh.book.entries(asked):
+                b.group._host.mesh.book.write(entry)
+            await kill(a.group)
+            await assert_one_group([b, await joining])
+
+    run(main())
+
+
+def test_others_learn_the_advertised_address():
+    async def main():
+        async with starter("prc") as start:
+            a = await start("a")
+            (port,) = free_ports(1)
+            await start("b", a.group.address, f"127.0.0.1:{port}", advertise=f"localhost:{port}")
+            assert a.group._host.mesh.book.address("b") == ("localhost", port)
+
+    run(main())
+
+
+@each_stack
+def test_a_member_that_was_cut_off_is_told_so_and_what_it_missed(stack, monkeypatch):
+    async def unreachable(*_):
+        return LinkError("no route")
+
+    async def main():
+        async with starter(stack) as start:
+            a = await start("a")
+            b = await start("b", a.group.address)
+            await assert_one_group([a, b])
+            mesh = b.group._host.mesh
+            with monkeypatch.context() as cut:
+                cut.setattr(mesh, "_attempt", unreachable)
+                cut.setattr(mesh.handshake, "closed", LinkError("no route", EARLY))
+                for connection in list(mesh._connections.values()):
+                    connection.drop(LinkError("cut"))
+                await told(a, "silent", "b")
+                await b.until(lambda _: any(news.alone for news in b.news))
+                assert (b.group.status().alone, list(a.group.status().silent)) == (True, ["b"])
+                for _ in range(8200):
+                    await a.group.broadcast(b"")
+                await b.group.broadcast(b"said alone")
+            # Its own message is one of the 8,192 that are kept.
+            await b.until_delivered(1 + 8191)
+            await a.until_delivered(2)
+            assert [gap for news in b.news for gap in news.missed] == [Gap("a", 2, 10)]
+            await told(a, "back", "b")
+            await told(b, "back", "b")
+            assert (b.group.status().alone, a.group.status().silent) == (False, {})
+
+    run(main())
+
+
+@each_stack
+def test_a_stuck_member_loses_its_place_and_catches_up_and_all_are_told(stack, monkeypatch, caplog):
+    monkeypatch.setattr("causalcast.runtime.hosts.overlay.session.SESSION_ROOM", 1 << 18)
+    monkeypatch.setattr("causalcast.runtime.hosts.overlay.health.LAGGING_S", 0.3)
+    monkeypatch.setattr("causalcast.runtime.hosts.base.QUEUED_EVENTS", 20)
+
+    async def main():
+        async with starter(stack) as start:
+            a = await start("a")
+            b = await start("b", a.group.address)
+            async with causalcast.open("c", listen="127.0.0.1:0", join=a.group.address, stack=stack) as stuck:
+                for _ in range(400):
+                    await a.group.broadcast(bytes(1 << 16))
+                await b.until_delivered(400)
+                await told(a, "lagging", "c")
+                await until(lambda: "c has not caught up" in caplog.text and stuck.status().lagging == ("c",))
+                c = Listener(stuck)
+                await c.until_delivered(400)
+                await told(c, "lagging", "c")
+                await told(c, "back", "c")
+                await assert_one_group([a, b, c])
+            await c.finished()
+
+    run(main())
+
+
+def test_a_node_prints_gaps():
+    line = json.loads(event_line(MembershipChanged(left=("b",), missed=(Gap("a", 2, 9),))))
+    assert line["missed"] == [{"origin": "a", "first": 2, "last": 9}]
+    assert "alone" not in line

@@ -1,0 +1,180 @@
+"""The journal's disk: slow, failing, without `fdatasync` or hard links; and the rows of the application's state."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import fcntl
+import os
+import random
+import sqlite3
+import threading
+from contextlib import asynccontextmanager, closing
+from unittest import mock
+
+import pytest
+
+import causalcast
+from causalcast import JournalError
+from causalcast.runtime.journal import database as journal_file
+from causalcast.runtime.journal import tail
+from causalcast.runtime.journal import writer as journal_writer
+from causalcast.runtime.journal.inputs import Broadcast
+from causalcast.runtime.journal.journal import Journal, Owner, owner_of
+from tests.clock import until
+from tests.runtime.cluster import DIALS_US, run
+
+OWNER = Owner("default", "a", ("a", "b"), "tcb", 1 << 24)
+
+
+@pytest.fixture
+def disk(monkeypatch):
+    """While this event is clear, every sync hangs."""
+    working = threading.Event()
+    working.set()
+
+    def sync(_):
+        assert working.is_set() or threading.current_thread() is not threading.main_thread()
+        working.wait()
+
+    for module in (tail, journal_file):
+        monkeypatch.setattr(module, "sync_data", sync)
+    yield working
+    working.set()
+
+
+@asynccontextmanager
+async def pair(path, **options):
+    """`a` has a journal."""
+    async with (
+        causalcast.open("b", listen="127.0.0.1:0", peers={"a": DIALS_US}, stack="cbcast") as b,
+        causalcast.open(
+            "a", listen="127.0.0.1:0", peers={"b": b.address}, stack="cbcast", journal=path, **options
+        ) as a,
+    ):
+        await until(lambda: a.links()[0].connected)
+        yield a, b
+
+
+def test_while_the_disk_hangs_the_loop_runs_and_nothing_leaves(tmp_path, disk, monkeypatch):
+    monkeypatch.setattr("causalcast.runtime.journal.journal.JOURNAL_INPUTS", 20)
+
+    async def main():
+        async with pair(tmp_path / "j") as (a, b):
+            disk.clear()
+            # Several volumes, a snapshot, and more than a connection holds back.
+            for number in range(60):
+                await a.broadcast(bytes([number]) * 100_000)
+                await asyncio.sleep(0)
+            await b.broadcast(b"in")
+            assert (await anext(a)).message.payload == b"in"
+            await asyncio.sleep(0.2)
+            assert (b.untaken, b.links()[0].unacknowledged) == (0, 1)
+            disk.set()
+            assert [(await anext(b)).message.payload[0] for _ in range(60)] == list(range(60))
+            await until(lambda: not b.links()[0].unacknowledged)
+
+    run(main())
+
+
+def test_interval_waits_only_for_a_disk_that_is_far_behind(tmp_path, disk, monkeypatch):
+    monkeypatch.setattr(journal_writer, "BEHIND_BYTES", 0)
+    monkeypatch.setattr(journal_writer, "KEPT_BYTES", 0)
+
+    async def main():
+        async with pair(tmp_path / "j", durability="interval") as (a, b):
+            disk.clear()
+            await a.broadcast(b"at once")
+            await anext(b)
+            await a.broadcast(bytes(2**20))
+            await asyncio.sleep(0.2)
+            assert not b.untaken
+            disk.set()
+            await anext(b)
+
+    run(main())
+
+
+def test_interval_syncs_by_itself_after_a_single_message(tmp_path, monkeypatch):
+    monkeypatch.setattr("causalcast.runtime.journal.journal.SYNC_INTERVAL_S", 0.01)
+    synced = []
+    monkeypatch.setattr(tail, "sync_data", lambda _: synced.append((tmp_path / "j-tail").read_bytes()))
+
+    async def main():
+        async with pair(tmp_path / "j", durability="interval") as (a, _):
+            await a.broadcast(b"the only one")
+            await until(lambda: synced and b"the only one" in synced[-1])
+
+    run(main())
+
+
+def test_a_message_sent_just_before_close_leaves_after_its_sync(tmp_path, disk):
+    async def main():
+        async with pair(tmp_path / "j") as (a, b):
+            disk.clear()
+            await a.broadcast(b"last")
+            asyncio.get_running_loop().call_later(0.1, disk.set)
+            await a.close()
+            assert (await anext(b)).message.payload == b"last"
+
+    run(main())
+
+
+def test_after_a_failed_sync_the_data_is_written_again_before_it_counts(tmp_path, monkeypatch):
+    async def main():
+        with closing(Journal(tmp_path / "j", OWNER, "every-message")) as journal:
+            monkeypatch.setattr(tail, "sync_data", mock.Mock(side_effect=[OSError(errno.EIO, "I/O error"), None, None]))
+            journal.write_ahead(Broadcast(b"1", "", 1))
+            await journal.durable()
+            assert journal._file.number == 1
+
+    run(main())
+
+
+@pytest.mark.parametrize("lacks", ["fdatasync", "link"])
+def test_a_platform_that_lacks_a_call_keeps_a_journal(tmp_path, monkeypatch, lacks):
+    flush = mock.Mock()
+    if lacks == "link":
+        monkeypatch.setattr(os, "link", mock.Mock(side_effect=OSError(errno.EPERM, "Operation not permitted")))
+    else:
+        monkeypatch.delattr(os, "fdatasync", raising=False)
+        monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+        monkeypatch.setattr(fcntl, "fcntl", flush)
+        monkeypatch.setattr(tail, "sys", mock.Mock(platform="darwin"))
+
+    async def life():
+        async with causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "j") as group:
+            tag = await group.broadcast(b"1")
+            await group._running.recorder.durable()
+            return tag.counter
+
+    assert [asyncio.run(life()) for _ in range(2)] == [1, 2]
+    assert flush.called == (lacks == "fdatasync")
+    assert [each.name for each in tmp_path.iterdir()] == ["j"]
+
+
+def test_rows_follow_their_changes_and_damage_is_refused(tmp_path):
+    path, draw, model = tmp_path / "j", random.Random(1), {}
+    keys = ["", "\0", "\ud800", "é", *map(str, range(6_000))]
+    assert owner_of(path) is None
+    for _ in range(4):
+        with closing(Journal(path, OWNER, "interval")) as journal:
+            assert dict(journal.rows()) == {key: value for key, value in model.items() if value is not None}
+            for size in (5_000, 3):
+                changes = {key: draw.choice([None, b"", draw.randbytes(9)]) for key in draw.sample(keys, size)}
+                assert journal.replace(b"snapshot", changes)
+                model |= changes
+    assert owner_of(path) == OWNER
+    with closing(sqlite3.connect(path)) as connection, connection:
+        connection.execute("UPDATE state SET value = x'00' WHERE rowid = (SELECT max(rowid) FROM state)")
+    with closing(Journal(path, OWNER, "interval")) as journal, pytest.raises(JournalError, match="checksum"):
+        dict(journal.rows())
+
+
+def test_a_snapshot_that_cannot_be_written_leaves_the_whole_log(tmp_path):
+    entry = Broadcast(b"1", "", 1)
+    with closing(Journal(tmp_path / "j", OWNER, "interval")) as journal:
+        journal.write_ahead(entry)
+        journal.replace(b"snapshot", before=mock.Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+    with closing(Journal(tmp_path / "j", OWNER, "interval")) as journal:
+        assert (journal.state, journal.log) == (b"", [entry])

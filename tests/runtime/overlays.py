@@ -1,0 +1,53 @@
+"""Members of overlays: how they are started and killed, and what they are told."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING
+
+import causalcast
+from causalcast.runtime.hosts.overlay.host import SessionHost
+from harness.ports import free_ports
+from tests.runtime.crowd import Listener
+
+if TYPE_CHECKING:
+    from causalcast import Group
+
+
+async def kill(group: Group) -> None:
+    """As `kill -9` looks to the others: the sockets are gone, and nobody says a word."""
+    host = group._running
+    assert isinstance(host, SessionHost)
+    host.retire()
+    sessions = host.mesh
+    for task in sessions._dialling:
+        task.cancel()
+    assert sessions._server is not None
+    sessions._server.close()
+    for connection in list(sessions._connections.values()):
+        if connection._transport is not None:
+            connection._transport.abort()
+
+
+@asynccontextmanager
+async def starter(stack):
+    apps = []
+
+    async def start(name, join=(), listen="127.0.0.1:0", **options):
+        apps.append(
+            Listener(await causalcast.open(name, listen=listen, join=join, stack=stack, **options).__aenter__())
+        )
+        return apps[-1]
+
+    yield start
+    await asyncio.gather(*(app.group.close(0.2) for app in apps))
+    await asyncio.gather(*(app.finished() for app in apps))
+
+
+async def told(app, field, name):
+    await app.until(lambda _: any(name in getattr(news, field) for news in app.news))
+
+
+def addresses(count):
+    return [f"127.0.0.1:{port}" for port in free_ports(count)]

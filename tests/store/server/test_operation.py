@@ -1,0 +1,262 @@
+"""Sites that are killed, evicted, secured, scraped and filled from a Redis."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+import threading
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import pytest
+import redis
+import trustme
+
+import causalcast
+from causalcast.cli.app import _run
+from chaos.store import suffering
+from harness.ports import free_port
+from harness.store_sites import connect, redis_server, until
+from tests.cli.command import get
+
+EVERY_TYPE = r"""
+set "\x00\xff" "a b\r\n"
+set brief 1 exat 4000000000
+incrby count 5
+incrbyfloat real 1.5
+append text abc
+setbit text 1 0
+hset hash f 1 g 2
+hincrby hash f 2
+hdel hash g
+expireat hash 4000000000
+select 3
+sadd set a b
+zadd zset -inf a 0.1 b
+zincrby zset 2 b
+rpush list c d
+lpush list b a
+function load "#!lua name=l\nredis.register_function('f', function() end)"
+"""
+STREAMS = "xadd s 1-1 f 1 f 2\nxadd s 2-1 f 3\nxdel s 2-1\nxadd empty maxlen 0 5-5 f 1\n"
+
+
+def feed(port, text):
+    done = subprocess.run(["redis-cli", "-p", str(port)], input=text, text=True, capture_output=True, check=True)
+    assert "ERR" not in done.stdout
+
+
+def test_acknowledged_writes_survive_kills_and_reach_a_joiner_with_a_wrong_clock(cluster):
+    paris = cluster.add("paris", "--home=lock=tokyo")
+    feed(paris.port, EVERY_TYPE + STREAMS)
+    digest = cluster.converge()
+    tokyo = cluster.add("tokyo", "--home=lock=tokyo", "--durability=none", clock_ahead_s=3600)
+    assert cluster.converge() == digest
+    until(lambda: paris.client.info("causal")["clocks_off"] == 1)
+    assert paris.client.set("lock", 1, nx=True)
+    with cluster.apart(tokyo):
+        paris.client.delete("hash")
+        acknowledged = tokyo.client.incr("n")
+        threading.Timer(0.3, tokyo.process.kill).start()
+        with contextlib.suppress(redis.ConnectionError):
+            while True:
+                acknowledged = tokyo.client.pipeline().incr("n").rpush("log", "x").execute()[0]
+        tokyo.kill()
+        paris.client.shutdown()
+        assert paris.process.wait() == 0
+    paris.start()
+    tokyo.start()
+    cluster.converge()
+    assert acknowledged <= int(paris.client.get("n")) == paris.client.llen("log") + 1 <= acknowledged + 1
+    assert not tokyo.client.exists("hash")
+    tokyo.causal("LEAVE")
+    assert tokyo.process.wait() == 0
+    until(lambda: paris.client.info("causal")["sites"] == 1)
+
+
+def test_an_evicted_founder_comes_back_and_its_writes_can_be_replayed(cluster):
+    paris, tokyo = cluster.add("paris"), cluster.add("tokyo")
+    cluster.converge()
+    with cluster.apart(paris):
+        feed(paris.port, EVERY_TYPE)
+        digest = paris.causal("DIGEST").decode()
+        tokyo.causal("EVICT", "paris")
+        until(lambda: tokyo.client.info("causal")["sites"] == 1)
+    until(lambda: paris.client.info("causal")["identity"] != "paris" and paris.client.info("causal")["lost_commands"])
+    assert int(cluster.converge(), 16) == 0
+    feed(paris.port, (paris.folder / "paris.journal.lost").read_text())
+    assert cluster.converge() == digest
+
+
+def test_a_site_that_is_evicted_with_requests_unanswered_comes_back(cluster):
+    options = "--home=lock=tokyo", "--set=home-timeout=50"
+    paris, tokyo = cluster.add("paris", *options), cluster.add("tokyo", *options)
+    cluster.converge()
+    tokyo.process.send_signal(signal.SIGSTOP)
+    for _ in range(3):
+        with pytest.raises(redis.ResponseError, match="HOMEDOWN"):
+            paris.client.set("lock", 1)
+    paris.causal("EVICT", "tokyo")
+    paris.client.set("k", 1)
+    tokyo.process.send_signal(signal.SIGCONT)
+    until(lambda: tokyo.process.poll() is not None or tokyo.log.read_text().count("is ready") == 2)
+    assert tokyo.client.mget("k", "lock") == [b"1", None]
+
+
+def test_a_handshake_that_outlasts_an_eviction_reaches_no_stale_data(cluster, tmp_path):
+    authority, context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    authority.configure_trust(context)
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(tmp_path / "pem")
+    paris = cluster.add("paris")
+    paris.client.set("k", "stale")
+    tokyo = cluster.add("tokyo", "--client-tls-certificate=pem")
+    with socket.create_connection(("127.0.0.1", tokyo.port), timeout=60) as early:
+        paris.causal("EVICT", "tokyo")
+        paris.client.set("k", "fresh")
+        until(lambda: tokyo.log.read_text().count("is ready") == 2)
+        with context.wrap_socket(early, server_hostname="127.0.0.1") as link:
+            link.sendall(b"get k\r\n")
+            assert link.recv(100).startswith(b"-LOADING")
+
+
+def test_a_full_backlog_refuses_writes_and_names_the_absent_site(cluster):
+    paris, tokyo = cluster.add("paris", "--backlog=1mb"), cluster.add("tokyo")
+    tokyo.kill()
+
+    def fill():
+        for number in range(1000):
+            paris.client.mset({"k": bytes(200_000), "last": number})
+
+    with pytest.raises(redis.ResponseError, match=r"^BACKLOG .*tokyo"):
+        fill()
+    last = paris.client.get("last")
+    assert paris.client.info("causal")["link0"]["kept_bytes"] > 500_000
+    tokyo.start()
+    cluster.converge()
+    until(lambda: paris.client.info("causal")["accepts_writes"])
+    assert (tokyo.client.get("last"), paris.client.delete("k")) == (last, 1)
+
+
+def test_on_a_full_disk_reads_go_on_and_writes_are_refused_until_there_is_room(cluster):
+    site = cluster.add("paris")
+    impatient, acknowledged = connect(site.port, socket_timeout=1), []
+
+    def refused():
+        try:
+            with contextlib.suppress(redis.TimeoutError):
+                acknowledged.append(impatient.pipeline().incr("n").set("ballast", bytes(2**20)).execute()[0])
+        except redis.ResponseError as error:
+            return "MISCONF" in str(error)
+        return False
+
+    site.client.set("k", 1)
+    with suffering(cluster, site, "full disk"):
+        until(refused)
+        assert site.client.get("k") == site.client.eval("return redis.call('get', 'k')", 0) == b"1"
+        assert site.client.pipeline().get("k").execute() == [b"1"]
+        with pytest.raises(redis.ResponseError, match="MISCONF"):
+            site.client.eval("return redis.call('incr', 'n')", 0)
+    until(lambda: site.client.info("causal")["accepts_writes"])
+    last = site.client.incr("n")
+    site.kill()
+    site.start()
+    assert int(site.client.get("n")) == last > len(acknowledged)
+
+
+def test_export_and_import_keep_all_types_and_deadlines(cluster, capsys):
+    site = cluster.add("paris")
+    feed(site.port, EVERY_TYPE + STREAMS)
+    site.client.rpush("long", *range(2500))
+    digest = cluster.converge()
+    with redis_server() as port:
+        line = [f"redis://127.0.0.1:{port}", "--port", str(site.port)]
+        assert _run(["store", "export", *line]) == 0
+        assert connect(port).expiretime("hash") == 4_000_000_000
+        feed(site.port, "flushall\nfunction flush\nrpush long stale\n")
+        assert _run(["store", "import", *line]) == 0
+        assert (cluster.converge(), capsys.readouterr().out) == (digest, "exported 12 keys\nimported 12 keys\n")
+        connect(port, db=3).xgroup_create("s", "group")
+        assert _run(["store", "import", *line]) == 1
+    assert '"s" is copied without its consumer groups' in capsys.readouterr().err
+    assert _run(["store", "import", site.url, "--site", site.url]) == 2
+
+
+def test_a_copy_takes_the_sites_password_from_its_file(cluster, tmp_path):
+    file = tmp_path / "password"
+    file.touch(0o600)
+    file.write_text("s@/:%41é\n", "utf-8")
+    site = cluster.add("paris", f"--password-file={file}")
+    with redis_server() as port:
+        connect(port).set("k", 1)
+        line = ["store", "import", f"redis://127.0.0.1:{port}", f"--port={site.port}"]
+        assert (_run(line), _run([*line, f"--password-file={file}"])) == (2, 0)
+    assert connect(site.port, password="s@/:%41é").get("k") == b"1"
+
+
+def test_tls_passwords_and_metrics(cluster, tmp_path):
+    authority, port = trustme.CA(), free_port()
+    authority.cert_pem.write_to_path(tmp_path / "ca")
+    (tmp_path / "password").touch(0o600)
+    (tmp_path / "password").write_text("secret\n")
+    for name, more in (("paris", [f"--metrics=127.0.0.1:{port}"]), ("tokyo", [])):
+        authority.issue_cert(name, "127.0.0.1").private_key_and_cert_chain_pem.write_to_path(tmp_path / name)
+        files = [f"--{option}={name}" for option in ("tls-certificate", "tls-key", "client-tls-certificate")]
+        cluster.direct = True  # the proxy reads what passes
+        site = cluster.add(name, *files, "--tls-authority=ca", "--password-file=password", *more)
+        secured = partial(connect, site.port, ssl=True, ssl_ca_certs=str(tmp_path / "ca"))
+        site.client = secured(password="secret")
+        site.client.incr("k")
+    cluster.converge()
+    assert site.client.get("k") == b"2"
+    for stranger in (secured(), secured(protocol=2), secured(password="wrong")):
+        with pytest.raises(redis.AuthenticationError):
+            stranger.get("k")
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://127.0.0.1:{port}/metrics") as page:
+        lines = page.read().decode().splitlines()
+    assert 'causalcast_store_link_up{peer="tokyo",site="paris"} 1.0' in lines
+    assert 'causalcast_store_keys{db="0",site="paris"} 1.0' in lines
+
+
+def test_a_site_that_builds_its_keys_is_alive_and_not_ready(cluster, tmp_path):
+    port = free_port()
+    site = cluster.add("paris", f"--metrics=127.0.0.1:{port}")
+    site.kill()
+    os.mkfifo(gate := tmp_path / "gate")
+    held = "from causalcast.store.data.keyspace import Keyspace; Keyspace._load = lambda *_: open('gate').read()\n"
+    site.line[2] = held + site.line[2]
+    with ThreadPoolExecutor() as pool:
+        started = pool.submit(site.start)
+        with gate.open("w"):
+            assert (get(port, "/livez"), get(port, "/readyz")) == ((200, "ok"), (503, "loading its data"))
+        started.result()
+    assert get(port, "/readyz") == (200, "ok")
+
+
+def test_a_site_that_cannot_start_says_why_in_one_line(cluster, tmp_path):
+    def refused(text, *words):
+        line = [sys.executable, "-m", "causalcast", "store", "--port=0", *words]
+        done = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=90)
+        assert (done.returncode, done.stderr.count("\n"), text in done.stderr) == (2, 1, True), done.stderr
+
+    async def write_later_format():
+        journal = tmp_path / "later"
+        async with causalcast.open("lima", listen="127.0.0.1:0", group="store", journal=journal, apply=print) as group:
+            group.state["!format"] = b"2"
+
+    paris = cluster.add("paris")
+    refused(f"{paris.port}: Address already in use", "tokyo", f"--port={paris.port}")
+    refused(f"{paris.listen}: Address already in use", "tokyo", f"--listen=127.0.0.1:{paris.listen}")
+    paris.kill()
+    refused("paris", "tokyo", "--journal=paris.journal")
+    asyncio.run(write_later_format())
+    refused("causalcast: the data is in store format 2", "lima", "--journal=later")
+    (tmp_path / "password").write_text("secret")
+    (tmp_path / "password").chmod(0o644)
+    refused("chmod 600", "tokyo", "--password-file=password")
