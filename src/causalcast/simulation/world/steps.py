@@ -41,7 +41,8 @@ class LogEntry(NamedTuple):
     `broadcast`, `deliver` and `stable` are about the message of `tag`. `joining` and `subscribing` are calls,
     complete with `join` and `subscribe`; `leave` and `unsubscribe` are calls too, for nothing is owed from then on;
     `unsubscribed` is the news that the latter is complete.
-    `evict` is the news that `peer` was put out, `recover` a restart of the process itself.
+    `evict` is the news that `peer` was put out, `recover` a restart of the process itself. `backup` and
+    `rollback` are those steps, with the number of the `backup`.
     """
 
     kind: str
@@ -49,6 +50,7 @@ class LogEntry(NamedTuple):
     payload: bytes = b""
     topic: str = ""
     peer: ProcessId = ""
+    backup: int = 0
 
     @property
     def message(self) -> MessageId:
@@ -168,6 +170,23 @@ class Restart(NamedTuple):
     process: ProcessId
 
 
+class Backup(NamedTuple):
+    """Step: the state of `process`, with the events that its application has not taken, is kept under `number`."""
+
+    process: ProcessId
+    number: int = 0
+
+
+class Rollback(NamedTuple):
+    """Fault: `process` and its application come back as they were at the backup `number`. Durable links only.
+
+    What it has received since does not come again. What it has sent since, and what is on its way to it, still arrives.
+    """
+
+    process: ProcessId
+    number: int = 0
+
+
 class Break(NamedTuple):
     """Fault: the session link that `process` keeps to `peer` breaks, and `process` notices now, `peer` later.
 
@@ -181,7 +200,7 @@ class Break(NamedTuple):
 ApplicationStep = Broadcast | Join | Leave | Suspect | Trust | Subscribe | Unsubscribe
 """What a process is told to do from outside of the group."""
 
-Step = ApplicationStep | Receive | Take | Fire | Duplicate | Crash | Restart | Break | Lose | Draw
+Step = ApplicationStep | Receive | Take | Fire | Duplicate | Crash | Restart | Backup | Rollback | Break | Lose | Draw
 _WithPeer = Join | Suspect | Trust | Break
 _OnLink = Receive | Duplicate | Lose
 
