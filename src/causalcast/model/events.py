@@ -78,7 +78,10 @@ class Unsubscribed(msgspec.Struct, frozen=True, gc=False):
 
 
 class Lost(msgspec.Struct, frozen=True, gc=False):
-    """A message that this member sent before it was evicted, and that the group did not get."""
+    """A message that this member held before it was evicted or gave way, and that the group did not get.
+
+    It is nearly always its own. One of another origin may be listed by several members: `dot` and `stamp` identify it.
+    """
 
     dot: Dot
     payload: bytes
@@ -87,6 +90,8 @@ class Lost(msgspec.Struct, frozen=True, gc=False):
     """If false, the group may have got it: nobody could tell."""
     again: bool = False
     """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+    stamp: int = 0
+    """Tells it from another message that had the same dot; 0 if it was sent by a release without stamps."""
 
 
 Event: TypeAlias = Delivered | Stable | MembershipChanged | Subscribed | Unsubscribed | Lost

@@ -128,8 +128,8 @@ def test_a_new_life_learns_which_messages_of_the_old_one_are_lost() -> None:
     run.settle()
     run.do(Join("cat2", "ann"))
     run.settle()
-    lost = member(run, "cat").ordering.own_messages(member(run, "cat2").evictions.final_counts["cat"])
-    assert [(each.payload, each.tag.counts) for each in lost] == [(b"%d" % n, tags[n].counts) for n in range(3, 9)]
+    lost = member(run, "cat").ordering.unstable_messages(member(run, "cat2").evictions.final_counts)
+    assert [(each.payload, each.counter) for each in lost] == [(b"%d" % n, tags[n].counter) for n in range(3, 9)]
 
 
 def test_a_joiner_waits_for_a_majority_unless_told_to_go_ahead() -> None:

@@ -93,14 +93,9 @@ class Lanes:
                 raised = vector | guard
         return vector
 
-    def guarded(self, guards: int) -> list[int]:
-        """The slots whose guards are set in `guards`, which has no other bit. O(result)."""
-        slots = []
-        while length := guards.bit_length():
-            place = length // self.width - 1
-            slots.append(place if byteorder == "little" else self.size - 1 - place)
-            guards ^= 1 << length - 1
-        return slots
+    def covers(self, vector: int, other: int) -> bool:
+        """Whether no count of `other` is larger than that of `vector`."""
+        return ((vector | self.guard) - other) & self.guard == self.guard
 
     def meet(self, one: int, other: int) -> int:
         """In each lane the smaller count."""

@@ -24,6 +24,10 @@ class DottedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
     """The immediate predecessors among messages; `None`: those of the context."""
     topic: str = ""
     """A label: all topics share one order."""
+    stamp: int = 0
+    """Of every dot: stands for its content and its whole past, see `stamps`; 0 from releases without stamps."""
+    run: int = 0
+    """Of every dot that is the first of its column since its origin started: the number of that start."""
 
 
 class JoinDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=151):
@@ -36,6 +40,8 @@ class JoinDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=151)
     """Where `member` is reached, as its contact's host writes it; see `Directory` in `protocols.layers`."""
     epoch: int = 0
     """In which `member` is born: see `View`."""
+    stamp: int = 0
+    run: int = 0
 
 
 class LeaveDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=152):
@@ -45,6 +51,8 @@ class LeaveDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=152
     context: tuple[RawDot, ...]
     absent: tuple[str, ...] = ()
     """The members that it could not reach: its last vote."""
+    stamp: int = 0
+    run: int = 0
 
 
 class EvictDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=153):
@@ -54,6 +62,8 @@ class EvictDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=153
     context: tuple[RawDot, ...]
     member: str
     carried: tuple[DottedMessage | JoinDot | LeaveDot | EvictDot | ForgetDot, ...]
+    stamp: int = 0
+    run: int = 0
 
 
 class ForgetDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=154):
@@ -64,6 +74,8 @@ class ForgetDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=15
     members: tuple[str, ...]
     epoch: int = 0
     """Above that of every forgetting in its past: see `View`."""
+    stamp: int = 0
+    run: int = 0
 
 
 Dotted: TypeAlias = DottedMessage | JoinDot | LeaveDot | EvictDot | ForgetDot
@@ -76,6 +88,8 @@ class Spoken(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=155):
     """How many dots its origin had made."""
     number: int
     context: tuple[RawDot, ...]
+    stamp: int = 0
+    """As that of a dot without content."""
 
 
 class JoinRequest(WireMessage, frozen=True, array_like=True, gc=False, tag=156):
@@ -171,6 +185,29 @@ class BacklogState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     unseen: dict[str, int]
 
 
+Runs: TypeAlias = tuple[tuple[int, int], ...]
+"""Of one column, in order: the counter of the first dot of each run, and that run; 0 if it is not known."""
+
+
+class End(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """What is remembered of the messages of a member that is forgotten."""
+
+    count: int
+    stamp: int
+    runs: Runs
+
+
+class HistoryState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A `History`, in a snapshot or a `Transfer`."""
+
+    floors: dict[str, tuple[int, tuple[int, ...]]]
+    """By column, the stamp and the past of the last dot that has left the graph."""
+    runs: dict[str, Runs]
+    ends: dict[str, End]
+    due: dict[str, int] = {}
+    refused: dict[str, tuple[int, int, bool]] = {}
+
+
 class TransferredNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A delivered dot that is not stable everywhere, or whose stability the application was not told of."""
 
@@ -232,6 +269,7 @@ class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
     """See `Evictions.final_counts`."""
     hollow: tuple[RawDot, ...] = ()
     """See `DotGraph.hollow`."""
+    history: HistoryState | None = None
 
 
 class DotNode(msgspec.Struct, eq=False, gc=False):
@@ -252,6 +290,8 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
     """What came, until the node goes, for those who lack it; of a delivered message whose tag says all the rest, its
     payload; `None`: nothing came yet.
     """
+    stamp: int = 0
+    """Once delivered: that of what came."""
     succ: list[DotNode] | None = None
     """Until it is delivered: who waits for it."""
     taken: bool = False
@@ -264,7 +304,7 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
         if not isinstance(kept, bytes):
             return kept
         assert self.tag is not None
-        return DottedMessage(self.column, self.counter, self.tag.context, kept)
+        return DottedMessage(self.column, self.counter, self.tag.context, kept, stamp=self.stamp)
 
     @property
     def topic(self) -> str:
@@ -275,7 +315,7 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
     def tagged(self, message: DottedMessage, tag: Tag) -> None:
         """It is delivered, and its tag is made."""
         self.tag = tag
-        self.kept = message.payload if message.seen is None and not message.topic else message
+        self.kept = message.payload if message.seen is None and not (message.topic or message.run) else message
 
 
 def column_of(message: Dotted) -> str:

@@ -9,18 +9,22 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from causalcast.protocols.stack import StackProcess
+from causalcast.protocols.tcb_dynamic import forks
 from causalcast.protocols.tcb_dynamic.backlog import MARKS_WHILE_ABSENT, PAGE_WEIGHT
 from causalcast.protocols.tcb_dynamic.members import INSTALLED
 from causalcast.protocols.tcb_dynamic.membership import DotMembership
-from causalcast.protocols.tcb_dynamic.messages import JoinDot
+from causalcast.protocols.tcb_dynamic.messages import CONTROL, JoinDot
+from causalcast.protocols.tcb_dynamic.stamps import run_at
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MutableMapping, Sequence
     from collections.abc import Set as AbstractSet
 
-    from causalcast.model import Message, ProcessId, RawDot
+    from causalcast.model import Gap, ProcessId, RawDot
     from causalcast.protocols.layers import Directory
     from causalcast.protocols.port import Process
+    from causalcast.protocols.tcb_dynamic.messages import DottedMessage
+    from causalcast.protocols.tcb_dynamic.stamps import Fate
 
 
 class Gauges(Protocol):
@@ -236,9 +240,15 @@ class DynamicProtocol:
         """How many members, this one included, are known to have taken the message `dot`."""
         return self._ordering.holders(dot)
 
-    def own_messages(self) -> Iterator[Message]:
-        """The messages of this process that are not stable, in order."""
-        return self._ordering.own_messages()
+    def counts(self) -> dict[ProcessId, int]:
+        """By known member, this one included, how many of its messages are delivered here."""
+        return {column: count for column, count in self._ordering.delivered.items() if not column.endswith(CONTROL)}
+
+    def unstable_messages(self, after: Mapping[ProcessId, int]) -> Iterator[tuple[DottedMessage, int]]:
+        """The messages of these origins, above these counters, that are not stable; in causal order, with runs."""
+        runs = self._ordering.history.runs
+        for dot in self._ordering.unstable_messages(after):
+            yield dot, run_at(runs.get(dot.origin, ()), dot.counter)
 
     def lag(self, name: ProcessId) -> int:
         """How many messages of this process `name` is not known to have taken."""
@@ -247,6 +257,49 @@ class DynamicProtocol:
     def progress(self, name: ProcessId) -> int:
         """How many messages of others `name` is known to have taken."""
         return self._ordering.progress(name)
+
+    # ------------------------------------------------------------------ forks
+
+    def begin_run(self, number: int) -> None:
+        """This process has started again; `number`, such as the time, is above that of every earlier start."""
+        self._ordering.history.begin_run(self._membership.name, number)
+
+    @property
+    def objections(self) -> int:
+        """How many dots and phantoms have shown another history since this process started."""
+        return self._ordering.history.objections
+
+    def standstill(self) -> tuple[int, ...] | None:
+        """What is stable, if anything is not, or waits; while nothing moves it stays the same."""
+        ordering = self._ordering
+        stable = tuple(map(ordering.stable_count, ordering.delivered))
+        waits = ordering.graph.pending or ordering.phantoms.waiting
+        return stable if waits or stable != tuple(ordering.delivered.values()) else None
+
+    def summary(self, reader: ProcessId, also: Iterable[str] = ()) -> forks.Summary:
+        """See `forks.summary`."""
+        return forks.summary(self._membership, reader, also)
+
+    def examine(self, other: forks.Summary) -> forks.Findings:
+        """See `forks.examine`."""
+        return forks.examine(self._membership, other)
+
+    def fate(self, dot: RawDot, stamp: int, run: int) -> Fate:
+        """See `forks.fate`."""
+        return forks.fate(self._membership, *dot, stamp, run)
+
+    def given_up(self, donor: forks.Summary, theirs: forks.Findings) -> tuple[Gap, ...]:
+        """See `forks.given_up`."""
+        return forks.given_up(self._membership, donor, theirs)
+
+    @property
+    def evicts_anybody(self) -> bool:
+        """Whether an eviction has begun and is not decided."""
+        return bool(self._membership.evictions.open)
+
+    def revive(self) -> None:
+        """Go on as the only member, after `put_out` or an eviction."""
+        self._membership.revive()
 
     # ------------------------------------------------------------------ absent members
 
