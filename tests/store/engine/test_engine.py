@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import random
 import re
@@ -325,3 +326,28 @@ def test_a_busy_counter_stays_small_and_exact_between_passes():
         assert max(map(len, node.state.values())) < 200
         node.restart()
         assert node("get k") == b"80"
+
+
+def test_published_messages_wait_in_memory_beyond_their_allowance_and_keep_their_order():
+    world = World(2)
+    node, outbox = world.nodes[0], world.nodes[0].engine.pubsub.outbox
+
+    def sent():
+        node.flush()
+        return [each.message for _, payload in world.logs[0] for each in unpack(payload, "a").operations]
+
+    outbox.allowance = 1
+    for text in "123":
+        node(f"publish c {text}")
+        world.now += 40_000
+    with contextlib.suppress(InterruptedError), node.engine.atomic():
+        node("publish c undone")
+        raise InterruptedError
+    outbox.drop_old()
+    outbox.release()
+    assert (sent(), outbox.dropped) == ([b"1"], 1)
+    world.settle()
+    node("publish c 4")
+    outbox.allowance = 100
+    outbox.release()
+    assert sent() == [b"1", b"3", b"4"]

@@ -126,22 +126,47 @@ def test_a_handshake_that_outlasts_an_eviction_reaches_no_stale_data(cluster, tm
             assert link.recv(100).startswith(b"-LOADING")
 
 
-def test_a_full_backlog_refuses_writes_and_names_the_absent_site(cluster):
+def fill(site):
+    for number in range(1000):
+        site.client.mset({"k": bytes(200_000), "last": number})
+
+
+def test_a_full_backlog_refuses_only_writes_that_add_and_can_be_raised(cluster):
     paris, tokyo = cluster.add("paris", "--backlog=1mb"), cluster.add("tokyo")
+    paris.client.mset(dict.fromkeys("abcd", 1))
     tokyo.kill()
-
-    def fill():
-        for number in range(1000):
-            paris.client.mset({"k": bytes(200_000), "last": number})
-
+    for _ in range(30):
+        paris.client.publish("chat", bytes(100_000))
+    assert paris.client.info("causal")["link0"]["kept_bytes"] < 2**20
     with pytest.raises(redis.ResponseError, match=r"^BACKLOG .*tokyo"):
-        fill()
+        fill(paris)
     last = paris.client.get("last")
     assert paris.client.info("causal")["link0"]["kept_bytes"] > 500_000
+    mixed = paris.client.pipeline(transaction=False).delete("a").set("a", 2).publish("chat", 1).incr("a").unlink("b")
+    assert [str(each)[:7] for each in mixed.execute(raise_on_error=False)] == ["1", "BACKLOG", "0", "BACKLOG", "1"]
+    assert paris.client.eval("return redis.call('del', 'c')", 0) == 1
+    with pytest.raises(redis.ResponseError, match="BACKLOG"):
+        paris.client.eval("redis.call('del', 'd') redis.call('set', 'a', 3)", 0)
+    paris.client.config_set("backlog", "1gb")
+    assert paris.client.set("e", 1)
+    paris.client.config_set("backlog", "1mb")
     tokyo.start()
     cluster.converge()
-    until(lambda: paris.client.info("causal")["accepts_writes"])
-    assert (tokyo.client.get("last"), paris.client.delete("k")) == (last, 1)
+    until(lambda: paris.client.info("causal")["accepts_writes"] and not paris.client.info("causal")["held_messages"])
+    assert tokyo.client.mget("last", *"abcde") == [last, None, None, None, b"1", b"1"]
+
+
+def test_with_the_policy_evict_the_survivor_of_two_goes_on(cluster):
+    paris = cluster.add("paris", "--backlog=1mb", "--backlog-policy=evict")
+    cluster.add("tokyo").kill()
+    paris.kill()
+    paris.line[2] = "import causalcast.runtime.limits as limits; limits.SILENCE_S = 0.5\n" + paris.line[2]
+    paris.start()
+    until(lambda: "tokyo is silent" in paris.log.read_text())
+    assert paris.client.info("causal")["sites"] == 2
+    while paris.client.info("causal")["sites"] == 2:
+        paris.client.set("k", bytes(1_000_000))
+    assert paris.client.set("k", 1)
 
 
 def test_on_a_full_disk_reads_go_on_and_writes_are_refused_until_there_is_room(cluster):

@@ -55,6 +55,12 @@ def byte_count(text: str) -> int:
     return int(match[1]) * _UNITS[match[2]]
 
 
+def _backlog(text: str) -> int:
+    if (size := byte_count(text)) < 2**20:
+        raise ValueError("argument must be at least 1mb")
+    return size
+
+
 def _number(least: int, most: int, text: str) -> int:
     if not re.fullmatch(r"-?\d{1,19}", text) or not least <= int(text) <= most:
         raise ValueError(f"argument must be between {least} and {most} inclusive")
@@ -78,6 +84,7 @@ _PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "maxmemory": byte_count,
     "maxmemory-policy": _policy,
     "maxmemory-samples": partial(_number, 1, 64),
+    "backlog": _backlog,
     "maxclients": partial(_number, 1, 2**31),
     "timeout": partial(_number, 0, 2**31),
     "client-query-buffer-limit": lambda text: max(byte_count(text), 2**20),
@@ -97,6 +104,8 @@ class Config:
         self.maxmemory = 0
         self.maxmemory_policy = "noeviction"
         self.maxmemory_samples = 5
+        self.backlog = 4 * 2**30
+        """Bytes on disk for what absent sites lack."""
         self.maxclients = 10_000
         self.timeout = 0
         self.client_query_buffer_limit = 256 * 2**20
@@ -111,6 +120,11 @@ class Config:
         self.fixed: dict[str, str] = {"databases": str(DATABASES), "cluster-enabled": "no"}
         """What the command line has decided."""
         self._remembered = dict(_WITHOUT_EFFECT)
+
+    @property
+    def backlog_policy(self) -> str:
+        """`refuse` or `evict`, as the command line has decided."""
+        return self.fixed.get("backlog-policy", "refuse")
 
     def texts(self) -> dict[str, str]:
         """All settings by name."""

@@ -115,6 +115,12 @@ def test_without_a_majority_the_error_names_the_absent_member(monkeypatch: pytes
             crowd.kill(await crowd.open("b", a))
             with pytest.raises(NoRoomError, match=r"b \(silent for \d+ s, since 2.* UTC\).* 5,000 bytes"):
                 await send(a, 1_000)
+            a.backlog_limit = 10**9
+            await send(a, 10)
+            with pytest.raises(ValueError, match="above 0"):
+                a.backlog_limit = 0
+            a.backlog_limit = 5_000
+            assert not a.has_room
             host_of(a).evict("b")
             await send(a, 1_000)
 

@@ -1,0 +1,88 @@
+"""This module decides what a site does about the bound on what it keeps for absent sites."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import sys
+import time
+from typing import TYPE_CHECKING, Final
+
+from causalcast import member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator
+
+    from causalcast import Group
+    from causalcast.store.engine.config import Config
+
+logger = logging.getLogger("causalcast")
+
+STALL_S: Final = 1.0
+"""Writes wait this long for room before they may be refused."""
+MESSAGES_SHARE: Final = 0.25
+"""Of the bound, for the published messages of one epoch. Those of two epochs can be unstable."""
+
+
+class Backlog:
+    """The settings `backlog` and `backlog-policy`, applied to the group of one life of a site."""
+
+    def __init__(self, group: Group, config: Config) -> None:
+        self._group, self._config = group, config
+        self._had_room = time.monotonic()
+        self._evicted = ""
+        self.configure()
+
+    def configure(self) -> None:
+        """Take over a changed bound."""
+        self._group.backlog_limit = self._config.backlog
+
+    @contextlib.contextmanager
+    def lifted(self) -> Iterator[None]:
+        """Lift the bound for a block that does not wait. Removals pass it, since the data bounds how many there are."""
+        self._group.backlog_limit = sys.maxsize
+        try:
+            yield
+        finally:
+            self.configure()
+
+    def has_room_to_remove(self) -> bool:
+        """Whether a batch could be sent but for the bound."""
+        if self._group.has_room:
+            return True
+        with self.lifted():
+            return self._group.has_room
+
+    def message_allowance(self, others: Collection[str], connected: Collection[str]) -> int:
+        """Return the bytes of published messages that may be sent in one epoch."""
+        if (others and not connected) or self.refusal(set(others).difference(connected)):
+            return 0
+        if self._config.backlog_policy == "evict" and 2 * (len(connected) + 1) > len(others) + 1 > 2:
+            return sys.maxsize  # a majority goes on hearing each other, and evicts at the bound
+        return int(MESSAGES_SHARE * self._config.backlog)
+
+    def refusal(self, absent: Collection[str]) -> str:
+        """Return the error for writes if room will not come by itself, else nothing."""
+        if self._group.has_room or time.monotonic() - self._had_room < STALL_S:
+            return ""
+        obstacle = self._group.status().obstacle
+        if "the journal" in obstacle:
+            return f"MISCONF writes wait for {obstacle}"
+        if absent and "backlog" in obstacle:
+            return (
+                f"BACKLOG no more can be kept for {', '.join(sorted(map(member_name, absent)))}: bring it back, "
+                "raise the bound by CONFIG SET backlog, or use CAUSAL EVICT"
+            )
+        return ""
+
+    def tick(self, others: list[str], silent: Collection[str]) -> None:
+        """Note whether there is room. With the policy `evict`, one of two sites decides alone: it is no majority."""
+        group = self._group
+        if group.has_room:
+            self._had_room = time.monotonic()
+        elif self._config.backlog_policy == "evict" and len(others) == 1 and not group.evicted:
+            other = others[0]
+            if other in silent and other != self._evicted and group.status().backlog_bytes >= self._config.backlog:
+                logger.warning("the backlog for %s is full, so %s evicts it and goes on alone", other, group.name)
+                self._evicted = other
+                group.evict(other)
