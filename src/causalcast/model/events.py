@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TypeAlias
 
 import msgspec
+from msgspec.structs import astuple
 
 from causalcast.model.dot import Dot, ProcessId
 from causalcast.model.tag import Tag
@@ -77,7 +78,7 @@ class Unsubscribed(msgspec.Struct, frozen=True, gc=False):
     topic: str
 
 
-class Lost(msgspec.Struct, frozen=True, gc=False):
+class Lost(msgspec.Struct, frozen=True, eq=False, gc=False):
     """A message that this member held before it was evicted or gave way, and that the group did not get.
 
     It is nearly always its own. One of another origin may be listed by several members: `dot` and `stamp` identify it.
@@ -92,6 +93,13 @@ class Lost(msgspec.Struct, frozen=True, gc=False):
     """With `redeliver`: it was handed over before, and `Group.done` was not called."""
     stamp: int = 0
     """Tells it from another message that had the same dot; 0 if it was sent by a release without stamps."""
+
+    def __eq__(self, other: object) -> bool:
+        # Without the stamp, which a program cannot know when it writes down the event that it expects.
+        return astuple(self)[:-1] == astuple(other)[:-1] if isinstance(other, Lost) else NotImplemented
+
+    def __hash__(self) -> int:
+        return hash(astuple(self)[:-1])
 
 
 Event: TypeAlias = Delivered | Stable | MembershipChanged | Subscribed | Unsubscribed | Lost

@@ -187,12 +187,13 @@ def verdict(me: ProcessId, mine: Findings, other: ProcessId, theirs: Findings) -
     return Verdict.GIVE_WAY if (mine.covers, other) < (theirs.covers, me) else Verdict.PREVAIL
 
 
-def given_up(membership: DotMembership, donor: Summary, theirs: Findings) -> tuple[Gap, ...]:
-    """The stable messages here that `donor` lacks, or may lack; `theirs` are its findings."""
+def given_up(membership: DotMembership, donor: tuple[Summary, Findings] | None) -> tuple[Gap, ...]:
+    """The stable messages here that a donor lacks, or may lack, by its summary and findings; all, without these."""
     gaps = []
+    columns, lacks = ({}, ()) if donor is None else (donor[0].columns, donor[1].lacks)
     for name in membership.ordering.delivered:
-        mine, other = _column(membership, name), donor.columns.get(name)
-        if name.endswith(CONTROL) or mine is None or not mine.stable or (other and name not in theirs.lacks):
+        mine, other = _column(membership, name), columns.get(name)
+        if name.endswith(CONTROL) or mine is None or not mine.stable or (other and name not in lacks):
             continue
         first = 1 if other is None else parting(mine.runs, other.runs, min(mine.stable, other.count))
         if not first and other is not None:

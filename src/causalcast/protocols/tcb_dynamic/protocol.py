@@ -288,9 +288,9 @@ class DynamicProtocol:
         """See `forks.fate`."""
         return forks.fate(self._membership, *dot, stamp, run)
 
-    def given_up(self, donor: forks.Summary, theirs: forks.Findings) -> tuple[Gap, ...]:
+    def given_up(self, donor: tuple[forks.Summary, forks.Findings] | None) -> tuple[Gap, ...]:
         """See `forks.given_up`."""
-        return forks.given_up(self._membership, donor, theirs)
+        return forks.given_up(self._membership, donor)
 
     @property
     def evicts_anybody(self) -> bool:

@@ -6,7 +6,7 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from causalcast.model import ProcessId
+from causalcast.model import Gap, ProcessId
 from causalcast.runtime.transport.endpoint import LinkState
 
 Phase: TypeAlias = Literal["joining", "member", "leaving", "evicted", "failed", "closed"]
@@ -48,13 +48,15 @@ class Status(msgspec.Struct, frozen=True):
     silent: dict[ProcessId, float] = {}
     """Members that it has not heard for ten seconds, and for how many seconds."""
     conflict: str = ""
-    """Not empty once it has met another group of the same name."""
+    """What only an operator can settle: another group of the same name, or a member with another history."""
     backlog_bytes: int = 0
     """Bytes on disk for absent members; `backlog_limit` bounds them."""
     lagging: tuple[ProcessId, ...] = ()
     """In an overlay: the neighbours that do not keep up, and itself if it does not."""
     alone: bool = False
     """In an overlay: it has lost all its neighbours."""
+    given_up: tuple[Gap, ...] = ()
+    """Stable messages that it has given up in a `resync`; its journal `FILE.previous` has their effects."""
 
     @property
     def connected(self) -> int:

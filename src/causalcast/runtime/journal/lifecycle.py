@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from causalcast.model import Lost
+from causalcast.model import Gap, Lost
 
 WAS_EVICTED: Final = "was evicted from its group"
 HAS_LEFT: Final = "has left its group"
@@ -18,7 +18,14 @@ class Will(msgspec.Struct, frozen=True, array_like=True):
     contacts: tuple[tuple[str, int], ...] = ()
     """Where the members of its group were."""
     unconfirmed: tuple[Lost, ...] = ()
-    """Its messages that were not stable; `certain` here means that no other message has the same dot."""
+    """Unstable messages that the group may lack; `certain` here means that no other one has the same dot and run."""
+    runs: tuple[int, ...] = ()
+    """Of each of these."""
+    identity: str = ""
+    donor: tuple[str, int] | None = None
+    """Where the member is whose state is to be copied."""
+    given_up: tuple[Gap, ...] = ()
+    """Stable messages that this member lacks."""
 
 
 class Lifecycle(msgspec.Struct, array_like=True):
@@ -45,3 +52,9 @@ class Lifecycle(msgspec.Struct, array_like=True):
     """It ended because it had lost state, so that it may have used a dot twice."""
     will: Will = Will()
     """Of the life before, as far as it is not dealt with."""
+    donor: str = ""
+    """This and the next two: see `Ousted`."""
+    donor_address: tuple[str, int] | None = None
+    forced: bool = False
+    given_up: tuple[Gap, ...] = ()
+    """That of the last will."""

@@ -67,6 +67,7 @@ def test_the_backlog_survives_kills_and_is_given_back(tmp_path: Path) -> None:
             await send(c, 1)
             await all_have(1_001, a, b, c)
             await until(lambda: not any(file.stat().st_size for file in files))
+            await until(lambda: not any(any(each.status().tables.values()) for each in (a, b, c)))
 
     run(main())
     assert_causal(tmp_path / "trace")

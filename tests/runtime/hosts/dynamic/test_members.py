@@ -30,7 +30,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
         "transport.endpoint.HEARTBEAT_S": 0.05,
         "hosts.options.EVICT_AFTER_LEAST_S": 0.1,
         "hosts.dynamic.failure_detector.SILENCE_S": 0.6,
-        "hosts.dynamic.failure_detector.SEARCH_S": 0.1,
+        "hosts.dynamic.fork_detector.SEARCH_S": 0.1,
         "hosts.dynamic.bootstrap.WELCOME_S": 0.1,
     }.items():
         monkeypatch.setattr(f"causalcast.runtime.{name}", value)
@@ -214,10 +214,11 @@ def test_joiners_are_told_if_the_group_has_evicted_their_contact_without_their_j
             await members.at_rest()
             apart.clear()
             await until(lambda: all(each.eviction for each in orphans), 15)
-            assert all("before the group knew" in str(each.eviction) for each in orphans)
+            for each in orphans:
+                assert "before the group knew" in str(each.eviction)
             for each in orphans:
                 await each.group.close()
-            await members.join("j")
+            await members.join("j", join=[each.group.address for each in members.apps.values()])
             await one_group(members)
 
     run(main())

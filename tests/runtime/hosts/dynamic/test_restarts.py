@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 import random
 import shutil
+import time
 from collections import Counter
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
+from unittest import mock
 
 import pytest
 
 import causalcast
 from causalcast import JoinError, MembershipChanged, NotAMemberError, UnsupportedByStackError
+from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.runtime.journal.inputs import Left
 from causalcast.runtime.journal.journal import Journal
@@ -43,7 +46,10 @@ def check_replay(app: Listener, folder: Path) -> None:
     me = replace(group._launch.me, incarnation=again.incarnation)
     twin = DynamicHost(me, group._stack, group._launch.listen, (), None, host.options, again)
     try:
-        twin.recover()
+        # The member goes on in its run: only the starts that are in the journal count.
+        now, begin_run = time.time_ns(), DynamicProtocol.begin_run
+        with mock.patch.object(DynamicProtocol, "begin_run", lambda self, run: run < now and begin_run(self, run)):
+            twin.recover()
         assert twin._process.snapshot() == host._process.snapshot()
         assert twin.queue == host.queue
         assert twin._dynamic.gone == host._dynamic.gone
@@ -363,7 +369,8 @@ def test_one_that_was_killed_while_it_joined_begins_afresh(tmp_path: Path, when:
     run(main())
     logs = audited(tmp_path / "trace")
     (rows,) = (rows for name, rows in logs.items() if causalcast.member_name(name) == "c")
-    assert [row["event"] for row in rows][:2] == ["join", "recover"]
+    # Its first identity is evicted before or after the restart.
+    assert [row["event"] for row in rows if row["event"] != "evict"][:2] == ["join", "recover"]
 
 
 def test_one_that_was_met_before_a_snapshot_and_forgotten_is_met_again(tmp_path: Path) -> None:

@@ -1,0 +1,400 @@
+"""The fork detector asks other processes what they know, and acts where histories or views of the group differ.
+
+It asks the addresses of missing members, who may have moved, and the seeds at which no member is known, where an
+evicted one or another group may be. It compares histories (see `tcb_dynamic.forks`) with those, with every member after
+a start or an objection of the protocol, and when nothing has become stable for a while.
+
+A member that has to give way ends as an evicted one does. The other keeps no link to it meanwhile, so that it counts as
+absent and holds nobody up. With a member of a release that cannot compare, whoever is outdated gives way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+import msgspec
+from msgspec.structs import replace
+
+from causalcast.model import NotAMemberError
+from causalcast.protocols.tcb_dynamic.forks import Findings, Summary, Verdict, verdict
+from causalcast.protocols.wire import UNDECODABLE
+from causalcast.runtime.hosts.dynamic.member import Member
+from causalcast.runtime.journal.inputs import Expelled, Ousted
+from causalcast.runtime.limits import DISPUTE_S, HANDSHAKE_S, RECHECK_S, SEARCH_S, STANDSTILL_MOST_S
+from causalcast.runtime.links.rpc import ANSWER, Answer, Compare, Question, Resync
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.frames import LinkError
+from causalcast.runtime.transport.identity import member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.links.dynamic_mesh import DynamicMesh
+    from causalcast.runtime.links.rpc import Rpc
+
+
+class Examination(msgspec.Struct, frozen=True):
+    """The reply to a `Compare`."""
+
+    summary: Summary
+    findings: Findings
+    """Against the member that replies."""
+
+
+_EXAMINATION: Final = msgspec.msgpack.Decoder(Examination)
+_SUMMARY: Final = msgspec.msgpack.Decoder(Summary)
+_ANOTHER_GROUP: Final = (
+    "{} belongs to another group of the same name, and the two are never merged; give all members the same peers or "
+    "join list, then resync one group from the other, or restart its members without their journals"
+)
+
+
+class Comparison(NamedTuple):
+    """What this member and another have found."""
+
+    other: Summary
+    mine: Findings
+    theirs: Findings
+    verdict: Verdict
+
+    @property
+    def is_forked(self) -> bool:
+        """Whether they differ by more than an eviction explains."""
+        return self.mine.is_forked or self.theirs.is_forked or bool(self.theirs.lacks)
+
+
+class Dispute(NamedTuple):
+    """A member with which this one cannot go on."""
+
+    address: Address
+    seen: float
+    conflict_since: float | None
+    """`None` if that member has to give way."""
+
+
+class Disputant(Member, Protocol):
+    """What the fork detector needs of the host."""
+
+    @property
+    def seeds(self) -> list[Address]:
+        """Where its group is looked for."""
+
+    def former_members(self) -> dict[ProcessId, int]:
+        """Identities that are used up."""
+
+    def notify(self) -> None:
+        """Wake those who wait for a change."""
+
+
+class ForkDetector:
+    """One member's questions to the others, and its disputes with them."""
+
+    def __init__(self, host: Disputant, mesh: DynamicMesh) -> None:
+        self._host = host
+        self._mesh = mesh
+        self._rivals: dict[Address, tuple[ProcessId, float]] = {}
+        """Members of another group of the same name, and when each was last heard."""
+        self._disputes: dict[ProcessId, Dispute] = {}
+        self._alarmed: set[ProcessId] = set()
+        """Those with which a conflict has lasted: a third member settles most of them at once."""
+        self._unchecked: set[ProcessId] = set()
+        """Members whose history is to be compared."""
+        self._outdated: dict[ProcessId, str] = {}
+        """By peer, how its link shows that this member has lost state."""
+        self._expelled: set[ProcessId] = set()
+        """Peers whose link says that this member is evicted."""
+        self._at_seeds: dict[Address, ProcessId] = {}
+        """Who has answered last at each seed."""
+        self._searches: dict[Address, asyncio.Task[None]] = {}
+        self._searched = self._moved = time.monotonic()
+        self._patience = SEARCH_S
+        self._objections = 0
+        self._standstill: object = None
+
+    @property
+    def conflict(self) -> str:
+        """What only an operator can settle; empty if there is nothing."""
+        if self._rivals:
+            return _ANOTHER_GROUP.format(min(self._rivals.values())[0])
+        return "; ".join(map(self._describe, sorted(self._alarmed)))
+
+    def is_settled(self, name: ProcessId) -> bool:
+        """Whether the member `name`, if it has answered since the start, is connected or disputed."""
+        return name in self._unchecked or name in self._disputes or self._mesh.is_connected(name)
+
+    # ------------------------------------------------------------------ reasons to ask
+
+    def check_all(self) -> list[asyncio.Task[None]]:
+        """Compare with every member now, or as soon as it answers."""
+        self._unchecked.update(self._host.protocol.present())
+        return self._search()
+
+    def outdated(self, peer: ProcessId, reason: str) -> None:
+        """The link to `peer` shows that this member has lost state."""
+        self._outdated[peer] = reason
+        self._ask_soon(self._mesh.address_of(peer))
+
+    def expelled(self, peer: ProcessId) -> None:
+        """The link to `peer` says that this member is evicted; `peer` may be the one that has lost state."""
+        self._expelled.add(peer)
+        self._ask_soon(self._mesh.address_of(peer))
+
+    def connected(self, peer: ProcessId) -> None:
+        """The link to `peer` goes on."""
+        self._outdated.pop(peer, None)
+
+    def met_rival(self, name: ProcessId, address: Address | None) -> None:
+        """`name` is a member of another group of this name."""
+        if not self._rivals:
+            self._host.log(logging.ERROR, _ANOTHER_GROUP.format(name))
+        if address is not None:
+            self._rivals[address] = name, time.monotonic()
+
+    def tick(self) -> None:
+        """Ask those whose turn has come."""
+        protocol, now = self._host.protocol, time.monotonic()
+        standstill = protocol.standstill()
+        if standstill is None or standstill != self._standstill:
+            self._standstill, self._moved, self._patience = standstill, now, SEARCH_S
+        if protocol.objections != self._objections:
+            self._objections = protocol.objections
+            self.check_all()
+        elif now - self._moved > self._patience:
+            self._moved, self._patience = now, min(2 * self._patience, STANDSTILL_MOST_S)
+            self.check_all()
+        elif now - self._searched > (RECHECK_S if self._disputes else SEARCH_S):
+            self._search()
+
+    def _search(self) -> list[asyncio.Task[None]]:
+        host, mesh = self._host, self._mesh
+        self._searched = now = time.monotonic()
+        present = set(filter(host.protocol.accepts, host.protocol.present()))
+        self._unchecked &= present
+        for name, dispute in list(self._disputes.items()):
+            if name not in present and now - dispute.seen > DISPUTE_S:
+                self._end_dispute(name)
+        self._rivals = {where: each for where, each in self._rivals.items() if now - each[1] <= DISPUTE_S}
+        missing = {name for name in present if not mesh.is_connected(name) or name in host.protocol.awaited}
+        members = {mesh.address_of(name) for name in present}
+        members.update(seed for seed, name in self._at_seeds.items() if name in present or name == host.name)
+        for address in (
+            *(seed for seed in host.seeds if missing or seed not in members),
+            *map(mesh.address_of, missing | self._unchecked),
+            *(dispute.address for dispute in self._disputes.values()),
+            *self._rivals,
+        ):
+            self._ask_soon(address)
+        return list(self._searches.values())
+
+    def _ask_soon(self, address: Address | None) -> None:
+        if address is not None and address not in self._searches:
+            self._searches[address] = task = self._mesh.spawn(self._ask(address))
+            task.add_done_callback(lambda _: self._searches.pop(address))
+
+    # ------------------------------------------------------------------ asking
+
+    async def _ask(self, address: Address) -> None:
+        host, mesh = self._host, self._mesh
+        answer = await mesh.ask(address, Question(host.name, member=True))
+        if isinstance(answer, Answer):
+            self._note(address, answer)
+        if isinstance(answer, Answer) and answer.stage == "member" and host.is_member:
+            if answer.group_id != mesh.me.roster:
+                self.met_rival(answer.identity, address)
+            elif answer.identity != host.name:
+                with contextlib.suppress(LinkError):  # it is asked again
+                    comparison = await self.compare(address, answer) if self._is_in_doubt(answer) else None
+                    if host.is_member:
+                        self._act(address, answer, comparison)
+        for peer in [peer for peer in self._expelled if mesh.address_of(peer) == address]:
+            self._expelled.remove(peer)
+            if host.is_member and peer not in self._disputes:
+                host.perform(Expelled(peer))
+
+    def _note(self, address: Address, answer: Answer) -> None:
+        name = answer.identity if answer.stage == "member" else ""
+        if answer.group_id in ("", self._mesh.me.roster):
+            self._rivals.pop(address, None)
+        if address in self._host.seeds:
+            self._at_seeds[address] = name
+        for other in [other for other, each in self._disputes.items() if each.address == address and other != name]:
+            self._end_dispute(other)
+
+    def _is_in_doubt(self, answer: Answer) -> bool:
+        name = answer.identity
+        return answer.excluded or name in self._unchecked or not self._mesh.is_connected(name)
+
+    async def compare(self, address: Address, answer: Answer) -> Comparison | None:
+        """Compare histories with the member that gave `answer`; `None` if its release cannot. Raises `LinkError`."""
+        if not answer.compares:
+            return None
+        host, name = self._host, answer.identity
+        summary = msgspec.msgpack.encode(self._summary(name, answer.incarnation))
+        async with self._mesh.rpc(address, Compare(summary, disputed=name in self._disputes)) as rpc:
+            reply = await rpc.read(_EXAMINATION)
+        if (rpc.peer, rpc.hello.incarnation) != (name, answer.incarnation):
+            raise LinkError(f"{rpc.peer} has taken the place of {name}")
+        mine = self._examine(reply.summary)
+        return Comparison(reply.summary, mine, reply.findings, verdict(host.name, mine, name, reply.findings))
+
+    def _summary(self, reader: ProcessId, incarnation: int, also: Iterable[str] = ()) -> Summary:
+        summary = self._host.protocol.summary(reader, also)
+        if reader in self._mesh.gone or self._mesh.book.incarnation(reader) not in (0, incarnation):
+            return replace(summary, evicts=True)
+        return summary
+
+    def _examine(self, other: Summary) -> Findings:
+        findings = self._host.protocol.examine(other)
+        return replace(findings, behind=True) if other.name in self._outdated else findings
+
+    def _act(self, address: Address, answer: Answer, comparison: Comparison | None) -> None:
+        host, name = self._host, answer.identity
+        self._unchecked.discard(name)
+        ruling = None if comparison is None else comparison.verdict
+        if ruling in (Verdict.CONFLICT, Verdict.PREVAIL):
+            self._dispute(address, answer, is_conflict=ruling is Verdict.CONFLICT)
+        elif (reason := self._reason_to_give_way(answer, comparison)) is not None:
+            host.perform(Ousted(reason, name, (address.host, address.port)))
+        elif not answer.excluded:
+            self._end_dispute(name)
+            self._mesh.found_at(name, answer.incarnation, address)
+        host.notify()
+
+    def _reason_to_give_way(self, answer: Answer, comparison: Comparison | None) -> str | None:
+        """Why this member ends: empty for a plain eviction, `None` if it goes on."""
+        host, name = self._host, answer.identity
+        if join := self._discarded_join(answer):
+            return f"{join[0]} was evicted before the group knew that it had admitted {join[1]}"
+        if answer.excluded and name not in host.former_members() and not host.protocol.is_evicting(name):
+            # A founder that nobody vouches for may have numbered messages as an earlier one of its name did.
+            vouched = bool(host.protocol.contact) or not self._mesh.listed
+            same = answer.holder == self._mesh.me.incarnation if answer.holder else vouched
+            return self._outdated.get(name, "") if same else f"{name} knows {host.name} as a former member"
+        if comparison is None or comparison.verdict is Verdict.AGREE:
+            return None if answer.compares else self._outdated.get(name)
+        mine = comparison.mine
+        if name in self._outdated or mine.evicted:
+            return self._outdated.get(name, "")
+        if mine.behind or mine.lacks:
+            return f"the journal of {host.name} is older than what {name} knows of it"
+        return f"{host.name} holds other messages than {name} under the same numbers, since a journal went back in time"
+
+    def _discarded_join(self, answer: Answer) -> tuple[ProcessId, ProcessId] | None:
+        """A join that is delivered here and never will be where `answer` comes from, since its origin is gone there."""
+        ended = answer.gone.keys() - answer.members
+        known = {*answer.gone, *answer.members}
+        joins = self._host.protocol.unstable_joins() if answer.members else ()
+        return next(((contact, joiner) for contact, joiner in joins if contact in ended and joiner not in known), None)
+
+    # ------------------------------------------------------------------ disputes
+
+    def _dispute(self, address: Address, answer: Answer, *, is_conflict: bool) -> None:
+        host, name, now = self._host, answer.identity, time.monotonic()
+        before = self._disputes.get(name)
+        since = ((before and before.conflict_since) or now) if is_conflict else None
+        self._disputes[name] = Dispute(address, now, since)
+        if host.protocol.accepts(name) and self._mesh.book.incarnation(name) in (0, answer.incarnation):
+            self._mesh.bar(name, f"{host.name} and {name} have different histories")
+            if before is None and not is_conflict:
+                host.log(
+                    logging.WARNING, f"{name} has another history, since a journal went back in time: it gives way"
+                )
+        if since is None:
+            self._alarmed.discard(name)
+        elif now - since >= RECHECK_S and name not in self._alarmed:
+            self._alarmed.add(name)
+            host.log(logging.ERROR, self._describe(name))
+
+    def _end_dispute(self, name: ProcessId) -> None:
+        self._disputes.pop(name, None)
+        self._mesh.barred.pop(name, None)
+        if name in self._alarmed:
+            self._alarmed.remove(name)
+            self._host.log(logging.WARNING, f"the conflict with {name} is over")
+
+    def _describe(self, name: ProcessId) -> str:
+        me, other = member_name(self._host.name), member_name(name)
+        return (
+            f"{me} and {other} have gone separate ways, and each would lose data by giving way; both go on apart "
+            f"until you resync {me} from {other}, or {other} from {me}"
+        )
+
+    async def resync(self, name: str) -> None:
+        """Give way to the member `name`, with all that are in the same conflict with it. Raises `NotAMemberError`."""
+        host, mesh = self._host, self._mesh
+        present = {each: address for each in host.protocol.present() if (address := mesh.address_of(each))}
+        disputed = (dispute.address for dispute in self._disputes.values())
+        address, answer = await self.find(name, {*host.seeds, *present.values(), *disputed, *self._rivals})
+        if await self._is_in_conflict(address, answer):
+            request = Resync(answer.identity, *address)
+            mates = (there for each, there in present.items() if mesh.is_connected(each))
+            await asyncio.gather(*(self._pass_on(there, request) for there in mates))
+        self._resync_from(address, answer.identity)
+
+    async def find(self, name: str, addresses: Iterable[Address]) -> tuple[Address, Answer]:
+        """The other member `name`, at one of these addresses. Raises `NotAMemberError`."""
+
+        async def ask(address: Address) -> tuple[Address, Answer | LinkError]:
+            return address, await self._mesh.ask(address, Question(self._host.name))
+
+        me = self._mesh.me.incarnation
+        tasks, found = [asyncio.create_task(ask(address)) for address in addresses], set()
+        try:
+            for reply in asyncio.as_completed(tasks):
+                address, answer = await reply
+                if isinstance(answer, Answer) and answer.stage == "member" and answer.incarnation != me:
+                    if name in (answer.identity, member_name(answer.identity)):
+                        return address, answer
+                    found.add(member_name(answer.identity))
+        finally:
+            for task in tasks:
+                task.cancel()
+        raise NotAMemberError(f"no other member {name!r} answers; those that do: {', '.join(sorted(found)) or 'none'}")
+
+    async def _is_in_conflict(self, address: Address, answer: Answer) -> bool:
+        if answer.group_id != self._mesh.me.roster:
+            return True
+        with contextlib.suppress(LinkError):
+            comparison = await self.compare(address, answer)
+            return comparison is not None and comparison.verdict is Verdict.CONFLICT
+        return False
+
+    async def _pass_on(self, address: Address, request: Resync) -> None:
+        # One that misses it keeps its conflict, and says so.
+        with contextlib.suppress(LinkError, TimeoutError):
+            async with asyncio.timeout(HANDSHAKE_S), self._mesh.rpc(address, request) as rpc:
+                await rpc.read(ANSWER)
+
+    def _resync_from(self, address: Address, name: ProcessId) -> None:
+        if self._host.is_member:
+            self._host.perform(Ousted(f"it was told to resync from {name}", name, (address.host, address.port), True))
+
+    # ------------------------------------------------------------------ being asked
+
+    async def serve(self, rpc: Rpc, request: Compare | Resync) -> None:
+        """Reply to the request of another member. Raises `LinkError`."""
+        host, mesh = self._host, self._mesh
+        if not host.is_member or rpc.hello.roster != mesh.me.roster:
+            raise LinkError(f"{host.name} is no member of the group of {rpc.peer}")
+        if isinstance(request, Resync):
+            address = Address(request.host, request.port)
+            with contextlib.suppress(NotAMemberError):
+                if host.protocol.accepts(rpc.peer) and await self._is_in_conflict(
+                    *await self.find(request.name, [address])
+                ):
+                    self._resync_from(address, request.name)
+            return
+        try:
+            other = _SUMMARY.decode(request.summary)
+        except UNDECODABLE as error:
+            raise LinkError(f"{rpc.peer} sent what no correct member sends: {error}") from None
+        findings = self._examine(other)
+        if rpc.peer not in self._disputes and (request.disputed or findings.is_forked or findings.lacks):
+            self._unchecked.add(rpc.peer)
+            self._ask_soon(mesh.address_of_caller(rpc))
+        await rpc.write(Examination(self._summary(rpc.peer, rpc.hello.incarnation, other.columns), findings))

@@ -1,0 +1,108 @@
+"""The list of what a member gives up with its old identity, and what the next identity makes of that list.
+
+The list has every unstable message that the group may lack, of any origin. The next identity strikes off what it finds
+in its own history: at once, while it still knows most stamps, and again when the old identity's eviction is decided,
+since nothing more can arrive then. What remains is *lost* if the group has fewer messages of that origin, another
+stamp or another run. Otherwise it is *unproven* if the histories had forked, and kept if not.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from causalcast.model import Dot, Lost
+from causalcast.protocols.tcb_dynamic.stamps import Fate
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
+    from causalcast.runtime.hosts.dynamic.fork_detector import Comparison
+    from causalcast.runtime.journal.lifecycle import Will
+
+REFUTED: Final = -1
+"""In place of the run of a message: the group was seen to have another one under its dot."""
+
+
+def with_unconfirmed(
+    will: Will, protocol: DynamicProtocol, me: ProcessId, comparison: Comparison | None, *, outdated: bool
+) -> Will:
+    """`will`, which has the list of an earlier life, with the messages of this one that the donor may lack."""
+    counts = protocol.counts()
+    if comparison is None:
+        after = dict.fromkeys(counts if outdated else (me,), 0)
+        doubted = {me} if outdated else set()
+    else:
+        mine, theirs = comparison.mine, comparison.theirs
+        # Only a copy of a running process makes other messages in the same run. That is not suspected of other origins
+        # where this member's own journal, or a newer run, explains the fork.
+        doubted = set() if not comparison.is_forked else {me} if mine.behind or mine.newer else set(counts)
+        shared = {origin: column.count for origin, column in comparison.other.columns.items()}
+        after = {
+            origin: shared.get(origin, 0) if origin in mine.holds or not comparison.is_forked else 0
+            for origin in counts.keys() - theirs.holds
+        }
+    listed = list(_listed(protocol, after, doubted))
+    unconfirmed = (*will.unconfirmed, *(each for each, _ in listed))
+    return replace(will, unconfirmed=unconfirmed, runs=(*_runs(will), *(run for _, run in listed)), identity=me)
+
+
+def unconfirmed(protocol: DynamicProtocol, origins: Mapping[ProcessId, int]) -> tuple[Lost, ...]:
+    """The unstable messages of these origins, above these counters, for a member that has no journal to list them."""
+    return tuple(each for each, _ in _listed(protocol, origins, set(origins)))
+
+
+def _listed(
+    protocol: DynamicProtocol, after: Mapping[ProcessId, int], doubted: set[ProcessId]
+) -> Iterator[tuple[Lost, int]]:
+    for each, run in protocol.unstable_messages(after):
+        dot = Dot(each.origin, each.counter)
+        yield Lost(dot, each.payload, each.topic, each.origin not in doubted, stamp=each.stamp), run
+
+
+def _runs(will: Will) -> tuple[int, ...]:
+    """Earlier releases wrote none."""
+    return will.runs or (0,) * len(will.unconfirmed)
+
+
+def _fates(will: Will, protocol: DynamicProtocol) -> list[tuple[Lost, int, Fate]]:
+    """The entries that are not known to be kept. A stamp vouches for the earlier messages of its run too."""
+    fates = [
+        (each, run, Fate.LOST if run == REFUTED else protocol.fate(each.dot, each.stamp, run))
+        for each, run in zip(will.unconfirmed, _runs(will), strict=True)
+    ]
+    proven = {(each.dot.origin, run): each.dot.counter for each, run, fate in fates if fate is Fate.KEPT}
+    return [
+        (each, run, fate)
+        for each, run, fate in fates
+        if fate is Fate.LOST or each.dot.counter > proven.get((each.dot.origin, run), 0)
+    ]
+
+
+def narrowed(will: Will, protocol: DynamicProtocol) -> Will:
+    """`will` without what the group is known to have, and with a note where it has something else."""
+    counts, fates = protocol.counts(), _fates(will, protocol)
+    runs = [
+        REFUTED if fate is Fate.LOST and each.dot.counter <= counts.get(each.dot.origin, 0) else run
+        for each, run, fate in fates
+    ]
+    return replace(will, unconfirmed=tuple(each for each, _, _ in fates), runs=tuple(runs))
+
+
+def is_decided(will: Will, protocol: DynamicProtocol) -> bool:
+    """Whether none of the messages in `will` can arrive any more."""
+    if not will.unconfirmed:
+        return True
+    return not protocol.evicts_anybody and (will.identity or will.unconfirmed[0].dot.origin) not in protocol.present()
+
+
+def losses(will: Will, protocol: DynamicProtocol) -> tuple[Lost, ...]:
+    """The events for the application, once `will` is decided."""
+    return tuple(
+        replace(each, certain=fate is Fate.LOST)
+        for each, _, fate in _fates(will, protocol)
+        if fate is not Fate.LIKELY_KEPT or not each.certain
+    )

@@ -1,0 +1,159 @@
+"""A former member looks for a donor, the member whose state it will copy, before it lets go of its own.
+
+A member that keeps a state takes only a donor of its own group that has all its stable messages, unless an operator
+names one. If every address answers and none is a member's, the group has lost its state: the former member that has
+the most messages goes on alone with what it has, and the others join it. It never founds an empty group.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from typing import TYPE_CHECKING, Protocol
+
+from msgspec.structs import replace
+
+from causalcast.runtime.hosts.dynamic.lost import with_unconfirmed
+from causalcast.runtime.hosts.dynamic.member import Member
+from causalcast.runtime.journal.inputs import Revived
+from causalcast.runtime.limits import ASK_AGAIN_S, JOIN_S, REDIAL_FIRST_S
+from causalcast.runtime.links.rpc import Answer
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.frames import LinkError
+from causalcast.runtime.transport.identity import member_name
+
+if TYPE_CHECKING:
+    from causalcast.runtime.hosts.dynamic.bootstrap import Bootstrap, Replies
+    from causalcast.runtime.hosts.dynamic.fork_detector import Comparison, ForkDetector
+    from causalcast.runtime.hosts.options import Options
+    from causalcast.runtime.journal.lifecycle import Lifecycle, Will
+    from causalcast.runtime.links.dynamic_mesh import DynamicMesh
+
+
+class Former(Member, Protocol):
+    """What the search for a donor needs of the host."""
+
+    @property
+    def lifecycle(self) -> Lifecycle:
+        """How far it is in its life."""
+
+    @property
+    def seeds(self) -> list[Address]:
+        """Where its group is looked for."""
+
+    @property
+    def seniority(self) -> int:
+        """See `Answer.seniority`."""
+
+
+class Rejoin:
+    """The search for a donor, by a host that has recovered from the journal of an evicted member."""
+
+    def __init__(
+        self, host: Former, mesh: DynamicMesh, options: Options, bootstrap: Bootstrap, detector: ForkDetector
+    ) -> None:
+        self.conflict = ""
+        """Why no member that answers will do."""
+        self._host = host
+        self._mesh = mesh
+        self._options = options
+        self._bootstrap = bootstrap
+        self._detector = detector
+        self._chosen = ""
+        """The member that an operator has named while this one waits."""
+
+    async def choose(self, name: str) -> None:
+        """Take the member `name` whatever it lacks. Raises `NotAMemberError`."""
+        self._chosen = (await self._detector.find(name, self._addresses()))[1].identity
+
+    async def prepare(self) -> Will | None:
+        """What the next identity has to know; `None` if this one goes on instead. Raises `JoinError`."""
+        life, bootstrap = self._host.lifecycle, self._bootstrap
+        began, wait, before = time.monotonic(), REDIAL_FIRST_S, set[int]()
+        while True:
+            replies = await bootstrap.ask_all(self._addresses(), life.donor_address and Address(*life.donor_address))
+            answers = {address: reply for address, reply in replies.items() if isinstance(reply, Answer)}
+            members = {address: answer for address, answer in answers.items() if answer.stage == "member"}
+            if life.forced and time.monotonic() - began < JOIN_S:
+                members = {address: answer for address, answer in members.items() if self._is_chosen(answer)}
+            will = await self._take_donor(members)
+            if will is not None or self._options.apply is None:
+                return will or self._will(None, None)
+            processes = {answer.incarnation for answer in answers.values()}
+            # Twice the same processes: there was a moment at which none of them was a member.
+            if bootstrap.forced or (self._is_last(replies) and processes == before):
+                self._host.perform(Revived())
+                self._host.log(logging.WARNING, "no member has the group's state: it goes on with its own, as it was")
+                self.conflict = bootstrap.waiting = ""
+                return None
+            before = processes if self._is_last(replies) else set()
+            if self.conflict:
+                bootstrap.wait_for(self.conflict)
+            elif not self._is_last(replies):
+                bootstrap.wait_for_group(replies, patient=self._mesh.me.incarnation in processes)
+            await asyncio.sleep(wait)
+            wait = min(2 * wait, ASK_AGAIN_S)
+
+    def _contacts(self) -> dict[str, Address]:
+        """By name, where the members were."""
+        addresses = {member_name(name): self._mesh.address_of(name) for name in self._host.protocol.present()}
+        return {name: address for name, address in addresses.items() if address is not None}
+
+    def _addresses(self) -> list[Address]:
+        donor = self._host.lifecycle.donor_address
+        return [*dict.fromkeys((*([Address(*donor)] if donor else ()), *self._host.seeds, *self._contacts().values()))]
+
+    def _is_chosen(self, answer: Answer) -> bool:
+        life = self._host.lifecycle
+        chosen = self._chosen or (life.donor if life.forced else "")
+        return member_name(answer.identity) == member_name(chosen)
+
+    def _is_last(self, replies: Replies) -> bool:
+        """Whether nobody has a better state. Every seed must answer, and every member at one address or another."""
+        answers = [reply for reply in replies.values() if isinstance(reply, Answer)]
+        names = {member_name(answer.identity) for answer in answers}
+        needed = (*self._host.seeds, *(address for name, address in self._contacts().items() if name not in names))
+        return all(isinstance(replies.get(address), Answer) for address in needed) and all(
+            answer.stage == "seeking"
+            or (answer.seniority and (answer.seniority, answer.identity) <= (self._host.seniority, self._host.name))
+            for answer in answers
+        )
+
+    async def _take_donor(self, members: dict[Address, Answer]) -> Will | None:
+        host, options = self._host, self._options
+
+        def rank(address: Address) -> tuple[bool, bool, bool, int]:
+            answer = members[address]
+            fits = answer.state == options.takes or options.send_only
+            return not fits, not self._is_chosen(answer), answer.identity != host.lifecycle.donor, answer.untaken
+
+        conflict = ""
+        for address in sorted(members, key=rank):
+            answer = members[address]
+            is_rival, name = answer.group_id != self._mesh.me.roster, member_name(answer.identity)
+            with contextlib.suppress(LinkError):  # it is asked again
+                comparison = None if is_rival else await self._detector.compare(address, answer)
+                lacks = is_rival or (comparison is not None and bool(comparison.theirs.lacks))
+                if not lacks or options.apply is None or self._is_chosen(answer):
+                    return self._will(address, comparison, is_rival=is_rival)
+                conflict = (
+                    f"{name} lacks data that was stable at {member_name(host.name)}; resync from {name} to give that "
+                    "data up, or found the group here to go on with it"
+                )
+        if conflict and conflict != self.conflict:
+            host.log(logging.ERROR, conflict)
+        self.conflict = conflict
+        return None
+
+    def _will(self, donor: Address | None, comparison: Comparison | None, *, is_rival: bool = False) -> Will:
+        host, life = self._host, self._host.lifecycle
+        will = with_unconfirmed(life.will, host.protocol, host.name, comparison, outdated=life.outdated or is_rival)
+        given_up = will.given_up
+        if is_rival:
+            given_up += host.protocol.given_up(None)
+        elif comparison is not None and comparison.theirs.lacks:
+            given_up += host.protocol.given_up((comparison.other, comparison.theirs))
+        where = donor and (donor.host, donor.port)
+        return replace(will, contacts=tuple(self._contacts().values()), donor=where, given_up=given_up)

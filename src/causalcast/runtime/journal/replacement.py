@@ -1,0 +1,54 @@
+"""The files of a journal that a new one replaces, after an eviction or a leave.
+
+The old journal waits as `FILE.old` while the new one is made at `FILE`. If that becomes whole, the old one is kept as
+`FILE.previous`; if not, it gets its name back. `FILE.old` exists exactly while this is undecided, and the order of the
+renames lets a process that is killed between any two take up from there. Both journals are closed when they move.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from causalcast.runtime.journal.database import JournalError
+from causalcast.runtime.journal.disk import sync_folder
+
+
+class Replacement:
+    """The renames of one journal. Methods block, and raise `JournalError`."""
+
+    def __init__(self, path: Path) -> None:
+        self.previous = Path(f"{path}.previous")
+        self._path = path
+        self._old = Path(f"{path}.old")
+
+    @property
+    def is_undecided(self) -> bool:
+        """Whether an old journal waits."""
+        return self._old.exists()
+
+    def begin(self) -> None:
+        """Make way for a new journal."""
+        self._move((self._path, self._old), (_backlog(self._path), _backlog(self._old)))
+
+    def commit(self) -> None:
+        """The new journal is whole, and on the disk."""
+        self._move((_backlog(self._old), _backlog(self.previous)), (self._old, self.previous))
+
+    def roll_back(self) -> None:
+        """Put the old journal in the place of the new one, or just remove that if there is none."""
+        self._move((self._path, None), (_backlog(self._old), _backlog(self._path)), (self._old, self._path))
+
+    def _move(self, *moves: tuple[Path, Path | None]) -> None:
+        for source, target in moves:
+            try:
+                if target is None:
+                    source.unlink(missing_ok=True)
+                elif source.exists():
+                    source.replace(target)
+                sync_folder(source)
+            except OSError as error:
+                raise JournalError(f"{source} is used up and cannot be moved: {error.strerror}; move it away") from None
+
+
+def _backlog(path: Path) -> Path:
+    return Path(f"{path}-backlog")
