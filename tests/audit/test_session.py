@@ -114,7 +114,7 @@ def test_what_a_worker_says_is_told_while_spark_can_tell(spark: SparkSession) ->
         yield
 
     engine = SparkEngine(spark, None)
-    with pytest.raises(AuditError, match=r"^out: No space left on device$"), pipeline._named_errors("out"):
+    with pytest.raises(AuditError, match=r"^out: No space left on device$"), pipeline.named_errors("out"):
         engine.run("", full, [0])
     with pytest.raises(EnvironmentUnusable, match=r"^a Spark job failed: ZeroDivisionError: of nothing$"):
         engine.run("", broken, [0])

@@ -11,15 +11,20 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.audit.errors import InputUnusable
+from causalcast.audit import watch
+from causalcast.audit.engine.base import LocalEngine
+from causalcast.audit.errors import EnvironmentUnusable, InputUnusable, JobFailed
+from causalcast.audit.live import attempts, stream
 from causalcast.audit.live import watcher as watching
 from causalcast.audit.reading.sources import WATCH_STATE, find_inputs
-from causalcast.cli.watch import _verdict
+from causalcast.audit.watching import conclude
 from tests.audit.local import run_audit
 from tests.audit.test_trouble import PAIR, lines, log
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+    from pyspark.sql import SparkSession
 
 
 Watcher = partial(watching.Watcher, engine="local")
@@ -29,6 +34,8 @@ THIRD = log("c", "deliver b:1", "deliver a:1", "deliver a:2")
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watching, "PERIOD", 0.01)
+    monkeypatch.setattr(attempts, "PAUSES", (0.0, 0.02))
+    monkeypatch.setattr(stream, "TRIGGER", "100 milliseconds")
 
 
 def watched(folder: Path, **options: object) -> watching.Watcher:
@@ -60,9 +67,9 @@ def watch_over_a_restart(engine: str, tmp_path: Path) -> None:
         (trace / f"{process}.jsonl").write_text("\n".join(rows) + "\n")
     second = Watcher(trace, engine=engine)
     assert second.progress.events == 3
-    second.run(lambda _: None, lambda quiet: quiet > 0.3)
+    second.run(lambda _: None, lambda quiet: quiet > 0)
 
-    assert second.progress.needs_batch == []
+    assert second.progress.needs_batch == ["causal-order: to be counted on the whole trace"]
     assert ("causal-order", "c", "b:1") in [(f["kind"], f["process"], f["message"]) for f in second.findings()]
     assert second.progress.window.total == run_audit([trace]).counts == {"causal-order": 1}
 
@@ -125,22 +132,23 @@ def test_what_watch_has_not_read_leaves_the_verdict_to_the_batch_audit(tmp_path:
 
     assert not progress.window.open_questions
     spoilt = [str(tmp_path / name) for name in ("a.jsonl", "c.jsonl", "d.jsonl", *other)]
-    assert {doubt.split()[0].rstrip(":") for doubt in progress.needs_batch} == set(spoilt)
+    assert {doubt.split()[0].rstrip(":") for doubt in progress.unread} == set(spoilt)
+    assert set(progress.unread) <= set(progress.needs_batch)
 
 
 def test_watch_that_is_ended_before_its_first_step_has_the_verdict_of_the_batch_audit(tmp_path: Path) -> None:
     watcher = Watcher(tmp_path)
     progress = watcher.run(lambda _: None, lambda _: True)
     with pytest.raises(InputUnusable, match="no trace file in this folder"):
-        _verdict(watcher)
+        conclude(watcher)
 
     (tmp_path / "abc.jsonl").write_text("\n".join(lines([*PAIR, *THIRD])) + "\n")
     watcher = Watcher(tmp_path)
     progress = watcher.run(lambda _: None, lambda _: True)
-    answer = _verdict(watcher)
+    answer = conclude(watcher)
 
     assert progress.events == 0
-    assert (answer["verdict"], answer["events"], answer["counts"]) == ("fail", 9, {"causal-order": 1})
+    assert (answer.verdict, answer.events, answer.counts) == ("fail", 9, {"causal-order": 1})
 
 
 def test_what_is_read_to_its_end_is_in_no_doubt(tmp_path: Path) -> None:
@@ -195,3 +203,106 @@ def test_a_step_of_watch_that_was_killed_is_no_unfinished_trace(tmp_path: Path) 
 def test_no_folder_is_one_clear_line(tmp_path: Path) -> None:
     with pytest.raises(InputUnusable, match="no such folder"):
         Watcher(tmp_path / "absent")
+
+
+def written(path: Path, rows: list[dict[str, object]]) -> None:
+    with path.open("a") as file:
+        file.write("\n".join(lines(rows)) + "\n")
+
+
+@pytest.mark.parametrize("failing", [{1, 2, 4, 5}, {1, 2, 3}])
+def test_a_step_that_spark_fails_is_tried_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: set[int]
+) -> None:
+    """The first three runs are those of the step; then come the stages of the audit at the end."""
+    run, calls, said = LocalEngine.run, [], []
+
+    def busy(engine: LocalEngine, name: str, *arguments: object) -> object:
+        calls.extend([name] * name.startswith("Reading"))
+        if name.startswith("Reading") and len(calls) in failing:
+            raise JobFailed("a Spark job failed: Python worker failed to connect back")
+        return run(engine, name, *arguments)
+
+    monkeypatch.setattr(LocalEngine, "run", busy)
+    written(tmp_path / "abc.jsonl", [*PAIR, *THIRD])
+    watching_it = partial(watch, tmp_path, engine="local", until_quiet=0, progress=said.append)
+    if 3 in failing:
+        with pytest.raises(EnvironmentUnusable, match=r"connect back \(3 times in a row\)"):
+            watching_it()
+
+    result = watching_it()
+
+    assert (result.events, result.counts, len(result.findings)) == (9, {"causal-order": 1}, 1)
+    assert sum(text.startswith("Trying again") for text in said) == (2 if 3 in failing else 4)
+
+
+def test_a_finding_stands_when_its_rows_are_gone(tmp_path: Path) -> None:
+    written(tmp_path / "ab.jsonl", PAIR)
+    written(tmp_path / "c.jsonl", THIRD)
+
+    result = watch(tmp_path, engine="local", until_quiet=0, on_finding=lambda _: (tmp_path / "c.jsonl").unlink())
+
+    assert run_audit(tmp_path).verdict == "pass"
+    assert (result.verdict, result.counts) == ("fail", {"causal-order": 1})
+
+
+def test_a_pass_after_a_finding_says_why(tmp_path: Path) -> None:
+    """The first subscription shows that others need one too, and `c` has none."""
+    rows = log("a", "broadcast a:1", "broadcast a:2") + log("c", "deliver a:2")
+    written(tmp_path / "c.jsonl", [row | {"topic": "news"} for row in rows])
+    late = {"process": "c", "seq": 2, "event": "subscribe", "topic": "other"}
+
+    result = watch(tmp_path, engine="local", until_quiet=0, on_finding=lambda _: written(tmp_path / "c.jsonl", [late]))
+
+    assert (result.verdict, len(result.findings)) == (run_audit(tmp_path).verdict, 1) == ("pass", 1)
+    assert "excuse what was shown" in result.notes[-1]
+
+
+def test_a_stream_of_the_caller_is_judged_once_although_a_batch_fails_and_watch_starts_again(
+    spark: SparkSession, tmp_path: Path
+) -> None:
+    source, state, said, shown = tmp_path / "source", tmp_path / "state", [], []
+    source.mkdir()
+    written(source / "1.json", [*PAIR[::-1], THIRD[1]])
+    frame = spark.readStream.schema("process string, seq long, event string, origin string, counter long")
+    (obstacle := state / ".unfinished.batch").mkdir(parents=True)
+
+    def note(text: str) -> None:
+        said.append(text)
+        if text.startswith("Trying again"):
+            obstacle.rmdir()
+
+    watching_it = partial(watch, frame.json(str(source)), state=state, engine="local", progress=note)
+    first = watching_it(until_quiet=0.1)
+    written(source / ".2.json", [THIRD[0], THIRD[2]])
+    (source / ".2.json").rename(source / "2.json")
+    second = watching_it(on_finding=shown.append, stop=lambda: bool(shown))
+
+    assert said[0].startswith("Trying again")
+    assert (first.events, second.events, second.counts) == (7, 9, {"causal-order": 1})
+    assert [(finding.process, finding.message) for finding in shown] == [("c", "b:1")]
+    with pytest.raises(InputUnusable, match="a stream needs state="):
+        watch(frame.json(str(source)))
+    with pytest.raises(InputUnusable, match="no stream"):
+        watch(spark.range(1), state=state)
+    assert not spark.streams.active
+
+
+class Batch(list):
+    def toLocalIterator(self) -> list[tuple[bytes | None]]:
+        return [(line,) for line in self]
+
+
+@pytest.mark.parametrize("kept", [0, 3, 100])
+def test_a_batch_that_a_kill_cut_short_is_completed_with_its_first_bytes(tmp_path: Path, kept: int) -> None:
+    (tmp_path / stream.TRACE).mkdir()
+    file = tmp_path / stream.TRACE / stream.LINES
+    stream.append(tmp_path, Batch([b"first", None]), 0)
+    stream.append(tmp_path, Batch([b"one", b"{\r\n two\n}\n"]), 1)
+    whole = file.read_bytes()
+    file.write_bytes(whole[: 6 + kept])
+
+    stream.append(tmp_path, Batch([b"{\r\n two\n}\n", b"one"]), 1)
+
+    assert file.read_bytes() == whole == b"first\none\n{   two }\n"
+    assert len(list(tmp_path.glob(".*"))) == 1

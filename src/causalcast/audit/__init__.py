@@ -12,6 +12,7 @@ from causalcast.extras import require
 if TYPE_CHECKING:
     from causalcast.audit.pipeline import SessionAudit, audit_in_session, run_audit
     from causalcast.audit.testing import assert_causal
+    from causalcast.audit.watching import WatchResult, watch
 
 __all__ = [
     "AuditError",
@@ -20,10 +21,13 @@ __all__ = [
     "Finding",
     "InputUnusable",
     "SessionAudit",
+    "WatchResult",
     "assert_causal",
     "audit_in_session",
     "run_audit",
+    "watch",
 ]
+_MODULES = {"assert_causal": "testing", "watch": "watching", "WatchResult": "watching"}
 
 
 def __getattr__(name: str) -> Any:
@@ -31,4 +35,4 @@ def __getattr__(name: str) -> Any:
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     require("the audit", "audit", "pyarrow", "numpy", "jinja2")
-    return getattr(importlib.import_module(f"{__name__}.{'testing' if name == 'assert_causal' else 'pipeline'}"), name)
+    return getattr(importlib.import_module(f"{__name__}.{_MODULES.get(name, 'pipeline')}"), name)

@@ -100,14 +100,14 @@ def run_audit(  # noqa: PLR0913 - the options of the command
         raise InputUnusable(f"the local engine has no master: leave out {master}, or choose the engine spark")
     rules = Rules(members_throughout, grace, across_topics, wildcards)
     audit = replace(_Audit.of(sources, crashed, processes, properties, rules), gaps=gaps)
-    with _named_errors(out), contextlib.ExitStack() as stack:
+    with named_errors(out), contextlib.ExitStack() as stack:
         # Mistakes in paths show before Spark's start; a URI may need Spark's connectors.
         remote = engine == "spark" and any(map(is_remote, (*audit.names, out or "")))
         session = stack.enter_context(_session(master, progress)) if remote else None
         audit = audit.listed(out, session)
         folder = None if out is None else stack.enter_context(output_folder(out))
         kept = stack.enter_context(_state_in(None if out is None or is_remote(out) else folder))
-        if engine == "spark" and _is_frame(audit.table):
+        if engine == "spark" and is_frame(audit.table):
             session = audit.table.sparkSession
         elif engine == "spark" and session is None:
             session = stack.enter_context(_session(master, progress))
@@ -152,7 +152,7 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
 
     rules = Rules(members_throughout, grace, across_topics, wildcards)
     audit = _Audit.of(sources, crashed, processes, properties, rules)
-    with _named_errors(None), tempfile.TemporaryDirectory() as folder, _connectors_of(session):
+    with named_errors(None), tempfile.TemporaryDirectory() as folder, _connectors_of(session):
         audit = audit.listed(None, session)
         with _spark(session, None, progress) as engine:
             result = audit.run(engine, None, Path(folder))
@@ -160,7 +160,8 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
 
 
 @contextlib.contextmanager
-def _named_errors(out: str | Path | None) -> Iterator[None]:
+def named_errors(out: str | Path | None) -> Iterator[None]:
+    """Turn an error of the operating system into one line that names its file, or else `out`."""
     try:
         yield
     except OSError as error:
@@ -237,7 +238,7 @@ class _Audit:
             raise InputUnusable(f"the audit has no property {unknown[0]!r}: choose among {choices}")
         expected = processes if processes is None or isinstance(processes, int) else _names(processes)
         asked = (_names(crashed), expected, frozenset(PROPERTIES) - wanted, further, rules)
-        if _is_frame(sources):
+        if is_frame(sources):
             return cls(("DataFrame",), sources, *asked)
         if type(sources).__name__ == "LazyFrame":
             sources = sources.collect()
@@ -275,7 +276,7 @@ class _Audit:
             return read_connected(engine, self.session, self.inputs.files)
         if table is None:
             return read_files(engine, self.inputs.files, kept)
-        if not _is_frame(table):
+        if not is_frame(table):
             return read_tables(engine, [table], self.names[0])
         if isinstance(engine, LocalEngine):
             return read_tables(engine, [_collected(table)], self.names[0])
@@ -284,7 +285,7 @@ class _Audit:
 
     def _add_further(self, carried: Carried, crashed: frozenset[str]) -> None:
         """Add the findings of properties beside P1 to P6 to the others that have no rows."""
-        table, name = _collected(self.table) if _is_frame(self.table) else self.table, self.names[0]
+        table, name = _collected(self.table) if is_frame(self.table) else self.table, self.names[0]
         if table is None:
             batches = reader.read(span for file in self.inputs.files for span in reader.cut(file))
         else:
@@ -343,7 +344,8 @@ def _names(given: Iterable[object]) -> frozenset[str]:
     return frozenset([given] if isinstance(given, str) else map(str, given))
 
 
-def _is_frame(sources: Traces) -> bool:
+def is_frame(sources: Traces) -> bool:
+    """Whether the sources are a DataFrame of Spark."""
     return type(sources).__module__.startswith("pyspark.sql.")
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import sys
 import time
 from typing import TYPE_CHECKING, Annotated, Final, Literal
 
@@ -110,6 +109,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     if master is not None and not MASTER.match(master):
         raise CommandError(f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT or yarn", 2)
     if engine == "local":
+        from causalcast.audit.engine.imports import spare_pandas  # noqa: PLC0415 - needs pyarrow
+
         spare_pandas()
 
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark
@@ -155,28 +156,6 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     except BrokenPipeError:
         forget_stdout()
     raise typer.Exit(EXIT_PASS if result.verdict == "pass" else EXIT_VIOLATED)
-
-
-class _NoPandas:
-    """An import hook under which pandas seems not to be installed."""
-
-    def find_spec(self, name: str, path: object, target: object = None) -> None:
-        if name == "pandas":
-            raise ModuleNotFoundError(name)
-
-
-def spare_pandas() -> None:
-    """Keep pyarrow from importing pandas, which takes longer than a small audit.
-
-    It looks for pandas at its first conversion, and again only when somebody asks it for a data frame.
-    """
-    import pyarrow as pa  # noqa: PLC0415 - see audit
-
-    sys.meta_path.insert(0, hook := _NoPandas())
-    try:
-        pa.array([0])
-    finally:
-        sys.meta_path.remove(hook)
 
 
 def expected(processes: list[str] | None) -> int | list[str] | None:

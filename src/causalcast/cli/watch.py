@@ -7,7 +7,7 @@ import signal
 import time
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 import typer
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     from rich.console import Console
 
-    from causalcast.audit.live.watcher import Progress, Watcher
+    from causalcast.audit.live.watcher import Progress
 
 
 def watch(  # noqa: PLR0913, PLR0917 - the options of the command
@@ -72,70 +72,39 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     - `causalcast watch build/traces --until-quiet 10 --json`
     """
     require("watch", "audit", *NEEDED, *(("pyspark", "pandas") if engine == "spark" else ()))
+    from causalcast.audit.engine.session import spark_session  # noqa: PLC0415
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark
     from causalcast.audit.live.watcher import Watcher  # noqa: PLC0415
+    from causalcast.audit.pipeline import named_errors  # noqa: PLC0415
     from causalcast.audit.rules import Rules  # noqa: PLC0415
+    from causalcast.audit.watching import conclude  # noqa: PLC0415
 
-    screen = _Screen(stderr_console())
+    screen = _Screen(console := stderr_console())
 
     try:
         rules = Rules(members_throughout, grace, bool(across_topics), wildcards)
-        watcher = Watcher(folder, state, crashed or (), engine=engine, processes=expected(processes), rules=rules)
-        if watcher.discarded:
-            text = f"{watcher.state}: is damaged, or of another version, folder, --crashed or rule: beginning anew"
-            stderr_console().print(text, markup=False, highlight=False)
-        with _collecting_interrupts() as stopped, screen:
-            watcher.run(screen.show, lambda quiet: bool(stopped) or (until_quiet is not None and quiet > until_quiet))
-        answer = _verdict(watcher)
+        watcher = Watcher(
+            folder, state, crashed or (), engine=engine, processes=expected(processes), rules=rules, say=screen.say
+        )
+        with named_errors(watcher.state), contextlib.ExitStack() as stack:
+            with _collecting_interrupts() as stopped, screen:
+                if engine == "spark":  # one session, for the audit at the end too
+                    stack.enter_context(spark_session(None))
+                watcher.run(
+                    screen.show, lambda quiet: bool(stopped) or (until_quiet is not None and quiet > until_quiet)
+                )
+            with showing_progress(console) as say:
+                answer = asdict(conclude(watcher, say))
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
     if json:
-        print(
-            msgspec.json.encode(answer | {"findings": watcher.findings(), "version": __version__}).decode(), flush=True
-        )
+        print(msgspec.json.encode(answer | {"version": __version__}).decode(), flush=True)
     else:
         counts = ", ".join(f"{number} {kind}" for kind, number in answer["counts"].items())
         text = f"{answer['verdict']}: {answer['events']} events{', findings: ' + counts if counts else ''}"
         for line in (text, *(f"Note: {note}" for note in answer["notes"])):
             stdout_console().print(line, markup=False, highlight=False, soft_wrap=True)
     raise typer.Exit(EXIT_PASS if answer["verdict"] == "pass" else EXIT_VIOLATED)
-
-
-def _verdict(watcher: Watcher) -> dict[str, Any]:
-    """Return the window's verdict, or the batch audit's where the window has doubts."""
-    from causalcast.audit.findings import notes  # noqa: PLC0415 - see watch
-    from causalcast.audit.pipeline import run_audit  # noqa: PLC0415
-    from causalcast.audit.reading.sources import find_inputs  # noqa: PLC0415
-
-    folder, progress, window = watcher.folder, watcher.progress, watcher.progress.window
-    if doubts := progress.needs_batch:
-        console = stderr_console()
-        console.print(f"Auditing the whole trace, since: {'; '.join(doubts[:3])}", markup=False, highlight=False)
-        with showing_progress(console) as say:
-            result = run_audit(
-                folder,
-                engine=watcher.engine,
-                crashed=window.crashed,
-                processes=watcher.processes,
-                progress=say,
-                **asdict(window.rules),
-            )
-        events, counts, not_judged, said = result.events, result.counts, result.not_judged, list(result.notes)
-    else:
-        events, counts, not_judged = progress.events, window.total, window.coverage.not_judged()
-        if not counts:
-            window.coverage.refuse_empty(str(folder))
-        said = [*notes.not_judged_notes(not_judged), *notes.unread_notes(find_inputs([folder]).unread)]
-        if absent := sorted((progress.peers | window.coverage.gone) - window.logs.keys()):
-            said.append(f"No log: {notes.listed(absent)}.")
-    return {
-        "verdict": "fail" if counts else "pass",
-        "not_judged": not_judged,
-        "events": events,
-        "counts": counts,
-        "doubts": doubts,
-        "notes": said,
-    }
 
 
 @contextlib.contextmanager
@@ -168,10 +137,13 @@ class _Screen:
         if self._live is not None:
             self._live.stop()
 
+    def say(self, text: str) -> None:
+        self._console.print(text, markup=False, highlight=False)
+
     def show(self, progress: Progress) -> None:
         now = time.monotonic()
         for finding in progress.fresh:
-            self._console.print(f"{finding.property} {finding.kind}: {finding.detail}", markup=False, highlight=False)
+            self.say(f"{finding.property} {finding.kind}: {finding.detail}")
         if self._live is not None:
             self._live.update(self._table(progress, now), refresh=True)
         self._last = now, progress.events

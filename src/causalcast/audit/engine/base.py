@@ -76,6 +76,9 @@ class Engine(Protocol):
     def run(self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
         """Run a stage on each task; `name` is shown as progress."""
 
+    def close(self) -> None:
+        """Free all that the stages so far have left; the engine can go on."""
+
 
 @dataclass
 class LocalEngine:
@@ -92,6 +95,9 @@ class LocalEngine:
             for task in tasks:
                 done.append(list(stage(task)))
         return routed(value for values in done for value in values)
+
+    def close(self) -> None:
+        pass
 
 
 def routed(values: Iterable[T | Keep]) -> Output[T]:

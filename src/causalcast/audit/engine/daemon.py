@@ -6,6 +6,8 @@ so nothing is imported here that starts threads.
 
 from __future__ import annotations
 
+import gc
+import importlib
 import sys
 from importlib.machinery import PathFinder
 from pathlib import Path
@@ -27,8 +29,19 @@ if TYPE_CHECKING:
 _worker = daemon.worker
 
 
+def _load() -> None:
+    """Import what stages need, once in each worker, and keep it out of the collection that follows every task."""
+    gc.disable()
+    importlib.import_module("causalcast.audit.engine.imports").spare_pandas()
+    importlib.import_module("pyspark.worker")
+    gc.freeze()
+    gc.enable()
+
+
 def worker(sock: socket, authenticated: bool) -> int:
     """Serve one connection as PySpark does; return whether the process has to end."""
+    if not authenticated:
+        _load()
     try:
         code: int = _worker(sock, authenticated)
     except ConnectionError:

@@ -21,6 +21,7 @@ import sys
 import tempfile
 import threading
 import warnings
+from contextvars import ContextVar
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -78,9 +79,25 @@ _OPTIONS: Final = {
     "--master": "spark.master",
     "--name": "spark.app.name",
     "--driver-memory": "spark.driver.memory",
+    "--driver-class-path": "spark.driver.extraClassPath",
     "--driver-java-options": "spark.driver.extraJavaOptions",
 }
 """The options of `spark-submit` that stand for a setting which this module makes too."""
+QUICK_JAVA: Final = (
+    "-XX:+IgnoreUnrecognizedVMOptions -XX:+UseSerialGC -XX:-DontCompileHugeMethods -XX:TieredStopAtLevel=1"
+    " -XX:Tier3InvocationThreshold=2000 -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote"
+)
+"""Options that shorten the start of a JVM. Python does the work, so Java's peak speed matters little."""
+_BUSIEST_JARS: Final = (
+    *("scala-library-", "spark-catalyst_", "spark-core_", "scala-reflect-", "spark-sql_", "log4j-core-"),
+    *("jackson-databind-", "arrow-vector-", "spark-sql-api_", "spark-config_", "hadoop-client-api-", "log4j-api-"),
+    *("spark-network-common_", "spark-common-utils", "netty-common-", "netty-buffer-", "netty-transport-4", "ivy-"),
+    *("arrow-memory-", "arrow-format-", "jackson-core-2", "jackson-module-scala_", "json4s-", "guava-", "py4j-"),
+)
+"""Java looks for each of 14,000 classes in one jar after the other, so those with most of them go first."""
+_INTERPRETED: Final = {"spark.sql.codegen.wholeStage": "false", "spark.sql.codegen.factoryMode": "NO_CODEGEN"}
+"""The engine's plans move few rows, and compiling one takes longer than running it."""
+_GIVEN: Final[ContextVar[SparkSession | None]] = ContextVar("session", default=None)
 
 
 class _Own:
@@ -145,15 +162,23 @@ def _candidates() -> Iterator[Path]:
 
 
 @contextlib.contextmanager
-def spark_session(master: str | None) -> Iterator[SparkSession]:
+def spark_session(master: str | None, given: SparkSession | None = None) -> Iterator[SparkSession]:
     """Yield the session that runs in this process, whichever thread began it, or a new one that ends with the block.
 
     `master` is a Spark master URL, or the `sc://` URL of a Connect server. `None` is what `spark-submit` or
-    `PYSPARK_SUBMIT_ARGS` name, and else local mode on all cores.
+    `PYSPARK_SUBMIT_ARGS` name, and else local mode on all cores. A `given` session is used instead, by nested
+    calls too.
 
     Raises:
         EnvironmentUnusable: there is no suitable Java or PySpark, or the session does not start.
     """
+    if (given := given or _GIVEN.get()) is not None:
+        token = _GIVEN.set(given)
+        try:
+            yield given
+        finally:
+            _GIVEN.reset(token)
+        return
     if importlib.util.find_spec("pyspark") is None:
         raise EnvironmentUnusable("Spark needs pyspark: run pip install 'causalcast[audit]', or use --engine local")
     if release() < OLDEST_SPARK:
@@ -327,12 +352,32 @@ def _environment(local: bool, scratch: Path) -> dict[str, str | None]:
         (scratch / "spark-defaults.conf").write_text("spark.ui.enabled false\n")
         changes["SPARK_CONF_DIR"] = str(scratch)
     if local:
-        if not (home and any(Path(home, "jars").glob("spark-core_*-{}.{}.*".format(*release())))):
+        if _own_home() is None:
             changes["SPARK_HOME"] = None
         changes |= dict.fromkeys(("PYSPARK_PYTHON", "PYSPARK_DRIVER_PYTHON"), sys.executable)
         changes["PYTHONWARNINGS"] = f"ignore:{_PANDAS_3}"
+        changes["SPARK_LAUNCHER_OPTS"] = QUICK_JAVA
         changes["SPARK_LOCAL_IP"] = "127.0.0.1"
     return changes
+
+
+def _own_home() -> str | None:
+    """Return `SPARK_HOME` if it is of PySpark's own release."""
+    home = os.environ.get("SPARK_HOME")
+    return home if home and any(Path(home, "jars").glob("spark-core_*-{}.{}.*".format(*release()))) else None
+
+
+def busiest_jars() -> str:
+    """Return the class path of the jars in which Java finds most classes."""
+    jars = sorted(Path(_own_home() or importlib.import_module("pyspark").__path__[0], "jars").glob("*.jar"))
+    return os.pathsep.join(str(jar) for name in _BUSIEST_JARS for jar in jars if jar.name.startswith(name))
+
+
+def compile_plans(session: SparkSession) -> None:
+    """Let a session that this module started compile its plans again, as Spark is about to read many rows."""
+    if session is _Own.session and on_this_machine(session) and not _is_submitted():
+        for name in _INTERPRETED.keys() - _submit_arguments():
+            session.conf.unset(name)
 
 
 def _submit_arguments() -> dict[str, str]:
@@ -363,9 +408,9 @@ def _settings(master: str | None, scratch: Path) -> dict[str, str]:
     }
     if _is_local(given.get("spark.master")):
         settings |= {
-            # The plans are tiny, and compiling or adapting one takes longer than running it.
+            **_INTERPRETED,
             "spark.sql.adaptive.enabled": "false",
-            "spark.sql.codegen.wholeStage": "false",
+            "spark.sql.ui.explainMode": "simple",
             "spark.sql.artifact.isolation.enabled": "false",
             "spark.sql.session.timeZone": "UTC",
             "spark.sql.shuffle.partitions": "8",
@@ -376,10 +421,8 @@ def _settings(master: str | None, scratch: Path) -> dict[str, str]:
             "spark.python.daemon.module": "causalcast.audit.engine.daemon",
             "spark.local.dir": str(scratch / "local"),
             "spark.sql.warehouse.dir": str(scratch / "warehouse"),
-            "spark.driver.extraJavaOptions": (
-                "-XX:+UseSerialGC -XX:-DontCompileHugeMethods -XX:TieredStopAtLevel=1"
-                f" -Dderby.system.home={scratch / 'derby'}"
-            ),
+            "spark.driver.extraJavaOptions": f"{QUICK_JAVA} -Dderby.system.home={scratch / 'derby'}",
+            "spark.driver.extraClassPath": busiest_jars(),
         }
     return settings | given
 
@@ -395,7 +438,11 @@ def _end_gateway() -> None:
     process = getattr(gateway, "proc", None)
     if process is not None:
         process.stdin.close()
-        process.wait(timeout=30)
+        try:
+            process.wait(timeout=30)
+        except subprocess.TimeoutExpired:  # the verdict is in, and must not be lost to a slow end
+            process.kill()
+            process.wait()
     SparkContext._gateway = None
     SparkContext._jvm = None
 

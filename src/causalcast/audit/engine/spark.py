@@ -59,7 +59,7 @@ class _Kept:
 
 
 class SparkEngine:
-    """Runs stages in a session, whose settings it leaves as they are. `close` frees the values that were kept.
+    """Runs stages in a session, whose settings it leaves as they are.
 
     `tasks_per_core` bounds the Spark tasks of a stage; with `None` each task is one.
     """
@@ -93,6 +93,8 @@ class SparkEngine:
         self.cores = jobs.cores(self.session)
 
     def close(self) -> None:
+        for file in self.folder.iterdir() if self.folder and self.folder.is_dir() else ():
+            file.unlink()
         while self._persisted:
             with contextlib.suppress(EnvironmentUnusable), jobs.named_failures():
                 self._persisted.pop().unpersist()
@@ -161,7 +163,8 @@ def running(
     with contextlib.ExitStack() as stack:
         if folder is None and on_this_machine(session):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="causalcast-audit-")))
-        engine = stack.enter_context(contextlib.closing(SparkEngine(session, folder, say)))
+        with jobs.named_failures():
+            engine = stack.enter_context(contextlib.closing(SparkEngine(session, folder, say)))
         engine.wait_for_executors()
         yield engine
 

@@ -99,6 +99,16 @@ def unread(folder: Path, offsets: str) -> list[str]:
     ]
 
 
+def was_lost(folder: Path, offsets: str) -> bool:
+    """Return whether a file of which lines were read is gone from the folder, or no longer has them."""
+    positions = _decoded(offsets).positions
+    for file in find_inputs([folder]).files:
+        with contextlib.suppress(InputUnusable, Refused):
+            if file.form == "lines" and (key := _identity(file)) in positions and _behind(file, positions[key]):
+                del positions[key]
+    return bool(positions)
+
+
 def _decoded(offsets: str) -> _Offsets:
     return msgspec.json.decode(offsets or "{}", type=_Offsets)
 

@@ -1,111 +1,122 @@
-"""`follow.poll` as a source for Structured Streaming, whose own file source never looks at a file twice.
+"""A caller's streaming DataFrame as a file of lines that grows, which `watch` follows like any other.
 
-A step's offsets travel with its lines and are saved with the window, so Spark's checkpoint lasts for one run only.
+A stream forgets its rows, and the verdict may need all of them again; the file keeps them. Spark repeats the batch
+that a failure or a kill cut short. So a batch is first written whole beside the file, under a name that holds its
+number and its place, and is then copied to that place: a repetition writes the same bytes there again.
 """
 
 from __future__ import annotations
 
-import tempfile
-import threading
+import contextlib
+import os
+import shutil
+import socket
 import time
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
-from pyspark.sql.datasource import DataSource, SimpleDataSourceStreamReader
-
-from causalcast.audit.engine.jobs import said
-from causalcast.audit.engine.spark import SparkEngine
-from causalcast.audit.errors import AuditError, EnvironmentUnusable, InputUnusable
-from causalcast.audit.live.follow import Lines, poll
+from causalcast.audit.engine import jobs
+from causalcast.audit.errors import EnvironmentUnusable, InputUnusable, JobFailed
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
+    from pathlib import Path
 
-    from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql import DataFrame
+    from pyspark.sql.streaming.query import StreamingQuery
 
-    from causalcast.audit.engine.base import Engine
+    from causalcast.audit.live.attempts import Attempts
 
+TRACE: Final = "trace"
+"""The folder of the file, within that of the feed."""
+LINES: Final = "stream.jsonl"
 TRIGGER: Final = "1 second"
+_AS_JSON: Final = """to_json(struct(*), map('timestampFormat', "yyyy-MM-dd'T'HH:mm:ss.SSSSSSXXX"))"""
+_NOT_SHARED: Final = "give a state folder that Spark's driver sees under the same path"
 
 
-class TraceTail(DataSource):
-    """New lines in the folder `path` since `offsets`: a row for each file, then one with the offsets behind them."""
+class Feed:
+    """The query that writes a stream to `folder`; it is started again when Spark fails it."""
 
-    @classmethod
-    def name(cls) -> str:
-        return "causalcast-tail"
+    def __init__(self, frame: DataFrame, folder: Path, checkpoint: str, attempts: Attempts) -> None:
+        self._lines, self._folder, self._checkpoint, self._attempts = as_lines(frame), folder, checkpoint, attempts
+        self._query: StreamingQuery | None = None
+        self._busy = time.monotonic()
 
-    def schema(self) -> str:
-        return "path string, data binary, before long, offsets string"
+    def quiet(self) -> float:
+        """Return the seconds for which the stream has had no rows. Call it often: it keeps the query running.
 
-    def simpleStreamReader(self, schema: Any) -> _Reader:  # noqa: N802 - Spark's name
-        return _Reader(Path(self.options["path"]), self.options["offsets"])
-
-
-class _Reader(SimpleDataSourceStreamReader):
-    def __init__(self, folder: Path, offsets: str) -> None:
-        self.folder = folder
-        self.offsets = offsets
-
-    def initialOffset(self) -> dict[str, str]:  # noqa: N802
-        return {"offsets": self.offsets}
-
-    def read(self, start: dict[str, str]) -> tuple[Iterator[tuple[Any, ...]], dict[str, str]]:
-        found, offsets = poll(self.folder, start["offsets"])
-        rows = [*((*lines, None) for lines in found), (None, None, None, offsets)]
-        return iter(rows if offsets != start["offsets"] else []), {"offsets": offsets}
-
-    def readBetweenOffsets(self, start: dict[str, str], end: dict[str, str]) -> Iterator[tuple[Any, ...]]:  # noqa: N802
-        if start != end:
-            raise InputUnusable("Spark lost a step: start watch again, it goes on where it was")
-        return iter([])
-
-
-def stream(
-    session: SparkSession,
-    folder: Path,
-    offsets: str,
-    step: Callable[[Engine, list[Lines], str], None],
-    stop: Callable[[float], bool],
-) -> None:
-    """Call `step` with each batch of new lines, until `stop`, given the seconds without any, says so."""
-    stepping, ended = threading.Lock(), threading.Event()
-    errors: list[Exception] = []
-
-    def each_batch(frame: DataFrame, _: int) -> None:
-        with stepping:
-            if ended.is_set() or not (rows := frame.collect()):
-                return
-            engine = SparkEngine(session, None)
-            try:
-                step(
-                    engine, [Lines(row.path, bytes(row.data), row.before) for row in rows if row.path], rows[-1].offsets
-                )
-            except (AuditError, OSError) as error:  # Spark would hand on their text only, inside of its own
-                errors.append(error)
-                ended.set()
-            finally:
-                engine.close()
-
-    session.dataSource.register(TraceTail)
-    lines = session.readStream.format(TraceTail.name()).options(path=str(folder.resolve()), offsets=offsets).load()
-    with tempfile.TemporaryDirectory(prefix="causalcast-watch-") as checkpoint:
-        writer = lines.writeStream.foreachBatch(each_batch).option("checkpointLocation", f"file://{checkpoint}")
-        query = writer.trigger(processingTime=TRIGGER).start()
+        Raises:
+            EnvironmentUnusable: Spark failed the query too often in a row, or cannot write to the folder.
+        """
         try:
-            busy = time.monotonic()
-            while query.isActive and not stop(time.monotonic() - busy) and not ended.wait(0.2):
-                if query.lastProgress is None or query.status["isDataAvailable"]:
-                    busy = time.monotonic()
-            if (failure := query.exception()) is not None:
-                _, ours, reason = said(str(failure)).rpartition("InputUnusable: ")
-                if ours:
-                    raise InputUnusable(f"{folder}: cannot be followed: {reason}")
-                raise EnvironmentUnusable(f"Spark's stream failed ({reason}): start watch again, or use --engine local")
-        finally:
-            ended.set()
-            with stepping:  # lets a step finish
-                pass
-            query.stop()
-    if errors:
-        raise errors[0]
+            with jobs.named_failures():
+                if self._is_busy():
+                    self._busy = time.monotonic()
+        except JobFailed as error:
+            self.stop()
+            if _NOT_SHARED in str(error):
+                raise EnvironmentUnusable(str(error).rpartition("Error: ")[2]) from error
+            self._attempts.failed(error)
+            self._busy = time.monotonic()
+        return time.monotonic() - self._busy
+
+    def stop(self) -> None:
+        query, self._query = self._query, None
+        if query is not None:
+            with contextlib.suppress(JobFailed), jobs.named_failures():
+                query.stop()
+
+    def _is_busy(self) -> bool:
+        if self._query is None:
+            if self._attempts.due:
+                writer = self._lines.writeStream.foreachBatch(partial(append, self._folder))
+                self._query = writer.trigger(processingTime=TRIGGER).start(checkpointLocation=self._checkpoint)
+            return True
+        if not self._query.isActive:
+            raise self._query.exception() or JobFailed("the streaming query was stopped from outside")
+        status = self._query.status
+        if status["isDataAvailable"]:
+            return True
+        if self._query.lastProgress is None and not status["message"].startswith("Waiting for"):
+            return True
+        self._attempts.succeeded()
+        return False
+
+
+def as_lines(frame: DataFrame) -> DataFrame:
+    """Return each row as one line: a `value` of text or bytes, as Kafka and text files have it, or else JSON."""
+    if not frame.isStreaming:
+        raise InputUnusable("the DataFrame is no stream: give one of spark.readStream, or call audit_in_session")
+    kinds = dict(frame.dtypes)
+    if kinds.get("value") in ("string", "binary") and (len(kinds) == 1 or {"partition", "offset"} <= kinds.keys()):
+        return frame.selectExpr("cast(value as binary) as line")
+    return frame.selectExpr(f"cast({_AS_JSON} as binary) as line")
+
+
+def append(folder: Path, batch: DataFrame, number: int) -> None:
+    """Add the lines of a batch to the file in `folder`, once however often it is called. Runs on Spark's driver."""
+    if not os.access(folder, os.W_OK):
+        raise OSError(f"{socket.gethostname()} cannot write to {folder}: {_NOT_SHARED}")
+    file = folder / TRACE / LINES
+    file.touch()
+    staged = next(folder.glob(f".{number}-*.batch"), None)
+    if staged is None:
+        with (unfinished := folder / ".unfinished.batch").open("wb") as out:
+            out.writelines(_lines(batch))
+            out.flush()
+            os.fsync(out.fileno())
+        staged = unfinished.replace(folder / f".{number}-{file.stat().st_size}.batch")
+    with staged.open("rb") as source, file.open("r+b") as target:
+        target.seek(int(staged.stem.rpartition("-")[2]))
+        shutil.copyfileobj(source, target)
+        target.flush()
+        os.fsync(target.fileno())
+    for earlier in set(folder.glob(".*.batch")) - {staged}:
+        earlier.unlink()
+
+
+def _lines(batch: DataFrame) -> Iterator[bytes]:
+    for (line,) in batch.toLocalIterator():
+        if line:  # not a tombstone of Kafka
+            yield bytes(line).strip().replace(b"\r", b" ").replace(b"\n", b" ") + b"\n"

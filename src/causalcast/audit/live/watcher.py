@@ -12,7 +12,6 @@ import json
 import shutil
 import time
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -20,9 +19,10 @@ import pyarrow as pa
 
 from causalcast.audit.engine.base import Engine, EngineName, LocalEngine
 from causalcast.audit.engine.session import spark_session
-from causalcast.audit.errors import InputUnusable
+from causalcast.audit.errors import InputUnusable, JobFailed
 from causalcast.audit.findings.coverage import absent_logs
 from causalcast.audit.findings.outputs import write_whole
+from causalcast.audit.live.attempts import Attempts
 from causalcast.audit.live.follow import Lines, poll, unread
 from causalcast.audit.live.window import Window
 from causalcast.audit.logs import bundle_file
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 PERIOD: Final = 1.0
-"""Seconds from one step of the local engine to the next."""
+"""Seconds from one step to the next."""
 SAVED: Final = "watch.msgpack"
 
 
@@ -86,6 +86,7 @@ class Watcher:
         engine: EngineName = "spark",
         processes: int | Collection[str] | None = None,
         rules: Rules = DEFAULT_RULES,
+        say: Callable[[str], None] = lambda _: None,
     ) -> None:
         if not folder.is_dir():
             raise InputUnusable(f"{folder}: no such folder; watch needs the folder that the members write to")
@@ -100,6 +101,9 @@ class Watcher:
             saved = None  # it has pruned messages that a process owes after all
         self.discarded = saved is None and any((self.state / name).exists() for name in (SAVED, "window.pickle"))
         """Whether there is a state that cannot be used."""
+        if self.discarded:
+            say(f"{self.state}: is damaged, or of another version, folder, --crashed or rule: beginning anew")
+        self.say = say
         self.progress = saved or Progress(window=Window(rules=rules))
         self.progress.window.crashed |= frozenset(crashed)
 
@@ -111,13 +115,8 @@ class Watcher:
         """
         with locked(self.state, f"{self.state}: another watch is writing there; end it, or name another --state"):
             self._tidy()
-            if self.engine == "local":
-                self._poll(show, stop)
-            else:
-                with spark_session(None) as session:
-                    from causalcast.audit.live.stream import stream  # noqa: PLC0415 - needs PySpark
-
-                    stream(session, self.folder, self.progress.offsets, partial(self._step, show), stop)
+            with _engine(self.engine) as engine:
+                self._poll(engine, show, stop)
         progress, window = self.progress, self.progress.window
         absent = absent_logs(window.logs, (), progress.peers, window.coverage.gone | window.crashed, self.processes)
         progress.unread = [*unread(self.folder, progress.offsets), *(finding.detail for finding in absent)]
@@ -128,18 +127,25 @@ class Watcher:
         files = [file for file in self._findings_files() if file <= self._findings_file()]
         return [json.loads(line) for file in files for line in file.read_bytes().splitlines()]
 
-    def _poll(self, show: Callable[[Progress], None], stop: Callable[[float], bool]) -> None:
+    def _poll(self, engine: Engine, show: Callable[[Progress], None], stop: Callable[[float], bool]) -> None:
         due = busy = time.monotonic()
-        quiet = 0.0
+        quiet, attempts = 0.0, Attempts(self.say)
         while not stop(quiet):
             if (now := time.monotonic()) < due:
                 time.sleep(min(0.2, due - now))
                 continue
             due, quiet = now + PERIOD, now - busy
             lines, offsets = poll(self.folder, self.progress.offsets)
-            if offsets != self.progress.offsets:
-                self._step(show, LocalEngine(), lines, offsets)
-                busy, quiet = time.monotonic(), 0.0
+            if offsets == self.progress.offsets:
+                continue
+            if attempts.due:
+                try:
+                    self._step(show, engine, lines, offsets)
+                    attempts.succeeded()
+                except JobFailed as error:  # before anything was changed, so the next poll has these lines again
+                    attempts.failed(error)
+                engine.close()
+            busy, quiet = time.monotonic(), 0.0
 
     def _step(self, show: Callable[[Progress], None], engine: Engine, lines: list[Lines], offsets: str) -> None:
         began, before = time.monotonic(), self.progress
@@ -168,7 +174,7 @@ class Watcher:
                 if not bundle_file.intact(self.state, saved.rows):
                     return None
                 rows = bundle_file.load(self.state / saved.rows)
-                saved.progress.window.logs = {rows.owner(i): rows.part(i) for i in range(rows.process.size)}
+                saved.progress.window.restore({rows.owner(i): rows.part(i) for i in range(rows.process.size)})
             return saved.progress
         return None
 
@@ -176,8 +182,9 @@ class Watcher:
         progress, names = self.progress, ("property", "kind", "process", "message", "cause", "detail")
         if found := [{name: getattr(finding, name) for name in names} for finding in progress.fresh]:
             write_whole(self._findings_file(), msgspec.json.Encoder().encode_lines(found))
-        rows = bundle_file.save(bundle_logs(progress.window.logs), self.state).name if progress.window.logs else ""
-        rest = replace(progress, window=replace(progress.window, logs={}), fresh=[])
+        held = progress.window.held()
+        rows = bundle_file.save(bundle_logs(held), self.state).name if held else ""
+        rest = replace(progress, window=replace(progress.window, logs={}, ahead={}), fresh=[])
         write_whole(
             self.state / SAVED, msgspec.msgpack.encode(_Saved(version(), str(self.folder.resolve()), rows, rest))
         )
@@ -201,6 +208,18 @@ class Watcher:
 
     def _findings_files(self) -> list[Path]:
         return sorted(self.state.glob(f"findings-{'[0-9]' * 9}.jsonl"))
+
+
+@contextlib.contextmanager
+def _engine(name: EngineName) -> Iterator[Engine]:
+    if name == "local":
+        yield LocalEngine()
+        return
+    with spark_session(None) as session:
+        from causalcast.audit.engine.spark import running  # noqa: PLC0415 - needs PySpark
+
+        with running(session) as engine:
+            yield engine
 
 
 def _parse(task: list[Lines]) -> Iterator[reader.Batch]:

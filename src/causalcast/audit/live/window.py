@@ -3,7 +3,7 @@
 Each step adds the new rows of every process and judges the window with the same kernels as the batch audit. Some
 findings are certain at once, since more rows only add to the past of a message: wrong order, absent causes,
 repeated and altered deliveries, own messages delivered before they were broadcast. The others could still be
-explained by rows to come; they count when their message is forgotten, or at the end.
+explained by rows to come; they count when their message or cause is completed, or at the end.
 
 A message is *completed* when its broadcast is in its sender's log and every process that owes its delivery, or its
 stability report, has logged it, with nothing unexplained before. Let `forgotten[a]` be the least number of messages of
@@ -11,16 +11,16 @@ origin `a` in the pasts of all that is not completed. These messages are before 
 are read in their order, so what it broadcasts later follows what it is known to have delivered). Their rows can go, but
 for the last of each origin, which shows who reached that origin. This is causal stability, read off the logs.
 
-What cannot be judged in a window makes it *doubtful*, with a reason: rows out of order or missing, a log that
-appears when messages it owes are forgotten, a window that outgrows its bound. Then the verdict at the end is the
-batch audit's over the whole trace, which is still there.
+A window only ever gives the verdict *pass*. Once it has shown a finding, or is about to drop a row that one rests on,
+the verdict is the batch audit's over the whole trace, which is still there. So it is when the window is *doubtful*:
+rows are missing, a log appears when messages that it owes are forgotten, or the window outgrows its bound.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import numpy as np
 
@@ -52,6 +52,11 @@ MAX_SHOWN: Final = 100_000
 """Findings that a window remembers having shown; any more are counted only."""
 CERTAIN: Final = frozenset({"causal-order", "fifo-order", "missing-cause", "altered", "duplicate", "not-broadcast"})
 """Kinds that no later row explains away, once the message's own broadcast is known."""
+_LASTING: Final = frozenset({"undelivered", "unstable", "not-broadcast"})
+"""Kinds that keep their rows in the window until a later row explains them."""
+
+Key: TypeAlias = tuple[str, str | None, str | None, str]
+"""Kind, process, message and topic of a finding."""
 
 
 @dataclass(slots=True)
@@ -62,6 +67,10 @@ class Window:
     rules: Rules = DEFAULT_RULES
     logs: dict[str, Any] = field(default_factory=dict)
     """`LogColumns` by process; all other fields are plain data, which msgspec writes and checks."""
+    ahead: dict[str, Any] = field(default_factory=dict)
+    """`LogColumns` by process: rows that came before earlier ones, and wait for these."""
+    waited: dict[str, int] = field(default_factory=dict)
+    """By process: the steps for which its rows have waited in vain."""
     last_seq: dict[str, int] = field(default_factory=dict)
     forgotten: dict[tuple[str, str], int] = field(default_factory=dict)
     """By topic and origin: all numbers up to this one are gone."""
@@ -72,8 +81,10 @@ class Window:
     explicit: set[tuple[str, str]] = field(default_factory=set)
     """Processes, by topic, that log their own deliveries."""
     counts: dict[str, int] = field(default_factory=dict)
-    """Findings on completed messages, of each kind and step at most `collection.SAMPLE`."""
-    shown: set[tuple[str, str | None, str | None, str]] = field(default_factory=set)
+    """Findings whose message or cause is completed, of each kind and step at most `collection.SAMPLE`."""
+    counted: set[Key] = field(default_factory=set)
+    """Those of `counts` that the window's rows still show."""
+    shown: set[Key] = field(default_factory=set)
     doubts: list[str] = field(default_factory=list)
     """Why the verdict needs the batch audit; empty in all ordinary runs."""
     unexplained: list[str] = field(default_factory=list)
@@ -86,13 +97,11 @@ class Window:
     last_reached: list[dict[tuple[str, str], tuple[int, int]]] = field(default_factory=list)
     """What was completed, and could be forgotten, in the last `lag` steps."""
     last_judged: dict[str, int] = field(default_factory=dict)
-    last_unsure: set[str] = field(default_factory=set)
-    """Kinds of what was found last that a later row may explain."""
 
     @property
     def rows(self) -> int:
         """How many rows the window holds."""
-        return sum(int(log.seq.size) for log in self.logs.values())
+        return sum(int(log.seq.size) for log in (*self.logs.values(), *self.ahead.values()))
 
     @property
     def total(self) -> dict[str, int]:
@@ -101,32 +110,59 @@ class Window:
 
     @property
     def open_questions(self) -> list[str]:
-        """Why the batch audit has the last word; empty where the window's verdict is its verdict.
+        """Why the batch audit has the last word; empty only where the trace passes."""
+        kinds = sorted({kind for kind, *_ in self.shown}.union(self.total))
+        confirm = [f"{', '.join(kinds)}: to be counted on the whole trace"] if kinds else []
+        waiting = [f"{process}: rows are missing after row {self.last_seq.get(process, 0)}" for process in self.ahead]
+        return [*self.doubts, *waiting, *self.unexplained, *confirm]
 
-        A window can accuse wrongly where it has forgotten what excuses, so kinds that are not certain are confirmed.
-        """
-        kinds = sorted(self.last_unsure.union(kind for kind in self.counts if kind not in CERTAIN))
-        confirm = [f"{', '.join(kinds)}: to be confirmed on the whole trace"] if kinds else []
-        return [*self.doubts, *self.unexplained, *confirm]
+    def held(self) -> dict[str, LogColumns]:
+        """Return all rows by process, for `restore`."""
+        both = (self.logs, self.ahead)
+        return {name: merge([rows[name] for rows in both if name in rows]) for name in self.logs | self.ahead}
+
+    def restore(self, held: dict[str, LogColumns]) -> None:
+        """Take back the rows of a window whose other fields are as they were."""
+        for process, rows in held.items():
+            ahead = rows.seq > self.last_seq.get(process, 0)
+            if not ahead.all():
+                self.logs[process] = _some(rows, ~ahead)
+            if ahead.any():
+                self.ahead[process] = _some(rows, ahead)
 
     def advance(self, parts: Iterable[tuple[str, LogColumns]]) -> list[Finding]:
-        """Add new rows, each process's in their order; return the findings that are certain now and were not before."""
+        """Add new rows; return the findings that are certain now and were not before."""
         for process, rows in parts:
-            self._add(process, rows)
+            self.ahead[process] = merge([self.ahead[process], rows]) if process in self.ahead else rows
+        for process in list(self.ahead):
+            self._release(process)
         if not self.logs:
             return []
         return self._judge()
 
+    def _release(self, process: str) -> None:
+        """Add the waiting rows up to the first gap; all of them once the gap has lasted for `lag` steps."""
+        rows, last, waited = self.ahead.pop(process), self.last_seq.get(process, 0), self.waited.pop(process, 0)
+        numbers = np.unique(rows.seq[rows.seq > last])
+        ready = rows.seq <= last + np.count_nonzero(numbers == last + 1 + np.arange(numbers.size))
+        if ready.all() or (waited >= self.lag and not ready.any()):
+            self._add(process, rows)
+            return
+        self.ahead[process], self.waited[process] = _some(rows, ~ready), 0 if ready.any() else waited + 1
+        if ready.any():
+            self._add(process, _some(rows, ready))
+
     def _add(self, process: str, rows: LogColumns) -> None:
         self.rows_read += int(rows.seq.size)
         last = self.last_seq.get(process, 0)
-        if not np.array_equal(rows.seq, np.arange(last + 1, last + 1 + rows.seq.size)):
+        order = np.argsort(rows.seq, kind="stable")
+        if not np.array_equal(rows.seq[order], np.arange(last + 1, last + 1 + rows.seq.size)):
             self._doubt(f"{process}: rows are missing, repeated or out of order after row {last}")
-        begins_late = bool(np.isin(rows.event[:1], (JOIN, SUBSCRIBE)).all())
+        begins_late = bool(np.isin(rows.event[order[:1]], (JOIN, SUBSCRIBE)).all())
         if last == 0 and self.forgotten and not begins_late:
             self._doubt(f"{process}: its log appeared after messages that it may owe were forgotten")
         self.last_seq[process] = max(last, int(rows.seq.max()))
-        self._number(process, rows)
+        self._number(process, rows, order)
         gone = ~self._beyond(rows, self.completed)
         if gone.any():
             self._doubt(f"{process}: row {int(rows.seq[gone][0])} is about a message that was done with")
@@ -134,9 +170,9 @@ class Window:
         old = self.logs.get(process)
         self.logs[process] = kept if old is None else merge([old, kept])
 
-    def _number(self, process: str, rows: LogColumns) -> None:
+    def _number(self, process: str, rows: LogColumns, order: NDArray[np.intp]) -> None:
         """Follow the numbers of a process's broadcasts: each is one more than the last, in its topic or over all."""
-        for i in np.flatnonzero(rows.event == BROADCAST).tolist():
+        for i in order[rows.event[order] == BROADCAST].tolist():
             topic, number = rows.names[rows.topic[i]] if rows.topic[i] >= 0 else "", int(rows.counter[i])
             last = self.last_number.get((process, topic), 0), self.last_number.get((process, None), 0)
             if rows.names[rows.origin[i]] != process or number - 1 not in last:
@@ -194,13 +230,13 @@ class Window:
             self._doubt("the order across topics may rest on rows that were dropped")
         frontiers = {name: topic.frontier() for name, topic in pending.items()}
         self.unexplained = [finding.detail for finding in known.findings if self._is_unexplained(finding)]
-        cases = [case for case in collection.sample() if not self._is_completed(case, clock)]
+        sample = collection.sample()
+        cases = [case for case in sample if not self._is_completed(case.topic, case.row, clock)]
         fresh = [case.finding() for case in cases if self._is_news(case)]
         self._complete(clock, frontiers)
-        final = Counter[str](case.kind for case in cases if self._is_completed(case, clock))
-        self.counts = Counter(self.counts) + final
-        self.last_judged = Counter[str](case.kind for case in cases) - final
-        self.last_unsure = {case.kind for case in cases if not _is_certain(case)}
+        self._count(cases, clock)
+        for kind in (collection.counts - Counter(case.kind for case in sample)).keys() - _LASTING:
+            self._doubt(f"{kind}: more were found in one step than a window follows")
         for process, rows in self.logs.items():
             self.logs[process] = self._known(rows)
         if self.rows > MAX_ROWS:
@@ -208,8 +244,20 @@ class Window:
             self._overflow()
         return fresh
 
+    def _count(self, cases: list[Case], clock: Clock) -> None:
+        """Count a finding for good when its message or its cause is completed: the rows that show it may go next."""
+        final = {
+            _key(case): case.kind
+            for case in cases
+            if self._is_completed(case.topic, case.row, clock)
+            or self._is_completed(_cause_topic(case), case.cause_row, clock)
+        }
+        self.counts = Counter(self.counts) + Counter(kind for key, kind in final.items() if key not in self.counted)
+        self.counted = set(final)
+        self.last_judged = Counter[str](case.kind for case in cases if _key(case) not in final)
+
     def _is_news(self, case: Case) -> bool:
-        key = (case.kind, case.process, case.message, case.topic)
+        key = _key(case)
         if not _is_certain(case) or key in self.shown:
             return False
         if len(self.shown) < MAX_SHOWN:
@@ -251,12 +299,11 @@ class Window:
             if forgotten:
                 self.forgotten[key] = max(self.forgotten.get(key, 0), forgotten)
 
-    def _is_completed(self, case: Case, clock: Clock) -> bool:
-        if case.row < 0:
+    def _is_completed(self, name: str, row: int, clock: Clock) -> bool:
+        if row < 0:
             return False
-        topic = clock.topics[case.topic]
-        origin = topic.origins[int(topic.owner[case.row])]
-        return int(topic.counters[case.row]) <= self.completed.get((case.topic, origin), 0)
+        topic = clock.topics[name]
+        return int(topic.counters[row]) <= self.completed.get((name, topic.origins[int(topic.owner[row])]), 0)
 
     def _is_unexplained(self, finding: LogFinding) -> bool:
         """Tell what is wrong with a log from what a window has forgotten."""
@@ -267,7 +314,19 @@ class Window:
         for process, rows in self.logs.items():
             last = np.arange(rows.seq.size) >= rows.seq.size // 2
             keep = last | (rows.event > LAST_MESSAGE_EVENT)
-            self.logs[process] = select(rows, keep, np.ones(rows.context_origin.size, dtype=bool))
+            self.logs[process] = _some(rows, keep)
+
+
+def _some(rows: LogColumns, keep: NDArray[np.bool_]) -> LogColumns:
+    return select(rows, keep, np.ones(rows.context_origin.size, dtype=bool))
+
+
+def _cause_topic(case: Case) -> str:
+    return case.topic if case.cause_topic is None else case.cause_topic
+
+
+def _key(case: Case) -> Key:
+    return case.kind, case.process, case.message, case.topic
 
 
 def _is_certain(case: Case) -> bool:

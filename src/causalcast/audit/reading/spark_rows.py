@@ -18,6 +18,7 @@ import pyarrow as pa
 from pyspark.sql.pandas.types import from_arrow_schema
 
 from causalcast.audit.engine.base import Numbered, Order, Rows
+from causalcast.audit.engine.session import compile_plans
 from causalcast.audit.reading import hadoop, reader, storage
 
 if TYPE_CHECKING:
@@ -70,6 +71,7 @@ def _fetchable(file: File, columns: pa.Schema | None) -> bool:
 
 def _fetched(session: SparkSession, files: Mapping[str, tuple[int, File]], columns: pa.Schema | None) -> Rows:
     paths = [re.sub(r"([\\\[\]{}*?])", r"\\\1", file.path) for _, file in files.values()]
+    compile_plans(session)
     source = session.read.options(recursiveFileLookup=True, ignoreCorruptFiles=False, ignoreMissingFiles=False)
     if columns is None:
         frame = source.text(paths).selectExpr(*_ORIGIN, "cast(value as binary)")

@@ -1,0 +1,47 @@
+"""When to try again what Spark has failed: a busy machine fails jobs that are sound."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from causalcast.audit.errors import EnvironmentUnusable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.audit.errors import JobFailed
+
+PAUSES: Final = (1.0, 2.0, 4.0, 8.0, 16.0)
+"""Seconds before each further attempt."""
+
+
+@dataclass
+class Attempts:
+    """The failures in a row of one job; `say` is told of each."""
+
+    say: Callable[[str], None]
+    failures: int = 0
+    _next: float = 0.0
+
+    @property
+    def due(self) -> bool:
+        """Whether the pause after the last failure is over."""
+        return time.monotonic() >= self._next
+
+    def wait(self) -> None:
+        time.sleep(max(0.0, self._next - time.monotonic()))
+
+    def succeeded(self) -> None:
+        self.failures = 0
+
+    def failed(self, error: JobFailed) -> None:
+        """Begin the next pause, or raise `EnvironmentUnusable` after the last."""
+        if self.failures == len(PAUSES):
+            raise EnvironmentUnusable(
+                f"{error} ({self.failures + 1} times in a row); started again, watch goes on where it was"
+            ) from error
+        self.say(f"Trying again in {PAUSES[self.failures]:g} s, since {error}")
+        self._next = time.monotonic() + PAUSES[self.failures]
+        self.failures += 1

@@ -1,0 +1,163 @@
+"""`watch` from end to end: a folder or a stream in, findings as they come, and at the end the audit's verdict."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter
+from dataclasses import asdict, dataclass
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal
+
+from causalcast.audit.engine.session import spark_session
+from causalcast.audit.errors import InputUnusable, JobFailed
+from causalcast.audit.findings import notes
+from causalcast.audit.live.attempts import Attempts
+from causalcast.audit.live.follow import was_lost
+from causalcast.audit.live.watcher import Progress, Watcher
+from causalcast.audit.pipeline import is_frame, named_errors, run_audit
+from causalcast.audit.reading.sources import find_inputs
+from causalcast.audit.rules import Rules, Wildcards
+from causalcast.audit.state import locked
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterator
+
+    from pyspark.sql import DataFrame
+
+    from causalcast.audit.engine.base import EngineName
+    from causalcast.audit.result import AuditResult, Finding
+
+
+@dataclass(frozen=True, slots=True)
+class WatchResult:
+    """The result of `watch`. `verdict`, `events`, `counts` and `not_judged` are those of an audit of the same rows."""
+
+    verdict: Literal["pass", "fail"]
+    not_judged: dict[str, str]
+    events: int
+    counts: dict[str, int]
+    doubts: list[str]
+    """Why the whole trace was audited at the end; empty where it was not."""
+    notes: list[str]
+    findings: list[dict[str, Any]]
+    """Those that were shown while watching, before a restart too."""
+
+
+def watch(  # noqa: PLR0913 - the options of the command
+    source: str | Path | DataFrame,
+    *,
+    state: str | Path | None = None,
+    until_quiet: float | None = None,
+    stop: Callable[[], bool] = lambda: False,
+    on_finding: Callable[[Finding], None] = lambda _: None,
+    engine: EngineName = "spark",
+    master: str | None = None,
+    checkpoint: str | None = None,
+    crashed: Collection[str] = (),
+    processes: int | Collection[str] | None = None,
+    members_throughout: bool = False,
+    grace: float | None = None,
+    across_topics: bool = False,
+    wildcards: Wildcards = "auto",
+    progress: Callable[[str], None] = lambda _: None,
+) -> WatchResult:
+    """Judge traces while they are written, as `causalcast watch` does.
+
+    Args:
+        source: the folder that the members write to, or a streaming DataFrame of any source of Spark.
+        state: the folder from which a later call goes on. A stream needs one, and its rows are kept there.
+        until_quiet: end when no row came for so many seconds.
+        stop: asked several times a second whether to end.
+        on_finding: called with each finding as soon as it is certain.
+        checkpoint: Spark's checkpoint location for a stream; by default in `state`.
+        progress: called with a short sentence on a step that is tried again, and on the audit at the end.
+
+    The other arguments and the errors are those of `run_audit`.
+    """
+    if engine not in ("spark", "local"):
+        raise InputUnusable(f"there is no engine {engine!r}: choose spark or local")
+    rules = Rules(members_throughout, grace, across_topics, wildcards)
+    crashed = [crashed] if isinstance(crashed, str) else list(crashed)
+    make = partial(Watcher, crashed=crashed, processes=processes, rules=rules, say=progress)
+
+    def show(step: Progress) -> None:
+        for finding in step.fresh:
+            on_finding(finding)
+
+    def ends(quiet: float) -> bool:
+        return stop() or (until_quiet is not None and quiet > until_quiet)
+
+    with named_errors(state):
+        if not isinstance(source, str | Path):
+            with _fed(source, state, checkpoint, progress) as (folder, quiet):
+                watcher = make(folder, folder.with_name("window"), engine="local")  # the lines are here already
+                watcher.run(show, lambda seconds: ends(min(seconds, quiet())))
+            with spark_session(master, source.sparkSession):
+                return conclude(watcher, progress, engine)
+        watcher = make(Path(source), None if state is None else Path(state), engine=engine)
+        with spark_session(master) if engine == "spark" else contextlib.nullcontext():
+            watcher.run(show, ends)
+            return conclude(watcher, progress)
+
+
+@contextlib.contextmanager
+def _fed(
+    frame: DataFrame, state: str | Path | None, checkpoint: str | None, say: Callable[[str], None]
+) -> Iterator[tuple[Path, Callable[[], float]]]:
+    """Yield the folder that a stream is written to, and `Feed.quiet`."""
+    if not is_frame(frame):
+        raise InputUnusable(f"watch takes a folder or a streaming DataFrame, not a {type(frame).__name__}")
+    if state is None or "://" in str(state):
+        raise InputUnusable("a stream needs state=, a folder of this machine: its rows are kept there for the verdict")
+    from causalcast.audit.live.stream import TRACE, Feed  # noqa: PLC0415 - needs PySpark
+
+    folder = Path(state).resolve()
+    feed = Feed(frame, folder, checkpoint or f"file://{folder / 'checkpoint'}", Attempts(say))
+    with locked(folder, f"{state}: another watch is writing there; end it, or name another state"):
+        (folder / TRACE).mkdir(exist_ok=True)
+        try:
+            yield folder / TRACE, feed.quiet
+        finally:
+            feed.stop()
+
+
+def conclude(
+    watcher: Watcher, say: Callable[[str], None] = lambda _: None, engine: EngineName | None = None
+) -> WatchResult:
+    """Return the verdict of a watcher that has run: the window's pass, or else that of the batch audit."""
+    folder, progress, window = watcher.folder, watcher.progress, watcher.progress.window
+    shown, doubts = watcher.findings(), progress.needs_batch
+    if not doubts:
+        window.coverage.refuse_empty(str(folder))
+        not_judged = window.coverage.not_judged()
+        said = [*notes.not_judged_notes(not_judged), *notes.unread_notes(find_inputs([folder]).unread)]
+        if absent := sorted((progress.peers | window.coverage.gone) - window.logs.keys()):
+            said.append(f"No log: {notes.listed(absent)}.")
+        return WatchResult("pass", not_judged, progress.events, {}, doubts, said, shown)
+    watcher.say(f"Auditing the whole trace, since: {'; '.join(doubts[:3])}")
+    result = _audited(watcher, engine or watcher.engine, say)
+    counts, said = result.counts, list(result.notes)
+    if shown and not counts and (was_lost(folder, progress.offsets) or result.events < progress.events):
+        counts = dict(sorted(Counter(finding["kind"] for finding in shown).items()))
+        said.append("The findings are those shown while watching: rows that were read then are gone from the folder.")
+    elif shown and not counts:
+        said.append(f"Later rows, such as a crash or an eviction, excuse what was shown while watching ({len(shown)}).")
+    return WatchResult("fail" if counts else "pass", result.not_judged, result.events, counts, doubts, said, shown)
+
+
+def _audited(watcher: Watcher, engine: EngineName, say: Callable[[str], None]) -> AuditResult:
+    window, attempts = watcher.progress.window, Attempts(watcher.say)
+    while True:
+        try:
+            return run_audit(
+                watcher.folder,
+                engine=engine,
+                crashed=window.crashed,
+                processes=watcher.processes,
+                progress=say,
+                **asdict(window.rules),
+            )
+        except JobFailed as error:
+            attempts.failed(error)
+            attempts.wait()
