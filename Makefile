@@ -7,7 +7,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=2 PARALLEL=1
-.PHONY: help demo demo-gossip demo-pubsub demo-store conformance chaos fuzz test test-oldest pins lint bench bench-audit docs java browser clean
+.PHONY: help demo demo-gossip demo-pubsub demo-store conformance chaos fuzz test test-oldest test-spark pins lint bench bench-audit docs java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -56,6 +56,10 @@ OLDEST_TESTS := tests/trace/test_files.py tests/cli/test_commands.py \
 	tests/audit/test_verdicts.py tests/lab/test_compare.py
 test-oldest: $(VENV)/.has-dev $(VENV)/.has-java ## A quick part of the tests on the oldest libraries that pyproject.toml allows
 	$(BIN)/python scripts/oldest.py -n 2 --dist worksteal $(OLDEST_TESTS)
+
+test-spark: $(VENV)/.has-dev $(VENV)/.has-java ## All tests that start Spark: on a Connect server, then on PySpark 3.5 (Java 17)
+	CAUSALCAST_TEST_SPARK=connect $(BIN)/pytest -m spark --deselect tests/audit/test_cluster.py tests/audit tests/lab
+	$(BIN)/python scripts/oldest.py -m spark tests/audit tests/lab
 
 pins: $(VENV)/.has-dev ## Renew constraints.txt and constraints-oldest.txt, the versions that these targets install
 	$(BIN)/python scripts/pins.py

@@ -1,4 +1,4 @@
-"""A standalone Spark cluster on loopback: a master, and two workers of one core each."""
+"""Spark on loopback: a standalone cluster with two executors of one core each, or a server of Spark Connect."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 import subprocess
+import sys
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -18,19 +19,22 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 SPARK: Final = Path(pyspark.__file__).parent
-LEAN: Final = (
-    "-XX:+IgnoreUnrecognizedVMOptions -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:Tier3InvocationThreshold=2000"
-    " -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote"
-)
-"""Options that shorten the start of a JVM."""
 PATIENCE: Final = 200.0
-"""Seconds for the cluster to start."""
+"""Seconds for a cluster or server to start."""
+ON_LOOPBACK: Final = ("--conf=spark.connect.grpc.binding.address=127.0.0.1", "--conf=spark.connect.grpc.binding.port=0")
+"""Options that put a server of Spark Connect on a free port of loopback."""
 _DEFAULTS: Final = f"""\
 spark.ui.enabled false
 spark.driver.memory 512m
 spark.executor.memory 512m
-spark.driver.extraJavaOptions {LEAN}
-spark.executor.extraJavaOptions {LEAN}
+spark.driver.extraJavaOptions {session.QUICK_JAVA}
+spark.executor.extraJavaOptions {session.QUICK_JAVA}
+spark.driver.extraClassPath {session.busiest_jars()}
+spark.executor.extraClassPath {session.busiest_jars()}
+spark.sql.adaptive.enabled false
+spark.sql.codegen.wholeStage false
+spark.sql.codegen.factoryMode NO_CODEGEN
+spark.executor.cores 1
 spark.cores.max 2
 spark.scheduler.minRegisteredResourcesRatio 1
 spark.scheduler.maxRegisteredResourcesWaitingTime 200s
@@ -39,41 +43,66 @@ spark.locality.wait 0
 """
 
 
+class _Daemons:
+    """Processes of Spark that share a configuration and a log in `folder`, and end with `stack`."""
+
+    def __init__(self, folder: Path, stack: contextlib.ExitStack) -> None:
+        (folder / "spark-defaults.conf").write_text(_DEFAULTS)
+        self.environment = {name: value for name, value in os.environ.items() if "SPARK_" not in name} | {
+            "SPARK_HOME": str(SPARK),
+            "SPARK_CONF_DIR": str(folder),
+            "JAVA_HOME": str(session._WRAPPER.parents[1]),
+            "CAUSALCAST_JAVA": str(session.find_java()),
+            "SPARK_LOCAL_IP": "127.0.0.1",
+            "SPARK_SCALA_VERSION": "2.13",
+            "SPARK_LAUNCHER_OPTS": session.QUICK_JAVA,
+            "PYSPARK_PYTHON": sys.executable,
+        }
+        self._folder, self._stack, self._deadline = folder, stack, time.monotonic() + PATIENCE
+        self._log = stack.enter_context((folder / "cluster.log").open("ab"))
+        self._running: list[subprocess.Popen[bytes]] = []
+
+    def start(self, *command: str | Path) -> None:
+        process = subprocess.Popen(command, env=self.environment, cwd=self._folder, stdout=self._log, stderr=self._log)
+        self._stack.enter_context(process)
+        self._stack.callback(process.terminate)
+        self._running.append(process)
+
+    def deploy(self, role: str, *arguments: str) -> None:
+        self.start(
+            *(self.environment["CAUSALCAST_JAVA"], "-Xmx256m", *session.QUICK_JAVA.split()),
+            *("-cp", f"{session.busiest_jars()}{os.pathsep}{SPARK}/jars/*", f"org.apache.spark.deploy.{role}"),
+            *("--host", "127.0.0.1", "--port", "0", "--webui-port", "0", *arguments),
+        )
+
+    def logged(self, pattern: str) -> str:
+        """Wait for a pattern in the log, and return its first group."""
+        while not (found := re.search(pattern, text := Path(self._log.name).read_text(), re.DOTALL)):
+            if time.monotonic() > self._deadline or any(daemon.poll() is not None for daemon in self._running):
+                raise RuntimeError(f"Spark did not start: {text}")
+            time.sleep(0.1)
+        return found[1]
+
+
 @contextlib.contextmanager
 def cluster(folder: Path) -> Iterator[tuple[str, dict[str, str]]]:
     """Yield the master's URL and a driver's environment, whose configuration is in `folder`."""
-    (folder / "spark-defaults.conf").write_text(_DEFAULTS)
-    environment = {name: value for name, value in os.environ.items() if "SPARK_" not in name} | {
-        "SPARK_HOME": str(SPARK),
-        "SPARK_CONF_DIR": str(folder),
-        "JAVA_HOME": str(session._WRAPPER.parents[1]),
-        "CAUSALCAST_JAVA": str(session.find_java()),
-        "SPARK_LOCAL_IP": "127.0.0.1",
-        "SPARK_SCALA_VERSION": "2.13",
-        "SPARK_LAUNCHER_OPTS": LEAN,
-    }
-    log, deadline = folder / "cluster.log", time.monotonic() + PATIENCE
-    daemons: list[subprocess.Popen[bytes]] = []
-    with contextlib.ExitStack() as stack, log.open("ab") as output:
+    with contextlib.ExitStack() as stack:
+        daemons = _Daemons(folder, stack)
+        daemons.deploy("master.Master")
+        master = daemons.logged(r"master at (spark://\S+).*New state: ALIVE")
+        daemons.deploy("worker.Worker", "-c", "2", "-m", "2g", "-d", str(folder / "work"), master)
+        daemons.logged(r"(Successfully registered)")
+        yield master, daemons.environment
 
-        def start(role: str, *arguments: str) -> None:
-            command = [environment["CAUSALCAST_JAVA"], "-Xmx256m", *LEAN.split(), "-cp", f"{SPARK}/jars/*"]
-            command += [f"org.apache.spark.deploy.{role}", "--host", "127.0.0.1"]
-            command += ["--port", "0", "--webui-port", "0", *arguments]
-            process = stack.enter_context(subprocess.Popen(command, env=environment, stdout=output, stderr=output))
-            stack.callback(process.terminate)
-            daemons.append(process)
 
-        def logged(pattern: str) -> str:
-            while not (found := re.search(pattern, log.read_text(), re.DOTALL)):
-                if time.monotonic() > deadline or any(daemon.poll() is not None for daemon in daemons):
-                    raise RuntimeError(f"the cluster did not start: {log.read_text()}")
-                time.sleep(0.1)
-            return found[1]
-
-        start("master.Master")
-        master = logged(r"master at (spark://\S+).*New state: ALIVE")
-        for worker in ("first", "second"):
-            start("worker.Worker", "-c", "1", "-m", "1g", "-d", str(folder / worker), master)
-        logged(r"(Successfully registered).*\1")
-        yield master, environment
+@contextlib.contextmanager
+def connect_server(folder: Path, *options: str) -> Iterator[str]:
+    """Yield the URL of a server in a process of its own; `options` are those of `spark-submit`. Needs PySpark 4."""
+    with contextlib.ExitStack() as stack:
+        daemons = _Daemons(folder, stack)
+        daemons.start(
+            *(SPARK / "bin" / "spark-submit", "--class", "org.apache.spark.sql.connect.service.SparkConnectServer"),
+            *("--master", "local[2]", "--driver-memory", "2g", *ON_LOOPBACK, *options, "spark-internal"),
+        )
+        yield "sc://127.0.0.1:" + daemons.logged(r"Spark Connect server started at: \S*:(\d+)")

@@ -19,7 +19,13 @@ def limits(monkeypatch):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "long: takes a quarter of a minute or more, so it is started early")
+    config.addinivalue_line("markers", "spark: starts Spark; given to each test that uses the fixture of this name")
     gc.set_threshold(GC_THRESHOLD)
+
+
+def pytest_itemcollected(item):
+    if "spark" in item.fixturenames:
+        item.add_marker("spark")
 
 
 @pytest.hookimpl(trylast=True)

@@ -1,4 +1,7 @@
-"""One small Spark session for all audit tests of a worker, started when the first of them needs it; or none at all."""
+"""One small Spark session for all audit tests of a worker, started when the first of them needs it; or none at all.
+
+With `CAUSALCAST_TEST_SPARK=connect` it is a session on a Connect server of its own. `-m spark` selects these tests.
+"""
 
 from __future__ import annotations
 
@@ -9,23 +12,45 @@ from unittest import mock
 
 import pytest
 
-from benchmarks.spark_cluster import LEAN
-from causalcast.audit.engine.session import spark_session
+from benchmarks.spark_cluster import ON_LOOPBACK, connect_server
+from causalcast.audit.engine.session import _connected, is_connect, release, spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from pyspark.sql import SparkSession
 
+ON_CONNECT = os.environ.get("CAUSALCAST_TEST_SPARK") == "connect"
+classic_only = pytest.mark.skipif(ON_CONNECT, reason="needs the Java of a classic session")
+
 
 @pytest.fixture(scope="session")
-def spark() -> Iterator[SparkSession]:
+def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
     with contextlib.ExitStack() as stack:
-        # Left-overs of other installations must not matter in local mode.
-        stale = {"SPARK_HOME": "/nowhere", "SPARK_REMOTE": "sc://127.0.0.1:1", "PYSPARK_PYTHON": "none"}
-        with mock.patch.dict(os.environ, stale, JAVA_TOOL_OPTIONS=LEAN):
-            session = stack.enter_context(spark_session("local[1]"))
+        if ON_CONNECT:
+            url = stack.enter_context(connect_server(tmp_path_factory.mktemp("connect")))
+            # As `spark-submit --remote` and managed services leave them.
+            stack.enter_context(mock.patch.dict(os.environ, SPARK_REMOTE=url, SPARK_CONNECT_MODE_ENABLED="1"))
+            session = stack.enter_context(spark_session(None))
+        else:
+            # Left-overs of other installations must not matter in local mode.
+            stale = {"SPARK_HOME": "/nowhere", "SPARK_REMOTE": "sc://127.0.0.1:1", "PYSPARK_PYTHON": "none"}
+            with mock.patch.dict(os.environ, stale, PYSPARK_SUBMIT_ARGS=f"{' '.join(ON_LOOPBACK)} pyspark-shell"):
+                session = stack.enter_context(spark_session("local[1]"))
+        assert is_connect(session) == ON_CONNECT
         session.conf.set("spark.sql.shuffle.partitions", "1")
-        session.conf.set("spark.sql.adaptive.enabled", "false")
-        session.conf.set("spark.sql.codegen.wholeStage", "false")
         yield session
+
+
+@pytest.fixture
+def afar(spark: SparkSession) -> Iterator[SparkSession]:
+    """A session of Spark Connect for the audits of one test. Its server is the shared JVM, which saves a start."""
+    with contextlib.ExitStack() as stack:
+        if not is_connect(spark) and release() >= (4, 0):  # PySpark 3.5 comes without the server
+            service = getattr(
+                getattr(spark._jvm, "org.apache.spark.sql.connect.service.SparkConnectService$"), "MODULE$"
+            )
+            service.start(spark._jsc.sc())
+            stack.enter_context(mock.patch.dict(os.environ))
+            spark = stack.enter_context(_connected(f"sc://127.0.0.1:{service.localPort()}"))
+        yield stack.enter_context(spark_session(None, spark))

@@ -1,7 +1,8 @@
-"""The audit and a sweep on a standalone cluster on loopback: one test, since starting its six JVMs is most of it."""
+"""The audit and a sweep on a standalone cluster on loopback, under `spark-submit`: one test, as JVMs start slowly."""
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from typing import TYPE_CHECKING
@@ -9,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from benchmarks.audit_traces import write_relay
-from benchmarks.spark_cluster import cluster
+from benchmarks.spark_cluster import SPARK, cluster
 from causalcast.lab import grid, summary
 from causalcast.lab.experiment import load
 from causalcast.lab.task import measure
@@ -30,38 +31,47 @@ whole = run_audit("trace", engine="local")
 assert whole.counts == {"causal-order": 1, "fifo-order": 2}
 blocks.LARGE, blocks.BLOCK = 0, 33 * whole.messages
 steps = []
-with spark_session(sys.argv[1]) as session:
-    assert session.sparkContext.getConf().get("spark.executor.memory") == "512m"
-    assert run_audit("trace") == whole
-    assert run_audit("trace", out="out", progress=steps.append) == whole
-    Path("trace/late.jsonl").write_text('{"process": "late", "seq": 1, "event": "join"}')
-    assert run_audit("trace", out="out", progress=steps.append) == run_audit("trace", engine="local")
-    print(steps)
-    sys.argv[1:] = ["lab", "run", sys.argv[2], "--master", sys.argv[1], "--out", "sweep"]
-    main()
+assert run_audit("trace") == whole
+with spark_session(None) as session:
+    assert session.sparkContext.master == sys.argv[1]
+    assert session.sparkContext.getConf().get("spark.executor.memory") == "600m"
+assert run_audit("trace", out="out", progress=steps.append) == whole
+Path("trace/late.jsonl").write_text('{"process": "late", "seq": 1, "event": "join"}')
+assert run_audit("trace", out="out", progress=steps.append) == run_audit("trace", engine="local")
+print(steps)
+sys.argv[1:] = ["lab", "run", sys.argv[2], "--out", "sweep"]
+main()
 """
 
 
 @pytest.mark.timeout(600)
 @pytest.mark.long
+@pytest.mark.spark
 def test_a_cluster_with_its_own_configuration_says_what_one_process_says(tmp_path: Path) -> None:
     (tmp_path / "trace").mkdir()
     write_relay(tmp_path / "trace", 130, 5)
     experiment = write_tiny(tmp_path, ("repetitions = 2", "repetitions = 1"))
     python = tmp_path / "python"
     # Without Spark's PYTHONPATH the workers take the installed PySpark, which has bytecode.
-    python.write_text(f'#!/bin/sh\nunset PYTHONPATH\npwd >> "{tmp_path}/started"\nexec "{sys.executable}" "$@"\n')
+    path = os.environ.get("PYTHONPATH", "")
+    python.write_text(
+        f'#!/bin/sh\nexport PYTHONPATH="{path}"\npwd >> "{tmp_path}/started"\nexec "{sys.executable}" "$@"\n'
+    )
     python.chmod(0o755)
 
     with cluster(tmp_path) as (master, environment):
         environment["PYSPARK_PYTHON"] = str(python)
-        steps = subprocess.check_output(
-            [sys.executable, "-c", DRIVER, master, experiment], env=environment, cwd=tmp_path, text=True
+        (tmp_path / "job.py").write_text(DRIVER)
+        submit = [SPARK / "bin" / "spark-submit", "--master", master, "--executor-memory", "600m", "job.py"]
+        done = subprocess.run(
+            [*submit, master, experiment], env=environment, cwd=tmp_path, text=True, capture_output=True, check=False
         )
 
+    steps = done.stdout
+    assert done.returncode == 0, done.stdout + done.stderr
     assert "Computing the clock in 4 blocks" in steps
     assert "Reading what is new (1 of 132 pieces)" in steps
-    assert all(f"/{worker}/" in (tmp_path / "started").read_text() for worker in ("first", "second"))
+    assert len({line for line in (tmp_path / "started").read_text().splitlines() if "/work/" in line}) == 2
     records = map(measure, grid.runs(load(experiment), experiment))
     here = summary.summarize(load(experiment), records, (1,), name="tiny", command="", version="")
     assert summary.read(tmp_path / "sweep", "tiny").cells == here.cells

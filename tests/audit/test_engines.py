@@ -21,7 +21,9 @@ import pytest
 from causalcast.audit import InputUnusable, audit_in_session, intake, run_audit
 from causalcast.audit.carried import check
 from causalcast.audit.engine import progress, session
+from causalcast.audit.engine import spark as engine
 from causalcast.audit.engine.base import LocalEngine
+from causalcast.audit.reading import spark_rows
 from causalcast.trace.importers import ClockedEvent, write_import
 from tests.audit.foreign_traces import write_jsonl
 from tests.audit.test_agreement import marked
@@ -34,9 +36,12 @@ if TYPE_CHECKING:
 
 @pytest.mark.parametrize("shared", [True, False])
 def test_both_engines_write_the_same_files_on_random_histories(
-    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: bool
+    spark: SparkSession, request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: bool
 ) -> None:
-    """Sixty histories are one trace, each with names and topics of its own, beside a bad line and carried clocks."""
+    """Sixty histories are one trace, each with names and topics of its own, beside a bad line and carried clocks.
+
+    The executors that share nothing are those of Spark Connect, and all that they are sent counts as large.
+    """
     folder, rows, crashed = tmp_path / "trace", [], []
     write_import([ClockedEvent(name, "log", 1, {name: 1, "z": 2}) for name in "xyz"], folder)
     for seed in range(60 * shared, 60 * shared + 60):
@@ -49,20 +54,42 @@ def test_both_engines_write_the_same_files_on_random_histories(
     here = run_audit(folder, out=tmp_path / "local", report=True, engine="local", crashed=crashed)
     monkeypatch.setattr(intake, "BYTES_PER_TASK", 1)
     monkeypatch.setattr(intake, "_LEAST_ROWS", 1)
+    monkeypatch.setattr(engine, "IN_PLAN", 2000)
+    if not shared:
+        request.getfixturevalue("afar")
+        monkeypatch.setattr(engine, "PIECE", 50_000)
+        monkeypatch.setattr(spark_rows, "unseen", lambda paths: [path for path, _ in paths])
     steps: list[str] = []
 
     def note(step: str) -> None:
+        if not shared and step.startswith(("Waiting", "Reading the traces")):
+            for scratch in (tmp_path / "spark" / ".state").glob("run-*"):
+                shutil.rmtree(scratch)  # as for executors on other machines
         steps.append(step)
-        if not shared and step.startswith("Reading the traces") and not any("without" in step for step in steps):
-            shutil.rmtree(tmp_path / "spark" / ".state", ignore_errors=True)  # as for executors on other machines
 
     assert run_audit(folder, out=tmp_path / "spark", report=True, crashed=crashed, progress=note) == here
 
     assert len(here.counts) >= 8
     one, other = ({f.name: f.read_bytes() for f in (tmp_path / out).glob("[!.]*")} for out in ("local", "spark"))
-    assert (one, len(one)) == (other, 7)
+    assert (one, len(one)) == (other, 8)
     assert steps[0] == "Starting Spark"
     assert any("without a shared folder" in step for step in steps) != shared
+    assert any("Reading here" in step for step in steps) != shared
+
+
+def test_executors_lack_a_file_that_is_absent_or_shorter(tmp_path: Path) -> None:
+    (tmp_path / "a").write_text("12")
+    paths = [(str(tmp_path / "a"), 1), (str(tmp_path / "a"), 3), (str(tmp_path / "b"), 0)]
+
+    assert list(spark_rows.unseen(paths)) == [path for path, _ in paths[1:]]
+
+
+def test_a_value_of_many_rows_arrives_whole_and_in_order() -> None:
+    values = [((2, 0), 0, b"x" * (engine.PIECE + 1)), ((1, 300), 1, "b"), ((1, 300), 0, "a"), ((1, 2), 0, None)]
+    rows = [row[1:] for value in values for row in engine._each_row(engine._batches(None, *value))]
+
+    assert len(rows) == 5
+    assert list(engine._joined(sorted(rows))) == [value for *_, value in reversed(values)]
 
 
 def test_carried_clocks_say_the_same_however_their_file_is_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -79,17 +106,18 @@ def test_an_audit_from_another_thread_leaves_the_session_alone(spark: SparkSessi
     with ThreadPoolExecutor(1) as pool:
         assert pool.submit(run_audit, PAIR).result().verdict == "pass"
 
-    assert spark.sparkContext.range(3).count() == 3
+    assert spark.range(3).count() == 3
 
 
 def test_the_example_audits_a_dataframe(spark: SparkSession, capsys: pytest.CaptureFixture[str]) -> None:
-    settings = spark.conf.getAll
+    settings = spark.sql("set").collect()
 
     runpy.run_path(str(Path(__file__).parents[2] / "examples" / "audit" / "in_spark.py"), run_name="__main__")
 
     assert "|causal-order|tokyo|london:1|paris:1|" in capsys.readouterr().out.replace(" ", "")
-    assert spark.conf.getAll == settings
+    assert spark.sql("set").collect() == settings
     assert audit_in_session(spark, PAIR).findings.collect() == []
+    assert run_audit(spark.createDataFrame(PAIR), engine="local").events == len(PAIR)
 
 
 def test_the_configuration_in_spark_home_counts_on_a_cluster_only(
@@ -146,6 +174,6 @@ def test_the_local_command_reads_nanoseconds(tmp_path: Path, column: str, kind: 
 def test_a_step_that_lasts_has_figures(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(progress, "PERIOD", 0.01)
     told = threading.Event()
-    engine = LocalEngine(lambda step: told.set() if step == "Waiting: 1 of 2 tasks" else None)
+    local = LocalEngine(lambda step: told.set() if step == "Waiting: 1 of 2 tasks" else None)
 
-    assert engine.run("Waiting", lambda seconds: [told.wait(seconds)], [0, 60]).results == [False, True]
+    assert local.run("Waiting", lambda seconds: [told.wait(seconds)], [0, 60]).results == [False, True]

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import importlib.util
 import logging
+import os
 import signal
 import socket
 import subprocess
 from typing import TYPE_CHECKING
+from unittest import mock
 
 import pytest
 from py4j.protocol import Py4JNetworkError
@@ -16,6 +18,7 @@ from causalcast.audit import pipeline
 from causalcast.audit.engine import daemon, jobs, session
 from causalcast.audit.engine.spark import SparkEngine
 from causalcast.audit.errors import AuditError, EnvironmentUnusable, InputUnusable
+from tests.audit.conftest import classic_only
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,6 +34,7 @@ def bare(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(session, "_DISTRIBUTION_JAVAS", tmp_path / "none")
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
+    monkeypatch.setattr(session, "release", lambda: (4, 0))
     return tmp_path
 
 
@@ -64,6 +68,35 @@ def test_an_old_java_is_passed_over(bare: Path, monkeypatch: pytest.MonkeyPatch,
     assert session.find_java() == new
 
 
+def test_spark_3_5_gets_a_java_that_its_arrow_runs_on(bare: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(session, "release", lambda: (3, 5))
+    monkeypatch.setattr(session, "_DISTRIBUTION_JAVAS", bare / "jvm")
+    fake_java(bare / "java", "21.0.8")
+    with pytest.raises(EnvironmentUnusable, match="needs Java 17, not 21"):
+        session.find_java()
+
+    assert fake_java(bare / "jvm" / "17" / "bin" / "java", "17.0.1") == session.find_java()
+
+
+def test_the_users_master_and_settings_come_before_ours(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYSPARK_SUBMIT_ARGS", "--master yarn --driver-memory=9g -c spark.sql.codegen.wholeStage=true x")
+
+    submitted, here = session._settings(None, tmp_path), session._settings("local[3]", tmp_path)
+
+    assert (submitted["spark.master"], "spark.driver.host" in submitted) == ("yarn", False)
+    assert (here["spark.master"], here["spark.driver.host"]) == ("local[3]", "127.0.0.1")
+    assert (here["spark.driver.memory"], here["spark.sql.codegen.wholeStage"]) == ("9g", "true")
+
+
+@pytest.mark.skipif(session.release() < (4, 0), reason="the oldest libraries have no client of Spark Connect")
+def test_a_connect_server_that_does_not_answer_is_one_line_without_the_token(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(session, "CONNECT_SECONDS", 0.05)
+    with socket.create_server(("127.0.0.1", 0)) as mute, mock.patch.dict(os.environ):
+        server = f"sc://127.0.0.1:{mute.getsockname()[1]}"
+        with pytest.raises(EnvironmentUnusable, match=f"^{server}: no Spark Connect server answers there[^=]*$"):
+            session._connected(f"{server}/;token=secret").__enter__()
+
+
 @pytest.mark.parametrize(("text", "major"), [("1.8.0_392", 8), ("17", 17), ("21.0.8", 21), ("26-ea", 26)])
 def test_versions_are_read(tmp_path: Path, text: str, major: int) -> None:
     assert session.java_version(fake_java(tmp_path / "java", text)) == major
@@ -89,6 +122,7 @@ def test_the_wrapper_drops_one_argument_and_keeps_the_rest_as_they_are(tmp_path:
     assert answer.stdout.splitlines() == ["<-Xmx1g>", "<-Dname=two words>", "<>"]
 
 
+@classic_only
 def test_an_interrupt_ends_an_audit_as_it_ends_anything_else(
     spark: SparkSession, caplog: pytest.LogCaptureFixture
 ) -> None:

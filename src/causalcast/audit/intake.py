@@ -25,8 +25,6 @@ from causalcast.audit.stages import TOGETHER, Part, by_process
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-    from pyspark.sql import SparkSession
-
     from causalcast.audit.logs.digests import LogIndex
     from causalcast.audit.logs.faults import LogFinding
     from causalcast.audit.reading.sources import File
@@ -131,13 +129,15 @@ def read_tables(engine: Engine, tables: Tasks, name: str, partitions: int = 0) -
     return _stateless(engine, engine.run(f"Reading the {name}", stage, tables), ())
 
 
-def read_connected(engine: Engine, session: SparkSession, files: Sequence[File]) -> Intake:
-    """Read files of which some are served by the Hadoop connectors of the engine's session."""
+def read_connected(engine: Engine, files: Sequence[File]) -> Intake:
+    """Read files of which some only the driver reaches, or the Hadoop connectors of the engine's session."""
+    from causalcast.audit.engine.spark import SparkEngine  # noqa: PLC0415 - needs PySpark
     from causalcast.audit.reading import spark_rows  # noqa: PLC0415 - needs PySpark
 
+    assert isinstance(engine, SparkEngine)
     size = sum(file.size for file in files)
-    with step(engine.say, f"Opening the files through Hadoop ({len(files):,})"):
-        tasks = spark_rows.tasks(session, files)
+    with step(engine.say, f"Opening the files ({len(files):,})"):
+        tasks = spark_rows.tasks(engine.session, files)
     stage = partial(_read_task, engine.folder, _partitions(engine, size // BYTES_PER_PARTITION))
     return _stateless(engine, engine.run(f"Reading the traces ({decimal(size)})", stage, tasks), files)
 

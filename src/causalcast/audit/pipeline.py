@@ -29,7 +29,7 @@ from causalcast.audit.logs.further import check_names, judge_further
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import BadRows, name_notes, parser_notes, time_notes
 from causalcast.audit.reading.sources import Inputs, find_inputs, refuse_changed
-from causalcast.audit.reading.storage import by_connector, connectors, is_remote, output_folder
+from causalcast.audit.reading.storage import by_connector, connectors, is_remote, output_folder, unseen_by_executors
 from causalcast.audit.result import NOT_ASKED
 from causalcast.audit.rules import Rules, Wildcards
 from causalcast.audit.stages import judge
@@ -104,7 +104,7 @@ def run_audit(  # noqa: PLR0913 - the options of the command
         # Mistakes in paths show before Spark's start; a URI may need Spark's connectors.
         remote = engine == "spark" and any(map(is_remote, (*audit.names, out or "")))
         session = stack.enter_context(_session(master, progress)) if remote else None
-        audit = audit.listed(out, session)
+        audit = audit.listed(out)
         folder = None if out is None else stack.enter_context(output_folder(out))
         kept = stack.enter_context(_state_in(None if out is None or is_remote(out) else folder))
         if engine == "spark" and is_frame(audit.table):
@@ -153,7 +153,7 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
     rules = Rules(members_throughout, grace, across_topics, wildcards)
     audit = _Audit.of(sources, crashed, processes, properties, rules)
     with named_errors(None), tempfile.TemporaryDirectory() as folder, _connectors_of(session):
-        audit = audit.listed(None, session)
+        audit = audit.listed(None)
         with _spark(session, None, progress) as engine:
             result = audit.run(engine, None, Path(folder))
         return SessionAudit(result, as_frame(session, pq.read_table(Path(folder, FINDINGS))))
@@ -216,8 +216,6 @@ class _Audit:
     rules: Rules
     gaps: bool = False
     inputs: Inputs = Inputs(())  # noqa: RUF009 - immutable
-    session: SparkSession | None = None
-    """The session whose connectors the inputs were listed with."""
 
     @classmethod
     def of(
@@ -254,26 +252,41 @@ class _Audit:
             return cls(("rows",), given, *asked)
         return cls(tuple(os.fspath(each) for each in given), None, *asked)
 
-    def listed(self, out: str | Path | None, session: SparkSession | None) -> _Audit:
+    def listed(self, out: str | Path | None) -> _Audit:
         """Return the audit with the files of its sources."""
         if self.table is not None:
             return self
-        return replace(self, inputs=find_inputs(self.names, without=out), session=session)
+        return replace(self, inputs=find_inputs(self.names, without=out))
 
     def run(self, engine: Engine, kept: Path | None, out: Path | None) -> AuditResult:
         """Judge; write all findings to `out`. `kept` is the state folder."""
         try:
-            return self._judge(self._read(engine, kept), out)
+            with self._reach(engine):
+                return self._judge(self._read(engine, kept), out)
         except FolderNotShared as error:
             if engine.say is not None:
                 engine.say(f"Going on without a shared folder, since {error}")
             engine.folder = None
-            return self._judge(self._read(engine, None), out)
+            with self._reach(engine):
+                return self._judge(self._read(engine, None), out)
+
+    def _reach(self, engine: Engine) -> contextlib.AbstractContextManager[None]:
+        """Leave the reading to the driver where executors lack its files, as those of a Connect server mostly do."""
+        paths = [*((file.path, file.size) for file in self.inputs.files), *((path, 0) for path in self.inputs.imports)]
+        if engine.shared or not (here := [(path, size) for path, size in paths if not is_remote(path)]):
+            return contextlib.nullcontext()
+        from causalcast.audit.reading.spark_rows import unseen  # noqa: PLC0415 - the local engine needs no PySpark
+
+        if not (lacking := engine.run("Looking for the files on the executors", unseen, [here]).results):
+            return contextlib.nullcontext()
+        if engine.say is not None:
+            engine.say(f"Reading here and sending the rows, since the executors do not see {lacking[0]}")
+        return unseen_by_executors()
 
     def _read(self, engine: Engine, kept: Path | None) -> Intake:
         table = self.table
-        if self.session is not None and any(by_connector(file.path) for file in self.inputs.files):
-            return read_connected(engine, self.session, self.inputs.files)
+        if any(by_connector(file.path) for file in self.inputs.files):
+            return read_connected(engine, self.inputs.files)
         if table is None:
             return read_files(engine, self.inputs.files, kept)
         if not is_frame(table):

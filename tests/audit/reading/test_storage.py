@@ -16,6 +16,7 @@ from pyarrow import fs
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading import spark_rows, storage
 from harness.ports import free_address
+from tests.audit.conftest import classic_only
 from tests.audit.local import run_audit
 from tests.audit.reading.test_folders import THIRD
 from tests.audit.reading.test_rows import parquet
@@ -87,6 +88,7 @@ def test_a_uri_that_cannot_work_is_refused_at_once(uri: str, said: str, monkeypa
         run_audit(uri)
 
 
+@classic_only
 def test_a_hadoop_connector_of_the_session_serves_its_scheme(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,4 +1,4 @@
-"""Tasks of reading for files that only a Hadoop connector reaches, and so no Python on an executor.
+"""Tasks of reading for files that no Python on an executor reaches: those of a Hadoop connector, or of the driver.
 
 Spark fetches JSON lines and Parquet in parallel and hands lines and columns, unchecked, to the one reader. The driver
 reads small inputs, and the formats that Spark would alter or cannot read.
@@ -19,7 +19,7 @@ from pyspark.sql.pandas.types import from_arrow_schema
 
 from causalcast.audit.engine.base import Numbered, Order, Rows
 from causalcast.audit.engine.session import compile_plans
-from causalcast.audit.reading import hadoop, reader, storage
+from causalcast.audit.reading import reader, storage
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -39,6 +39,11 @@ _HIDDEN: Final = re.compile(r"[._].*|.*\._COPYING_")
 _ORIGIN: Final = ("_metadata.file_path", "_metadata.file_block_start")
 
 
+def unseen(paths: Sequence[tuple[str, int]]) -> Iterator[str]:
+    """Yield, on an executor, those of the driver's files that it lacks; each is given with its least size."""
+    return (path for path, size in paths if (storage.look_of(path) or (-1,))[0] < size)
+
+
 def tasks(session: SparkSession, files: Sequence[File]) -> Numbered:
     """Return tasks that read `files`, with keys that put those of each file in order."""
     large = sum(file.size for file in files if storage.by_connector(file.path)) > BY_DRIVER
@@ -54,6 +59,10 @@ def tasks(session: SparkSession, files: Sequence[File]) -> Numbered:
         for span in reader.cut(file):
             read = partial(iter, list(reader.read([span]))) if connected else partial(reader.read, [span])
             rest.append(((number, span.first, 0), reader.Task(file.path, read)))
+    if not alike:
+        return Numbered(rest, [])
+    from causalcast.audit.reading import hadoop  # noqa: PLC0415 - needs py4j, which a client of Connect lacks
+
     first = next(file.path for file in files if storage.by_connector(file.path))
     with storage.named_errors(posixpath.dirname(first)), hadoop.os_errors():
         fetched = [_fetched(session, some, columns) for (_, columns), some in alike.items()]
@@ -62,6 +71,8 @@ def tasks(session: SparkSession, files: Sequence[File]) -> Numbered:
 
 def _fetchable(file: File, columns: pa.Schema | None) -> bool:
     name = posixpath.basename(file.path)
+    if not storage.is_remote(file.path):
+        return False
     if _HIDDEN.fullmatch(name) or _CODECS.get(posixpath.splitext(name)[1], "") != file.compression:
         return False
     if columns is not None:

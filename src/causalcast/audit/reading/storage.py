@@ -44,6 +44,7 @@ _GCS_RETRY_SECONDS: Final = 15
 _CONNECTORS: Final[ContextVar[Callable[[str, str], fs.FileSystem | None]]] = ContextVar(
     "connectors", default=lambda _scheme, _authority: None
 )
+_UNSEEN: Final = ContextVar("unseen", default=False)
 
 
 class Entry(NamedTuple):
@@ -73,11 +74,23 @@ def connectors(connect: Callable[[str, str], fs.FileSystem | None]) -> Iterator[
         _CONNECTORS.reset(token)
 
 
+@contextlib.contextmanager
+def unseen_by_executors() -> Iterator[None]:
+    """Treat this machine's files, within the block and its context, as those of a connector."""
+    token = _UNSEEN.set(True)
+    try:
+        yield
+    finally:
+        _UNSEEN.reset(token)
+
+
 def by_connector(path: str) -> bool:
     """Return whether a path is served by one of `connectors`, so that no other process can open it."""
+    if not is_remote(path):
+        return _UNSEEN.get()
     found = _URI.match(path)
     try:
-        return bool(found and is_remote(path) and _CONNECTORS.get()(found[1].lower(), found[2]))
+        return bool(found and _CONNECTORS.get()(found[1].lower(), found[2]))
     except OSError:  # it has a connector, which fails again when the path is opened
         return True
 
