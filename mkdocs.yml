@@ -41,6 +41,7 @@ nav:
       - Audit rules: audit-rules.md
       - The trace: trace.md
       - Files and storage: inputs.md
+      - On your Spark: spark.md
       - Watching: watch.md
       - Traces of other systems: importers.md
       - Client histories: histories.md

@@ -68,7 +68,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
         str | None, typer.Option(metavar="DIR", help="Write report.html, audit.json and all findings there.")
     ] = None,
     master: Annotated[
-        str | None, typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077")
+        str | None,
+        typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077, sc://HOST"),
     ] = None,
     crashed: Annotated[
         list[str] | None,
@@ -107,7 +108,9 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     """
     require("the audit", "audit", *NEEDED)
     if master is not None and not MASTER.match(master):
-        raise CommandError(f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT or yarn", 2)
+        raise CommandError(
+            f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT, sc://HOST or yarn", 2
+        )
     if engine == "local":
         from causalcast.audit.engine.imports import spare_pandas  # noqa: PLC0415 - needs pyarrow
 

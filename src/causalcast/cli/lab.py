@@ -97,7 +97,8 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         str | None, typer.Option(metavar="LIST", help="1-5 or 1,2,7, in place of the file's repetitions.")
     ] = None,
     master: Annotated[
-        str | None, typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077")
+        str | None,
+        typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077, sc://HOST"),
     ] = None,
     out: Annotated[Path, typer.Option(metavar="DIR", help="Where finished runs are kept, and found again.")] = OUT,
     traces: Annotated[bool, typer.Option("--traces", help="Keep the trace of each run, and audit it.")] = False,
@@ -137,7 +138,9 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
 
     if master is not None and not MASTER.match(master):
-        raise CommandError(f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT or yarn", 2)
+        raise CommandError(
+            f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT, sc://HOST or yarn", 2
+        )
     if save is not None and quick:
         raise CommandError("--save keeps the summary of a full run: leave out --quick", 2)
     chosen, name = load(experiment), name_of(experiment)
