@@ -196,6 +196,11 @@ def main() -> int:
     checks["no site logged a defect"] = not any(re.search("Traceback|defect", site.log.read_text()) for site in sites)
     checks["sessions with tokens pass `causalcast history`"] = workload.sessions[0].verdict(folder) == 0
     checks["the control without tokens fails it"] = workload.sessions[1].verdict(folder) == 1
+    return verdict(checks)
+
+
+def verdict(checks: dict[str, bool]) -> int:
+    """Print each check, and return the exit status."""
     for text, holds in checks.items():
         print("ok    " if holds else "FAILED", text)
     return int(not all(checks.values()))

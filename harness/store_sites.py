@@ -18,6 +18,7 @@ from redis.retry import Retry
 
 from harness.network import Network
 from harness.ports import free_port
+from harness.processes import RunError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator, Sequence
@@ -66,8 +67,19 @@ def redis_server() -> Iterator[int]:
 class SiteProcess:
     """One `causalcast store`, which can be killed and started again."""
 
-    def __init__(self, name: str, folder: Path, options: Sequence[str], clock_ahead_s: int = 0) -> None:
-        self.name, self.port, self.listen = name, free_port(), free_port()
+    def __init__(
+        self,
+        name: str,
+        folder: Path,
+        options: Sequence[str],
+        clock_ahead_s: int = 0,
+        *,
+        listen: int = 0,
+        environment: dict[str, str] | None = None,
+    ) -> None:
+        self.name, self.port, self.listen = name, free_port(), listen or free_port()
+        self.environment = environment
+        """Of the next process; `harness.releases` gives that of an earlier release."""
         self.folder, self.log = folder, folder / f"{name}.log"
         self.client = connect(self.port)
         self.url = f"redis://127.0.0.1:{self.port}"
@@ -79,19 +91,26 @@ class SiteProcess:
         """Start the process, and wait until it serves clients."""
         with self.log.open("ab") as log:
             before = log.tell()
-            self.process = subprocess.Popen(self.line, stderr=log, cwd=self.folder)
+            self.process = subprocess.Popen(self.line, stderr=log, cwd=self.folder, env=self.environment)
         try:
             until(lambda: b"is ready" in self.log.read_bytes()[before:] or self.process.poll() is not None, self.name)
         except BaseException:
             self.kill()
             raise
         if self.process.poll() is not None:
-            raise RuntimeError(f"{self.name} ended with status {self.process.returncode}: {self.log.read_text()}")
+            raise RunError(f"{self.name} ended with status {self.process.returncode}: {self.log.read_text()}")
 
     def kill(self) -> None:
         """End the process by SIGKILL."""
         self.process.kill()
         self.process.wait()
+        self.client.connection_pool.disconnect()
+
+    def end(self) -> None:
+        """End the process by SIGTERM. Raises `RunError` unless its status is 0."""
+        self.process.terminate()
+        if self.process.wait(PATIENCE_S):
+            raise RunError(f"{self.name} ended with status {self.process.returncode}: {self.log.read_text()}")
         self.client.connection_pool.disconnect()
 
     def causal(self, *words: Any) -> Any:
@@ -125,19 +144,27 @@ class Cluster:
     def _run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
 
-    def add(self, name: str, *options: str, clock_ahead_s: int = 0) -> SiteProcess:
-        """Start a site that joins through the earlier ones."""
+    def add(
+        self,
+        name: str,
+        *options: str,
+        clock_ahead_s: int = 0,
+        contacts: Sequence[SiteProcess] = (),
+        environment: dict[str, str] | None = None,
+    ) -> SiteProcess:
+        """Start a site that joins through `contacts`, by default all earlier ones."""
         site = SiteProcess(
             name,
             self._folder,
             [f"--journal={name}.journal"] * self._journaled + [*self._options, *options],
             clock_ahead_s,
+            environment=environment,
         )
         if not self.direct:
             site.address = f"127.0.0.1:{self._run(self._network.add(name, site.listen))}"
             site.line += ["--advertise", site.address]
         if self.sites:
-            site.line += ["--join", ",".join(each.address for each in self.sites)]
+            site.line += ["--join", ",".join(each.address for each in contacts or self.sites)]
         site.start()
         self.sites.append(site)
         return site

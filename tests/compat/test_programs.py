@@ -16,6 +16,8 @@ from causalcast.cli.app import app
 from causalcast.lab import experiment, metrics
 from causalcast.protocols import stack
 from harness.ports import free_ports
+from harness.store_sites import SiteProcess
+from tests.compat.pairs import store_surface
 
 
 def released(prefix):
@@ -91,21 +93,40 @@ def test_every_released_stack_experiment_and_probe_is_known_by_its_name(release)
     assert set(released("calculation ")) <= set(metrics.CALCULATIONS)
 
 
+@pytest.mark.parametrize("release", ["9a7142a"], indirect=True)
+def test_the_store_has_every_released_command_setting_and_field(release):
+    site = SiteProcess("paris", release, ["--journal=paris.journal"])
+    site.start()
+    try:
+        today = store_surface(site)
+    finally:
+        site.kill()
+    for name, entry in released("store command ").items():
+        arity, then = today[f"store command {name}"]["arity"], entry["arity"]
+        assert arity == then or -abs(then) <= arity < 0, name  # a negative arity is a minimum
+        assert today[f"store command {name}"]["categories"] == entry["categories"], name  # users' ACLs name them
+    for kind in ("store setting ", "store field "):
+        assert {name: today.get(kind + name) for name in released(kind)} == released(kind)
+
+
 @pytest.mark.parametrize(
-    ("command", "status", "said"),
+    ("release", "command", "status", "said"),
     [
-        ("hello.py", 0, "paris hears 'Good morning!'\n  which was said while paris spoke"),
-        ("simulated.py", 0, "tcb: {'broadcast': 200, 'deliver': 600, 'stable': 800}"),
-        ("tutorial/simulate.py causal traced", 0, "60 broadcasts, 120 messages sent, 120 deliveries"),
-        ("tutorial/explore.py fifo P3", 1, "breaks P3"),
-        ("tutorial/explore.py causal", 0, "P3"),
+        ("0.1.0", "hello.py", 0, "paris hears 'Good morning!'\n  which was said while paris spoke"),
+        ("0.1.0", "simulated.py", 0, "tcb: {'broadcast': 200, 'deliver': 600, 'stable': 800}"),
+        ("0.1.0", "tutorial/simulate.py causal traced", 0, "60 broadcasts, 120 messages sent, 120 deliveries"),
+        ("0.1.0", "tutorial/explore.py fifo P3", 1, "breaks P3"),
+        ("0.1.0", "tutorial/explore.py causal", 0, "P3"),
+        ("9a7142a", "shared_text.py", 0, "all agree: True\nthe draft was: Buy.\nwithout tokyo: Buy milk."),
+        ("9a7142a", "shopping_cart.py", 0, "tokyo ends with {'cups': 4, 'tea': 1}"),
     ],
+    indirect=["release"],
 )
 def test_the_examples_of_a_release_still_run(release, command, status, said):
     # Today's copy of the example may be running on its ports.
-    hello = release / "examples" / "hello.py"
+    example = release / "examples" / command.split()[0]
     for fixed, free in enumerate(free_ports(3), 7401):
-        hello.write_text(hello.read_text().replace(f":{fixed}", f":{free}"))
+        example.write_text(example.read_text().replace(f":{fixed}", f":{free}"))
     done = subprocess.run(
         [sys.executable, *command.split()], cwd="examples", capture_output=True, text=True, timeout=60, check=False
     )

@@ -1,12 +1,9 @@
-"""Files that an earlier release wrote open whole. Its `expected.json` says what that release found in them."""
+"""Files that 0.1.0 wrote open whole. Its `expected.json` says what that release found in them."""
 
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import json
-import subprocess
-import sys
 import tarfile
 from pathlib import Path
 
@@ -15,11 +12,13 @@ import pytest
 import causalcast
 from causalcast.simulation import schedule
 from causalcast.trace import read_jsonl, read_parquet
+from harness.ports import reserved
 from tests.cli.command import run
 
 ADDRESSES = {"paris": "127.0.0.1:27401", "london": "127.0.0.1:27402", "tokyo": "127.0.0.1:27403"}
 """The stored journals of `tcb-dynamic` remember these."""
-OUTSIDE = Path(__file__).resolve().parents[3] / "shared" / "compat"
+
+pytestmark = pytest.mark.parametrize("release", ["0.1.0"], indirect=True)
 
 
 @pytest.fixture
@@ -30,8 +29,7 @@ def expected(release):
 @pytest.fixture
 def stored_ports():
     """Tests that listen on `ADDRESSES` take turns, also between workers."""
-    with open(__file__) as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with reserved(range(27_401, 27_404)):
         yield
 
 
@@ -97,13 +95,3 @@ def test_an_experiment_and_its_results_show_the_same_figures(expected):
 
 def test_an_audit_into_an_old_folder_gives_the_same_verdict(expected):
     assert printed("audit trace.jsonl --out audit --engine local").items() >= expected["audit"].items()
-
-
-@pytest.mark.skipif(not OUTSIDE.is_dir(), reason="no independent compatibility suite lies beside this clone")
-@pytest.mark.parametrize("command", ["compare.py surface-0.1.0.json", "open_stored.py stored/0.1.0"])
-@pytest.mark.long
-def test_the_independent_suite_agrees(stored_ports, command):
-    done = subprocess.run(
-        [sys.executable, "-B", *command.split()], cwd=OUTSIDE, capture_output=True, text=True, check=False
-    )
-    assert (done.returncode, done.stdout) == (0, ""), done.stderr

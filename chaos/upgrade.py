@@ -1,0 +1,123 @@
+"""Sites are upgraded one by one under load, from the last release to this checkout: `python -m chaos.upgrade`.
+
+The first site ends by SIGKILL, so that new code replays the old code's journal, and the others by SIGTERM. While the
+versions are mixed, a new site joins through an old one, an old site joins through a new one, and a link is cut.
+"""
+
+from __future__ import annotations
+
+import argparse
+import random
+import re
+import secrets
+import shutil
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from causalcast import __version__
+from chaos.store import Workload, verdict
+from harness.processes import RunError
+from harness.releases import LAST_RELEASE, environment_of
+from harness.store_sites import PATIENCE_S, Cluster, SiteProcess, until
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+NAMES: Final = ("paris", "tokyo", "lima")
+STEPS: Final = 8
+"""Each step is followed by an equal share of the run's time."""
+
+
+class Upgrade:
+    """An upgrade takes its steps while a client works at the first three sites."""
+
+    def __init__(self, cluster: Cluster, old: dict[str, str], seed: int, seconds: float) -> None:
+        self._cluster, self._old, self._pause = cluster, old, seconds / STEPS
+        self._first = [cluster.add(name, environment=old) for name in NAMES]
+        self.workload = Workload(self._first, random.Random(seed))
+        cluster.converge()
+
+    def run(self) -> None:
+        """Take all steps. Raises `RunError` or `TimeoutError` if the sites do not work together after one."""
+        cluster, (paris, tokyo, lima) = self._cluster, self._first
+        self._step("all sites are old", lambda: None)
+        self._step("paris is killed and upgraded", partial(_upgrade, paris, gently=False))
+        self._step("a new site joins through an old one", partial(cluster.add, "oslo", contacts=[lima]))
+        self._step(
+            "an old one through a new one", partial(cluster.add, "cairo", contacts=[paris], environment=self._old)
+        )
+        with cluster.apart(tokyo):
+            self.workload.run(self._pause)
+        self._step("tokyo was cut off", lambda: None)
+        for site in (tokyo, lima, cluster.sites[-1]):
+            self._step(f"{site.name} is upgraded", partial(_upgrade, site, gently=True))
+
+    def _step(self, title: str, action: Callable[[], object]) -> None:
+        before = self.workload.outcomes["done"]
+        with ThreadPoolExecutor(1) as thread:
+            acting = thread.submit(action)
+            while not acting.done():
+                self.workload.run(0.2)
+            acting.result()
+        self.workload.run(self._pause)
+        sites = self._cluster.sites
+        for site in sites:
+            _, confirmed = (
+                site.client.pipeline(False).incr("steps").wait(len(sites) - 1, int(PATIENCE_S * 900)).execute()
+            )
+            if confirmed != len(sites) - 1:
+                raise RunError(f"{title}: a write at {site.name} reached only {confirmed} other sites")
+        versions = ", ".join(f"{site.name} {'new' if _is_new(site) else 'old'}" for site in sites)
+        print(f"{title}: {self.workload.outcomes['done'] - before:,} requests; {versions}", flush=True)
+
+
+def _upgrade(site: SiteProcess, *, gently: bool) -> None:
+    if gently:
+        site.end()
+    else:
+        site.kill()
+    site.environment = None
+    site.start()
+
+
+def _is_new(site: SiteProcess) -> bool:
+    return bool(site.client.info("server")["causalcast_version"] == __version__)
+
+
+def main() -> int:
+    """Run; the status is 1 if a check fails. Journals and logs stay in build/chaos-upgrade."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seconds", type=float, default=40, help="of load between the steps, in all")
+    parser.add_argument("--release", default=LAST_RELEASE, help="the commit to upgrade from")
+    parser.add_argument("--durability", choices=("every-message", "interval"), default="every-message")
+    parser.add_argument("--seed", type=int, default=secrets.randbelow(10**6))
+    options, folder = parser.parse_args(), Path("build/chaos-upgrade").resolve()
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir(parents=True)
+    try:
+        old = environment_of(options.release)
+        with Cluster(
+            folder, "--home=queue=paris", "--set=home-timeout=400", f"--durability={options.durability}"
+        ) as cluster:
+            upgrade, sites = Upgrade(cluster, old, options.seed, options.seconds), cluster.sites
+            upgrade.run()
+            print(f"seed {options.seed}; requests {dict(upgrade.workload.outcomes)}")
+            print(f"all {len(sites)} sites are equal: {cluster.converge()}")
+            until(lambda: not any(site.client.info("causal")["unsettled_keys"] for site in sites), "the metadata to go")
+            checks = upgrade.workload.checks(sites[0].client)
+            checks["all sites run this checkout"] = all(map(_is_new, sites))
+            checks["no site needed a new copy"] = all(
+                site.client.info("causal")["identity"] == site.name for site in sites
+            )
+    except (RunError, TimeoutError) as error:
+        sys.exit(f"chaos: {error}; see {folder}")
+    checks["no site logged a defect"] = not any(re.search("Traceback|defect", site.log.read_text()) for site in sites)
+    checks["tokens hold across the versions"] = upgrade.workload.sessions[0].verdict(folder) == 0
+    return verdict(checks)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,41 @@
+"""This module installs an earlier release from the clone's history, so that child processes can run it."""
+
+from __future__ import annotations
+
+import io
+import os
+import subprocess
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+from typing import Final
+
+from harness.processes import ROOT, RunError
+
+LAST_RELEASE: Final = "9a7142a"
+
+
+def environment_of(commit: str) -> dict[str, str]:
+    """Return an environment in which Python imports causalcast as of `commit`, with that commit's version.
+
+    The first call installs it in `build/releases`, without its dependencies. Raises `RunError`.
+    """
+    installed = ROOT / "build" / "releases" / commit
+    if not installed.is_dir():
+        installed.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=installed.parent) as scratch:
+            archive = _output(["git", "archive", commit], f"this clone lacks {commit}; run git fetch --unshallow")
+            with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+                files.extractall(source := Path(scratch, "source"), filter="data")
+            pip = [sys.executable, "-m", "pip", "install", "--no-deps", "--no-index", "--no-build-isolation"]
+            _output([*pip, "--no-compile", f"--target={scratch}/site", str(source)], f"{commit} cannot be installed")
+            Path(scratch, "site").rename(installed)
+    return os.environ | {"PYTHONPATH": str(installed)}
+
+
+def _output(command: list[str], failure: str) -> bytes:
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if done.returncode:
+        raise RunError(f"{failure} ({done.stderr.decode(errors='replace').strip()[-300:]})")
+    return done.stdout
