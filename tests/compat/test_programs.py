@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import inspect
 import json
 import pkgutil
@@ -18,6 +19,8 @@ from causalcast.protocols import stack
 from harness.ports import free_ports
 from harness.store_sites import SiteProcess
 from tests.compat.pairs import store_surface
+
+source_of = functools.cache(inspect.getsource)
 
 
 def released(prefix):
@@ -45,7 +48,7 @@ def assert_old_calls_bind(name, function, entry, *, skip=0):
 def has_attribute(kind, name):
     ours = (base for base in kind.__mro__ if base.__module__.startswith("causalcast"))
     return hasattr(kind, name) or any(
-        name in inspect.get_annotations(base) or f"self.{name}" in inspect.getsource(base) for base in ours
+        name in inspect.get_annotations(base) or f"self.{name}" in source_of(base) for base in ours
     )
 
 
