@@ -27,8 +27,8 @@ class Network:
 
     def __init__(self) -> None:
         self.ports: dict[str, int] = {}
-        self._proxies: dict[tuple[str, str], Proxy] = {}
-        """By dialler and dialled."""
+        self._proxies: dict[tuple[str, str, int], Proxy] = {}
+        """By dialler, dialled and its port, which tells a clone from its original."""
         self._cuts: Counter[Pair] = Counter()
         self._servers: list[asyncio.Server] = []
         self._greeting: set[asyncio.Task[None]] = set()
@@ -78,7 +78,7 @@ class Network:
         self.heal(pairs)
 
     def _between(self, pair: Pair) -> list[Proxy]:
-        return [proxy for ends, proxy in self._proxies.items() if frozenset(ends) == pair]
+        return [proxy for ends, proxy in self._proxies.items() if frozenset(ends[:2]) == pair]
 
     def _accept(self, name: str, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.create_task(self._route(name, port, reader, writer))
@@ -90,11 +90,11 @@ class Network:
             on_failure.callback(writer.transport.abort)
             dialler, head = await _introduced(reader)
             on_failure.pop_all()
-            if (dialler, name) not in self._proxies:
-                proxy = self._proxies[dialler, name] = Proxy(f"{HOST}:{port}")
+            if (dialler, name, port) not in self._proxies:
+                proxy = self._proxies[dialler, name, port] = Proxy(f"{HOST}:{port}")
                 if self._cuts[frozenset((dialler, name))]:
                     proxy.open.clear()
-            self._proxies[dialler, name].carry(reader, writer, head)
+            self._proxies[dialler, name, port].carry(reader, writer, head)
 
 
 async def _introduced(reader: asyncio.StreamReader) -> tuple[str, bytes]:
