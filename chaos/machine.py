@@ -16,6 +16,7 @@ import redis.asyncio
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
+from causalcast.cli.app import EXIT_UNUSABLE
 from chaos.machine_main import Orders, State
 from harness.disk import Disk
 from harness.ports import HOST
@@ -40,6 +41,8 @@ class Machine:
         self.name, self.label, self.orders = orders.name, folder.name, orders
         self.disk, self.log = Disk(folder), folder.with_suffix(".log")
         self.client = SiteClient(orders) if orders.kind == "store" else MemberClient(orders)
+        self.may_be_refused = False
+        """A site may end because its clone or its original still had the name."""
         paths = filter(None, (environment.get("PYTHONPATH"), str(ROOT)))
         self._environment = environment | {"PYTHONPATH": os.pathsep.join(paths)}
         self._process: subprocess.Popen[bytes] | None = None
@@ -58,8 +61,12 @@ class Machine:
             self._process = None
 
     def check(self) -> None:
-        """Raise `RunError` if the process has ended by itself."""
-        if self._process is not None and self._process.poll() is not None:
+        """Raise `RunError` if the process has ended by itself, or start it again as a supervisor would."""
+        if self._process is None or self._process.poll() is None:
+            return
+        if self.may_be_refused and self._process.returncode == EXIT_UNUSABLE:
+            self.start()
+        else:
             said = self.log.read_text(errors="replace").strip().rpartition("\n")[2]
             raise RunError(f"{self.label} ended with {self._process.returncode}: {said}")
 

@@ -29,14 +29,16 @@ from harness.processes import RunError
 from harness.releases import environment_of
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator
+    from collections.abc import AsyncIterator
 
 NAMES: Final = ("paris", "tokyo", "lima")
 FAULTS: Final = ("power", "blackout", "restore", "clone")
 PAUSE_SECONDS: Final = 0.04
 """Mean time between two requests to one machine."""
 CONFIRM_SECONDS: Final = 0.5
-WORK_SECONDS: Final = 20.0
+OPEN_SECONDS: Final = 30.0
+"""How long a fault waits for a member that starts, before it goes on without."""
+WORK_SECONDS: Final = 5.0
 """How long a step of a fault waits for confirmed writes, which a member that has noticed a fork does not get."""
 OPERATOR_SECONDS: Final = 5.0
 """How long a conflict stands before the operator acts, and between two of the operator's commands."""
@@ -88,7 +90,10 @@ class Run:
         self._network, self._folder, self._kind, self._options = network, folder, kind, options
         self._draw = random.Random(f"{options.seed}/{kind}")
         self._environment = environment_of(options.release) if options.release else dict(os.environ)
-        self._all: list[Machine] = []
+        self._labels = itertools.count()
+        self._cut: list[frozenset[str]] = []
+        self._listed: set[str] = set()
+        """What was in the lists of disks that are gone."""
         self._join: list[str] = []
         self._backups: dict[str, list[Path]] = {name: [] for name in NAMES}
         self._identities: list[str] = []
@@ -108,71 +113,83 @@ class Run:
         victim, first, second = self._draw.sample(self.machines, len(NAMES))
         # The worst case: only `first` sees what the victim will forget, and only `second` meets it afterwards.
         worst = self.counts[fault] == 1 or self._draw.random() < 0.5
-        before, after = (second, first) if worst else self._draw.choices([victim, first, second, None], k=2)
+        before, after = ([second], [first]) if worst else self._draw.choices([[victim], [first], [second], []], k=2)
+        self._partition(before)
         if fault == "restore":
-            await self._restore(victim, before, after)
+            await self._restore(victim, after)
         elif fault == "clone":
-            await self._clone(victim, before, after)
+            await self._clone(victim, [*{victim, *after}])
         else:
-            victims = self.machines if fault == "blackout" else [victim, *[first] * self._draw.randrange(2)]
-            await self._lose_power([victim, *(each for each in victims if each is not victim)], before, after)
+            others = [first, second] if fault == "blackout" else [first] * self._draw.randrange(2)
+            await self._lose_power([victim, *others], after)
+        self._partition([])
         await self._settle(may_copy=fault in ("restore", "clone"))
 
     # ------------------------------------------------------------------ faults
 
-    async def _lose_power(self, victims: list[Machine], before: Machine | None, after: Machine | None) -> None:
-        with self._apart(before):
-            async with self._writing():
-                await self._work(victims[0], before)
-                for machine in victims:
-                    machine.kill()
-            dropped = [machine.label for machine in victims if machine.disk.lose_power()]
-            self._note(f"{[machine.label for machine in victims]} lose power; unsynced data at {dropped}")
-            self.counts["disks that went back"] += len(dropped)
-            await self._come_back(victims, after, before)
+    async def _lose_power(self, victims: list[Machine], apart: list[Machine]) -> None:
+        async with self._writing():
+            await self._work(victims[0])
+            for machine in victims:
+                machine.kill()
+        dropped = [machine.label for machine in victims if machine.disk.lose_power()]
+        self._note(f"{[machine.label for machine in victims]} lose power; unsynced data at {dropped}")
+        self.counts["disks that went back"] += len(dropped)
+        await self._come_back(victims, apart)
 
-    async def _restore(self, victim: Machine, before: Machine | None, after: Machine | None) -> None:
-        with self._apart(before):
-            async with self._writing():
-                backup = self._back_up(victim)
-                await self._work(victim, before)
-                victim.kill()
-            if self.counts["restore"] > 1 and self._draw.random() < 0.25:
-                backup = self._backups[victim.name][0]
-            self._note(f"{victim.label} is restored from {backup.name}")
-            victim.disk.restore(backup)
-            self.ledger.on_one_disk.pop(victim.label, None)
-            await self._come_back([victim], after, before)
+    async def _restore(self, victim: Machine, apart: list[Machine]) -> None:
+        async with self._writing():
+            backup = self._back_up(victim)
+            await self._work(victim)
+            victim.kill()
+        if self.counts["restore"] > 1 and self._draw.random() < 0.25:
+            backup = self._backups[victim.name][0]
+        self._note(f"{victim.label} is restored from {backup.name}")
+        self._listed |= victim.listed()
+        victim.disk.restore(backup)
+        self.ledger.on_one_disk.pop(victim.label, None)
+        await self._come_back([victim], apart)
 
-    async def _clone(self, victim: Machine, before: Machine | None, after: Machine | None) -> None:
-        with self._apart(before):
+    async def _clone(self, victim: Machine, apart: list[Machine]) -> None:
+        async with self._writing():
+            backup = self._back_up(victim)
+            await self._work(victim)
+        clone = await self._add(victim.name)
+        self._note(f"{clone.label} is a clone of {victim.label}")
+        clone.disk.restore(backup)
+        await self._come_back([clone], apart)
+        if self._draw.random() < 0.5:
+            self._partition([])
             async with self._writing():
-                backup = self._back_up(victim)
-                await self._work(victim, before)
-            clone = await self._add(victim.name)
-            self._note(f"{clone.label} is a clone of {victim.label}")
-            clone.disk.restore(backup)
-            await self._come_back([clone], after, before)
+                await asyncio.sleep(self._draw.uniform(0, WORK_SECONDS))
         gone, kept = self._draw.sample([victim, clone], 2)
         self._note(f"{gone.label} is switched off for good")
         gone.kill()
+        self._listed |= gone.listed()
         self.machines.remove(gone)
         self.ledger.on_one_disk.pop(gone.label, None)
         self._join[NAMES.index(kept.name)] = kept.orders.advertise
+        kept.may_be_refused = True
 
-    async def _come_back(self, machines: list[Machine], apart: Machine | None, was_apart: Machine | None) -> None:
-        """Start the machines while `apart` takes the place of the member that was cut off, and let them work."""
-        earlier = self._links(was_apart)
-        with self._apart(apart):
-            for link in earlier:
-                self._network.reset(link)  # what the cut has held must not arrive after all
-            self._network.heal(earlier)
-            for machine in machines:
-                machine.start()
-            async with self._writing():
-                await self._until_open(machines[0])
-                await self._work(machines[0], apart)
-            self._network.cut(earlier)
+    async def _come_back(self, machines: list[Machine], apart: list[Machine]) -> None:
+        for link in self._cut:
+            self._network.reset(link)  # what the cut has held must not arrive after all
+        self._partition(apart)
+        for machine in machines:
+            machine.start()
+        async with self._writing():
+            await self._until_open(machines[0])
+            await self._work(machines[0])
+
+    def _partition(self, side: list[Machine]) -> None:
+        """Cut these machines off from the others, in place of the last cut."""
+        self._note(f"cut off: {[machine.label for machine in side]}")
+        healed = self._cut
+        self._cut = [
+            frozenset((one.label, other.label)) for one in side for other in self.machines if other not in side
+        ]
+        self._network.cut(self._cut)
+        self._network.heal(healed)
 
     def _back_up(self, machine: Machine) -> Path:
         """Make a backup. The first of each member is kept, and the latest."""
@@ -182,16 +199,6 @@ class Run:
         backups.append(self._folder / f"{machine.name}.backup{self.counts['restore'] + self.counts['clone']}")
         machine.back_up(backups[-1])
         return backups[-1]
-
-    def _links(self, machine: Machine | None) -> list[frozenset[str]]:
-        return [frozenset((machine.name, name)) for name in NAMES if name != machine.name] if machine else []
-
-    @contextlib.contextmanager
-    def _apart(self, machine: Machine | None) -> Iterator[None]:
-        self._note(f"{machine.name if machine else 'nobody'} is cut off")
-        self._network.cut(self._links(machine))
-        yield
-        self._network.heal(self._links(machine))
 
     # ------------------------------------------------------------------ load
 
@@ -221,16 +228,15 @@ class Run:
             self.ledger.acknowledge(machine, writes, members)
         return confirmed
 
-    async def _work(self, machine: Machine, apart: Machine | None) -> None:
-        """Wait until another member has confirmed some writes of `machine`, or for a while if none can."""
+    async def _work(self, machine: Machine) -> None:
+        """Wait until another member has confirmed some writes of `machine`, or for a while if none does."""
         goal = self.ledger.confirmations[machine.label] + self._draw.randint(2, 20)
-        alone = apart is not None and apart.name == machine.name
-        end = time.monotonic() + (self._draw.uniform(0.5, 3) if alone else WORK_SECONDS / 4)
+        end = time.monotonic() + WORK_SECONDS
         while self.ledger.confirmations[machine.label] < goal and time.monotonic() < end:
             await asyncio.sleep(POLL_SECONDS)
 
     async def _until_open(self, machine: Machine) -> None:
-        end = time.monotonic() + WORK_SECONDS
+        end = time.monotonic() + OPEN_SECONDS
         while time.monotonic() < end:
             with contextlib.suppress(UnavailableError):
                 await machine.client.state()
@@ -282,11 +288,13 @@ class Run:
             return f"{len(found)} writes were applied {count} times"
         if not may_copy and identities != self._identities:
             raise RunError(f"a loss of power has made {identities} of {self._identities}")
-        listed = set().union(*(machine.listed() for machine in self._all)) if may_copy else set[str]()
+        listed = self._listed.union(*(machine.listed() for machine in self.machines)) if may_copy else set[str]()
         if missing := self.ledger.missing(found) - listed:
             return f"{len(missing)} acknowledged writes are gone and in no list, such as {min(missing)}"
         self.counts["new copies"] += len(set(identities) - set(self._identities or identities))
         self._identities = identities
+        for machine in self.machines:
+            machine.may_be_refused = False
         self.ledger.settle(found)
         self._note(f"{identities} are equal, with {len(found)} writes")
         return ""
@@ -304,19 +312,18 @@ class Run:
         await self.machines[loser].client.resync(self.machines[best].name)
 
     async def _add(self, name: str) -> Machine:
-        folder, listen = self._folder / f"{name}{len(self._all)}", free_port()
+        folder, listen = self._folder / f"{name}{next(self._labels)}", free_port()
         orders = Orders(
             kind=self._kind,
             port=free_port(),
             lost=f"{folder}.lost",
             name=name,
             listen=f"{HOST}:{listen}",
-            advertise=f"{HOST}:{await self._network.add(name, listen)}",
+            advertise=f"{HOST}:{await self._network.add(folder.name, listen)}",
             join=self._join,
             durability=self._options.durability,
         )
-        self._all.append(machine := Machine(folder, orders, self._environment))
-        self.machines.append(machine)
+        self.machines.append(machine := Machine(folder, orders, self._environment))
         return machine
 
     def _note(self, line: str) -> None:

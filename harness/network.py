@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Self, TypeAlias
 
 from causalcast import member_name
-from causalcast.runtime.transport.frames import LinkError, read_hello
+from causalcast.runtime.transport.frames import Hello, LinkError, read_hello
 from harness.ports import HOST, free_port
 from harness.proxy import CHUNK_BYTES, Proxy
 
@@ -22,13 +22,14 @@ Pair: TypeAlias = frozenset[str]
 class Network:
     """A network listens once for each member, and learns from the first frame of a connection who dials.
 
-    `ports[b]` is where others dial to reach b. Links with TLS cannot pass, since that frame must be readable.
+    `ports[b]` is where others dial to reach b. A dialler is known by the port that it advertises, or else by its name,
+    so a clone can be added under a label of its own. Links with TLS cannot pass, since that frame must be readable.
     """
 
     def __init__(self) -> None:
         self.ports: dict[str, int] = {}
-        self._proxies: dict[tuple[str, str, int], Proxy] = {}
-        """By dialler, dialled and its port, which tells a clone from its original."""
+        self._proxies: dict[tuple[str, str], Proxy] = {}
+        """By dialler and dialled."""
         self._cuts: Counter[Pair] = Counter()
         self._servers: list[asyncio.Server] = []
         self._greeting: set[asyncio.Task[None]] = set()
@@ -78,7 +79,7 @@ class Network:
         self.heal(pairs)
 
     def _between(self, pair: Pair) -> list[Proxy]:
-        return [proxy for ends, proxy in self._proxies.items() if frozenset(ends[:2]) == pair]
+        return [proxy for ends, proxy in self._proxies.items() if frozenset(ends) == pair]
 
     def _accept(self, name: str, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.create_task(self._route(name, port, reader, writer))
@@ -88,21 +89,23 @@ class Network:
     async def _route(self, name: str, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, LinkError), contextlib.ExitStack() as on_failure:
             on_failure.callback(writer.transport.abort)
-            dialler, head = await _introduced(reader)
+            hello, head = await _introduced(reader)
             on_failure.pop_all()
-            if (dialler, name, port) not in self._proxies:
-                proxy = self._proxies[dialler, name, port] = Proxy(f"{HOST}:{port}")
+            labels = (label for label, advertised in self.ports.items() if advertised == hello.port)
+            dialler = next(labels, member_name(hello.sender))
+            if (dialler, name) not in self._proxies:
+                proxy = self._proxies[dialler, name] = Proxy(f"{HOST}:{port}")
                 if self._cuts[frozenset((dialler, name))]:
                     proxy.open.clear()
-            self._proxies[dialler, name, port].carry(reader, writer, head)
+            self._proxies[dialler, name].carry(reader, writer, head)
 
 
-async def _introduced(reader: asyncio.StreamReader) -> tuple[str, bytes]:
-    """Return who has dialled, and all that it has said so far."""
+async def _introduced(reader: asyncio.StreamReader) -> tuple[Hello, bytes]:
+    """Return the dialler's hello, and all that it has said so far."""
     head = b""
     while (found := read_hello(head)) is None:
         chunk = await reader.read(CHUNK_BYTES)
         if not chunk:
             raise LinkError("it has gone")
         head += chunk
-    return member_name(found[0].sender), head
+    return found[0], head
