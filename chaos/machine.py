@@ -139,8 +139,12 @@ class SiteClient:
         return bool(others >= members - 1)
 
     async def state(self) -> State:
+        (info,) = await self._ask(("INFO",))
+        conflict = str(info.get("causal_conflict") or "")
+        if conflict and info["loading"]:
+            return State(info["site"], 0, conflict, "")
         info, digest = await self._ask(("INFO",), ("CAUSAL", "DIGEST"))
-        return State(info["identity"], info["sites"], str(info.get("causal_conflict") or ""), digest)
+        return State(info["identity"], info["sites"], conflict, digest)
 
     async def contents(self) -> tuple[set[str], int]:
         writes, count = await self._ask(("SMEMBERS", "writes"), ("GET", "count"))

@@ -48,6 +48,7 @@ class State(msgspec.Struct):
     members: int
     conflict: str
     digest: str
+    """Empty while it cannot open because of the conflict."""
 
 
 class Application:
@@ -92,6 +93,8 @@ class Application:
 
     async def state(self) -> State:
         """Return what the run polls."""
+        if not self._open:
+            return State(self._orders.name, 0, self._group.status().conflict or "", "")
         values = self._replica.value if self._replica is not None else dict(self._group.state)
         digest = hashlib.sha256(msgspec.json.encode(values, order="sorted")).hexdigest()
         status = self._group.status()
@@ -134,7 +137,7 @@ class Application:
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(CausalcastError, OSError, json.JSONDecodeError):
             method, *arguments = json.loads(await reader.readline())
-            if self._open:
+            if self._open or (method in ("state", "resync") and self._group.status().conflict):
                 try:
                     writer.write(msgspec.json.encode(await getattr(self, method)(*arguments)))
                 except (EvictedError, GroupClosedError):

@@ -301,7 +301,10 @@ class Run:
 
     async def _play_operator(self, states: list[State]) -> None:
         """Keep the member that lacks the fewest acknowledged writes, and make one that reports a conflict give way."""
-        lacking = [len(self.ledger.missing((await machine.client.contents())[0])) for machine in self.machines]
+        lacking = [
+            len(self.ledger.missing((await machine.client.contents())[0])) if state.digest else sys.maxsize
+            for machine, state in zip(self.machines, states, strict=True)
+        ]
         best = lacking.index(min(lacking))
         others = [place for place in range(len(states)) if place != best]
         loser = max(
