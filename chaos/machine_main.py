@@ -110,7 +110,7 @@ class Application:
 
     async def resync(self, name: str) -> bool:
         """Give way to the member `name`."""
-        await self._group.resync(name)  # type: ignore[attr-defined,unused-ignore]
+        await self._group.resync(name)
         return True
 
     def _member(self) -> contextlib.AbstractAsyncContextManager[object]:
