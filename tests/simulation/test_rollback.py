@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from causalcast.protocols import stack
+from causalcast.protocols.tcb_dynamic import ordering
 from causalcast.simulation import (
     NS_PER_MS,
     Broadcasts,
@@ -25,6 +26,7 @@ from causalcast.simulation.schedule import FORMAT, Schedule, ScheduleError, load
 from causalcast.simulation.shrink import shrink
 from causalcast.simulation.world import steps
 from causalcast.simulation.world.forks import AFTER_ROLLBACKS
+from causalcast.simulation.world.process import objections
 from causalcast.simulation.world.world import ImpossibleStepError
 from tests.cli.command import run
 
@@ -54,6 +56,18 @@ def schedule(name: str, lines: str, breaks: str) -> Schedule:
 def test_the_shortest_forks_break_a_protocol_that_trusts_numbers(breach):
     played = replay(schedule("tcb", SHORTEST[breach], breach.split()[0]))
     assert str(played.judge(AFTER_ROLLBACKS)[0]) == breach
+
+
+@pytest.mark.parametrize("breach", SHORTEST)
+def test_the_default_protocol_withstands_them_by_its_checks(breach, monkeypatch):
+    fork = schedule("tcb-dynamic", SHORTEST[breach], breach.split()[0])
+    played = replay(fork)
+    assert played.world.quiescent
+    assert played.judge({*AFTER_ROLLBACKS, "error"}) == []
+    assert any(map(objections, played.world.processes.values()))
+    # Without stamps it is the protocol of the last release.
+    monkeypatch.setattr(ordering, "stamp_of", lambda *_: 0)
+    assert str(replay(fork).judge(AFTER_ROLLBACKS)[0]) == breach
 
 
 def test_a_rollback_restores_the_events_that_were_not_taken_and_loses_what_came_since():
