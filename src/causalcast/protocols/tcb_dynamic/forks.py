@@ -11,7 +11,9 @@ If the first test names both, each would lose stable data, and an operator decid
 none names anybody although the histories differ, a member gives way if the other has all its messages.
 
 A summary may be old when it is examined. That is safe, since everything that it is held against only grows: two members
-that never went back in time always agree, unless one has evicted the other. Cost: O(members) for each. Source: ours.
+that never went back in time always agree, unless one has evicted the other. Source: ours.
+
+Cost: O(members) for each, with the forgotten ones whose end is remembered.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ class Column(msgspec.Struct, frozen=True, array_like=True, gc=False):
     stable_stamp: int
     runs: Runs
     final: bool
-    """Its origin is evicted or forgotten there, so nothing more of it will be delivered."""
+    """Its origin has left or is evicted there, so nothing more of it will be delivered."""
     heard: int = 0
     """How much of it the reader has said that it has taken."""
 
@@ -98,7 +100,7 @@ def _column(membership: DotMembership, column: str) -> Column | None:
         stable = ordering.stable_count(column)
         stamps = ordering.stamp((column, count)), ordering.stamp((column, stable))
         runs = ordering.history.runs.get(column, ())
-        return Column(count, stamps[0], stable, stamps[1], runs, membership.is_evicted(member_of(column)))
+        return Column(count, stamps[0], stable, stamps[1], runs, member_of(column) in membership.gone)
     if (end := ordering.history.ends.get(column)) is not None:
         return Column(end.count, end.stamp, end.count, end.stamp, end.runs, final=True)
     count = membership.evictions.final_counts.get(column)
@@ -123,10 +125,13 @@ def fate(membership: DotMembership, column: str, counter: int, stamp: int, run: 
 
 
 def summary(membership: DotMembership, reader: ProcessId, also: Iterable[str] = ()) -> Summary:
-    """What `reader` is shown: the columns of the known members, and those of `also` that are remembered."""
+    """What `reader` is shown: the columns of known and forgotten members, and those of `also` that are remembered."""
     ordering, evictions = membership.ordering, membership.evictions
     heard = dict(zip(ordering.delivered, ordering.heard(reader), strict=False))
-    found = ((name, _column(membership, name)) for name in dict.fromkeys((*ordering.delivered, *also)))
+    found = (
+        (name, _column(membership, name))
+        for name in dict.fromkeys((*ordering.delivered, *ordering.history.ends, *also))
+    )
     columns = {name: msgspec.structs.replace(each, heard=heard.get(name, 0)) for name, each in found if each}
     evicts = (
         reader in membership.gone
@@ -191,7 +196,7 @@ def given_up(membership: DotMembership, donor: tuple[Summary, Findings] | None) 
     """The stable messages here that a donor lacks, or may lack, by its summary and findings; all, without these."""
     gaps = []
     columns, lacks = ({}, ()) if donor is None else (donor[0].columns, donor[1].lacks)
-    for name in membership.ordering.delivered:
+    for name in (*membership.ordering.delivered, *membership.ordering.history.ends):
         mine, other = _column(membership, name), columns.get(name)
         if name.endswith(CONTROL) or mine is None or not mine.stable or (other and name not in lacks):
             continue

@@ -63,7 +63,8 @@ class Fate(Enum):
 
 def stamp_of(content: bytes, base: int, run: int = 0, topic: str = "") -> int:
     """The stamp of a dot or phantom whose context's stamps add up to `base`."""
-    seed = crc32(topic.encode(), base + run) if topic else base + run
+    # Added to the seed, a run could cancel a difference in the first bytes of the content.
+    seed = crc32(f"{run}/{topic}".encode(), base) if run or topic else base
     return crc32(content, seed) | 1 if base < UNKNOWN else crc32(content, seed) & ~1 | 2
 
 
@@ -140,9 +141,9 @@ class History:
                 table.pop(column, None)
 
     def transfer(self, lanes: Lanes) -> HistoryState:
-        """What a joiner takes over."""
+        """What a joiner takes over. Without the refusals it would give way to a member that its contact does not."""
         floors = {column: (node.stamp, lanes.unpack(node.past)) for column, node in sorted(self.floors.items())}
-        return HistoryState(floors, dict(sorted(self.runs.items())), dict(self.ends))
+        return HistoryState(floors, dict(sorted(self.runs.items())), dict(self.ends), {}, dict(self.refused))
 
     def install(self, state: HistoryState, lanes: Lanes, columns: Mapping[str, int]) -> None:
         """Take over the history of a contact; `columns` gives the place of each column in a past."""
@@ -150,7 +151,7 @@ class History:
             column: DotNode(column, counts[columns[column]], STABLE, past=lanes.pack(counts), stamp=stamp)
             for column, (stamp, counts) in state.floors.items()
         }
-        self.runs, self.ends = dict(state.runs), dict(state.ends)
+        self.runs, self.ends, self.refused = dict(state.runs), dict(state.ends), dict(state.refused)
 
     def snapshot(self, lanes: Lanes) -> HistoryState:
         """The state to write down."""
@@ -161,4 +162,4 @@ class History:
         """Continue from a snapshot; one of an earlier release has no history."""
         state = state or HistoryState({}, {}, {})
         self.install(state, lanes, columns)
-        self.due, self.refused = state.due, state.refused
+        self.due = state.due
