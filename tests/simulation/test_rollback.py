@@ -70,6 +70,20 @@ def test_the_default_protocol_withstands_them_by_its_checks(breach, monkeypatch)
     assert str(replay(fork).judge(AFTER_ROLLBACKS)[0]) == breach
 
 
+@pytest.mark.parametrize(
+    ("lines", "objector"),
+    [
+        ("take p1; fire p1 PHANTOM; receive p1 p0", "p0"),
+        ("take p1; take p1; broadcast p0 new; receive p0 p1", "p1"),
+    ],
+    ids=["a phantom names a lost dot", "a stable dot comes again with other content"],
+)
+def test_the_first_sign_of_a_fork_is_an_objection(lines, objector):
+    begun = "backup p0; broadcast p0 old; receive p0 p1; rollback p0; "
+    played = replay(replace(schedule("tcb-dynamic", begun + lines, "error"), breaks=None))
+    assert objections(played.world.processes[objector]) == 1
+
+
 def test_a_rollback_restores_the_events_that_were_not_taken_and_loses_what_came_since():
     world = World(stack("tcb-dynamic"), ["ann", "bob"])
     for payload in (b"before", b"since"):
