@@ -330,6 +330,7 @@ class Fleet:
         fates = {payload: donor.protocol.fate(*entry) for payload, entry in asked.items()}
         summary = donor.protocol.summary(old.name, old.process.ordering.delivered)
         self.check_list(old, donor, fates, old.protocol.given_up((summary, donor.findings(old))), forced=forced)
+        self.check_findings(old, donor)
         for name in donor.protocol.present():
             if name == old.name or name.partition("+")[0] == old.site:
                 donor.process.suspect(name)
@@ -338,6 +339,15 @@ class Fleet:
         new.lost = {payload: entry for payload, entry in asked.items() if fates[payload] is not Fate.KEPT}
         self.alarms = {each for each in self.alarms if old.site not in each}
         self.seen["copies"] += 1
+
+    def check_findings(self, old, donor):
+        """A host leaves off its list what the findings vouch for."""
+        mine, theirs = old.findings(donor), donor.findings(old)
+        unforked = not (mine.is_forked or theirs.is_forked or theirs.lacks or self.kind == "live")
+        for dot, payload in old.data.items():
+            shared = dot in donor.data and (unforked or dot[0] in mine.holds)
+            if (shared or dot[0] in theirs.holds) and donor.data.get(dot) != payload:
+                raise BrokenError(f"vouched for, though it is lost: {dot}")
 
     def check_list(self, old, donor, fates, gaps, *, forced):
         theirs = set(donor.data.values())

@@ -53,21 +53,29 @@ RULES = {
     "runs": (History, "begin_run", lambda *_: None),
     "the numbers of links": (Machine, "is_behind", lambda *_: False),
     "stable data has a veto": without_finding(lacks=()),
-    "the evicted give way": without_finding(evicted=False),
-    "so does who holds what was discarded": without_finding(discarded=False),
+    "who holds what was discarded gives way": without_finding(discarded=False),
     "the newer run gives way": without_finding(newer=False),
 }
-BREAKS = {}
+BREAKS = {
+    "stamps": (14, "delivered on another past"),
+    "nobody takes back their word": (179, "delivered on another past"),
+    "runs": (8, "dropped in silence"),
+    "the numbers of links": (49, "different in silence"),
+    "stable data has a veto": (10, "dropped in silence"),
+    "who holds what was discarded gives way": (139, "given up unasked"),
+    "the newer run gives way": (50, "different in silence|never come to rest"),
+}
+"""Without each rule: a seed that breaks a check, and how."""
 
 
-@pytest.mark.parametrize("rule", BREAKS)
+@pytest.mark.parametrize("rule", RULES)
 def test_each_rule_is_needed(rule, monkeypatch):
     monkeypatch.setattr(*RULES[rule])
-    kind, first, message = BREAKS[rule]
+    first, message = BREAKS[rule]
     with pytest.raises(BrokenError, match=message):  # noqa: PT012 - the first seed does it, until the schedules change
         for seed in range(first, first + 2000):
             set_pages(monkeypatch, seed)
-            Fleet(kind, seed).run()
+            Fleet("clones", seed).run()
 
 
 # ---------------------------------------------------------------------- without a rollback
