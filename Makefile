@@ -112,9 +112,10 @@ $(VENV)/.has-java: $(VENV)/.has-audit
 	@$(BIN)/python scripts/java.py
 	@touch $@
 
-$(VENV)/.has-programs: $(VENV)/.has-python
+$(VENV)/.has-programs: $(VENV)/.has-python scripts/nats_server.py
 	@$(BIN)/python scripts/browser.py
 	@$(BIN)/python scripts/redis_server.py
+	@$(BIN)/python scripts/nats_server.py
 	@touch $@
 
 $(VENV)/.has-store: $(VENV)/.has-python pyproject.toml constraints.txt

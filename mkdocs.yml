@@ -38,6 +38,7 @@ nav:
       - Running the store: store-operation.md
   - Check logs:
       - The audit: audit.md
+      - Logs as they are: mapping.md
       - Audit rules: audit-rules.md
       - The trace: trace.md
       - Files and storage: inputs.md

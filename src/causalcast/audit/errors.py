@@ -7,6 +7,11 @@ class AuditError(Exception):
     """Base of the errors below; `exit_code` is what the command line ends with."""
 
     exit_code = 2
+    offer = ""
+    """A mapping file that may mend it, as the lines below the message."""
+
+    def __str__(self) -> str:
+        return f"{super().__str__()}\n\n{self.offer}" if self.offer else super().__str__()
 
 
 class InputUnusable(AuditError):  # noqa: N818

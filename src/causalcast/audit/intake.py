@@ -23,11 +23,12 @@ from causalcast.audit.reading.quarantine import BadRows, Facts, bad_rows
 from causalcast.audit.stages import TOGETHER, Part, by_process
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
     from causalcast.audit.logs.digests import LogIndex
     from causalcast.audit.logs.faults import LogFinding
     from causalcast.audit.reading.sources import File
+    from causalcast.audit.result import Finding
 
 BYTES_PER_TASK: Final = 8 * 2**20
 """Of small files, after which a task of reading takes no more; opening a file counts as `_OPENING` bytes."""
@@ -39,6 +40,20 @@ _LEAST_ROWS: Final = 100_000
 
 
 @dataclass(frozen=True)
+class Translation:
+    """What rows that were made from logs through a mapping bring with them; for a trace, nothing."""
+
+    findings: tuple[LogFinding, ...] = ()
+    notes: tuple[str, ...] = ()
+    named: Callable[[Sequence[Finding]], Sequence[Finding]] = tuple
+    """Returns findings with the ids, files and lines of the logs."""
+    named_table: Callable[[pa.Table], pa.Table] | None = None
+    """Does the same for rows of `findings.parquet`."""
+    tables: Callable[[], Iterable[pa.Table]] | None = None
+    """Returns all rows, as the reader of traces would."""
+
+
+@dataclass(frozen=True)
 class Intake:
     """Rows that were read, as tasks of `engine`; `facts` are of each span, with its file's path."""
 
@@ -46,6 +61,7 @@ class Intake:
     rows: Tasks
     facts: list[tuple[str, Facts]]
     files: Sequence[File] = ()
+    translation: Translation = Translation()
 
     @cached_property
     def bad(self) -> BadRows:
@@ -104,7 +120,7 @@ def read_files(engine: Engine, files: Sequence[File], folder: Path | None) -> In
     if len(new) < len(pieces):
         name = f"Reading what is new ({len(new)} of {len(pieces)} pieces)"
     stage = partial(_read_spans, folder or engine.folder, _partitions(engine, size // BYTES_PER_PARTITION))
-    output: Output[_Read] = engine.run(name, stage, _tasks(reader.Span(f, p.first, p.last) for f, p in new))
+    output: Output[_Read] = engine.run(name, stage, tasks_of(reader.Span(f, p.first, p.last) for f, p in new))
     bundles: dict[str, Bundle | Path] = {p.bundle: folder / p.bundle for _, p in pieces if folder and p.bundle}
     waiting = iter(new)
     for number, read in enumerate(output.results):
@@ -152,7 +168,8 @@ def _partitions(engine: Engine, wanted: int) -> int:
     return 0 if engine.shared else max(2 * engine.cores, wanted)
 
 
-def _tasks(spans: Iterable[reader.Span]) -> list[list[reader.Span]]:
+def tasks_of(spans: Iterable[reader.Span]) -> list[list[reader.Span]]:
+    """Group spans, in their order, into tasks of reading."""
     tasks: list[list[reader.Span]] = []
     size = BYTES_PER_TASK
     for span in spans:

@@ -16,6 +16,7 @@ import pyarrow.parquet as pq
 
 from causalcast.audit import state
 from causalcast.audit.carried.check import Carried, add_carried, check_carried
+from causalcast.audit.checks.violations import PROPERTY
 from causalcast.audit.engine.base import Engine, EngineName, LocalEngine
 from causalcast.audit.engine.progress import step
 from causalcast.audit.engine.session import is_connect, spark_session
@@ -24,8 +25,12 @@ from causalcast.audit.findings import notes
 from causalcast.audit.findings.coverage import PROPERTIES, absent_logs
 from causalcast.audit.findings.file import FindingsFile
 from causalcast.audit.findings.outputs import ENTITLEMENTS, FINDINGS, write_outputs, write_table
-from causalcast.audit.intake import Intake, read_connected, read_files, read_tables
+from causalcast.audit.intake import Intake, Translation, read_connected, read_files, read_tables
 from causalcast.audit.logs.further import check_names, judge_further
+from causalcast.audit.mapping.file import LogMapping, MappingSource, load_mapping
+from causalcast.audit.mapping.files import find_logs
+from causalcast.audit.mapping.intake import read_logs, read_rows
+from causalcast.audit.mapping.offer import MOST_RECORDS, add_offer, offer_for, offer_for_rows
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import BadRows, name_notes, parser_notes, time_notes
 from causalcast.audit.reading.sources import Inputs, find_inputs, refuse_changed
@@ -62,8 +67,9 @@ def run_audit(  # noqa: PLR0913 - the options of the command
     gaps: bool = False,
     members_throughout: bool = False,
     grace: float | None = None,
-    across_topics: bool = False,
+    across_topics: bool | None = None,
     wildcards: Wildcards = "auto",
+    mapping: MappingSource | None = None,
     progress: Callable[[str], None] | None = None,
 ) -> AuditResult:
     """Audit traces, as `causalcast audit` does.
@@ -87,6 +93,8 @@ def run_audit(  # noqa: PLR0913 - the options of the command
         across_topics: whether causal order must hold between topics too.
         wildcards: the syntax of subscriptions to patterns: `nats`, `mqtt`, `amqp`, `glob`, `none`, or `auto` for the
             first of these that a subscription has the form of.
+        mapping: for logs in their own shape, the path of a mapping file, or its tables as a dictionary. Its options
+            count where these arguments say nothing.
         progress: called with a short sentence at the start of each step, and from another thread while it lasts.
 
     Raises:
@@ -99,11 +107,12 @@ def run_audit(  # noqa: PLR0913 - the options of the command
     if engine == "local" and master is not None:
         raise InputUnusable(f"the local engine has no master: leave out {master}, or choose the engine spark")
     rules = Rules(members_throughout, grace, across_topics, wildcards)
-    audit = replace(_Audit.of(sources, crashed, processes, properties, rules), gaps=gaps)
+    audit = replace(_Audit.of(sources, crashed, processes, properties, rules, mapping), gaps=gaps)
     with named_errors(out), contextlib.ExitStack() as stack:
         # Mistakes in paths show before Spark's start; a URI may need Spark's connectors.
         remote = engine == "spark" and any(map(is_remote, (*audit.names, out or "")))
         session = stack.enter_context(_session(master, progress)) if remote else None
+        stack.enter_context(audit.offering(out))
         audit = audit.listed(out)
         folder = None if out is None else stack.enter_context(output_folder(out))
         kept = stack.enter_context(_state_in(None if out is None or is_remote(out) else folder))
@@ -140,8 +149,9 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
     properties: Collection[str] | None = None,
     members_throughout: bool = False,
     grace: float | None = None,
-    across_topics: bool = False,
+    across_topics: bool | None = None,
     wildcards: Wildcards = "auto",
+    mapping: MappingSource | None = None,
     progress: Callable[[str], None] | None = None,
 ) -> SessionAudit:
     """Audit paths or a DataFrame in a session, classic or Connect, which keeps its settings and goes on afterwards.
@@ -151,8 +161,8 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
     from causalcast.audit.engine.spark import as_frame  # noqa: PLC0415 - the local engine needs no PySpark
 
     rules = Rules(members_throughout, grace, across_topics, wildcards)
-    audit = _Audit.of(sources, crashed, processes, properties, rules)
-    with named_errors(None), tempfile.TemporaryDirectory() as folder, _connectors_of(session):
+    audit = _Audit.of(sources, crashed, processes, properties, rules, mapping)
+    with named_errors(None), tempfile.TemporaryDirectory() as folder, _connectors_of(session), audit.offering(None):
         audit = audit.listed(None)
         with _spark(session, None, progress) as engine:
             result = audit.run(engine, None, Path(folder))
@@ -214,6 +224,7 @@ class _Audit:
     unwanted: frozenset[str]
     further: frozenset[str]
     rules: Rules
+    mapping: LogMapping | None
     gaps: bool = False
     inputs: Inputs = Inputs(())  # noqa: RUF009 - immutable
 
@@ -225,7 +236,13 @@ class _Audit:
         processes: int | Collection[str] | None,
         properties: Collection[str] | None,
         rules: Rules,
+        mapped: MappingSource | None,
     ) -> _Audit:
+        if (mapping := None if mapped is None else load_mapping(mapped)) is not None:
+            said = mapping.options
+            crashed, rules = crashed or said.crashed, said.rules(rules)
+            processes = said.processes if processes is None else processes
+            properties = said.properties if properties is None else properties
         wanted = _names(PROPERTIES if properties is None else properties)
         if rules.across_topics or ACROSS_TOPICS in wanted:
             wanted, rules = wanted - {ACROSS_TOPICS} | {"P3"}, replace(rules, across_topics=True)
@@ -235,7 +252,7 @@ class _Audit:
             choices = ", ".join((*PROPERTIES, *NAMED, "module:function"))
             raise InputUnusable(f"the audit has no property {unknown[0]!r}: choose among {choices}")
         expected = processes if processes is None or isinstance(processes, int) else _names(processes)
-        asked = (_names(crashed), expected, frozenset(PROPERTIES) - wanted, further, rules)
+        asked = (_names(crashed), expected, frozenset(PROPERTIES) - wanted, further, rules, mapping)
         if is_frame(sources):
             return cls(("DataFrame",), sources, *asked)
         if type(sources).__name__ == "LazyFrame":
@@ -256,7 +273,19 @@ class _Audit:
         """Return the audit with the files of its sources."""
         if self.table is not None:
             return self
-        return replace(self, inputs=find_inputs(self.names, without=out))
+        find = find_inputs if self.mapping is None else partial(find_logs, self.mapping)
+        return replace(self, inputs=find(self.names, without=out))
+
+    @contextlib.contextmanager
+    def offering(self, out: str | Path | None) -> Iterator[None]:
+        """Add a mapping to the refusal of logs that are no trace."""
+        try:
+            yield
+        except InputUnusable as error:
+            if self.mapping is None:
+                rows = _collected(self.table.limit(MOST_RECORDS)) if is_frame(self.table) else self.table
+                add_offer(error, offer_for(self.names, out) if rows is None else offer_for_rows(rows))
+            raise
 
     def run(self, engine: Engine, kept: Path | None, out: Path | None) -> AuditResult:
         """Judge; write all findings to `out`. `kept` is the state folder."""
@@ -285,31 +314,37 @@ class _Audit:
 
     def _read(self, engine: Engine, kept: Path | None) -> Intake:
         table = self.table
+        if self.mapping is not None and table is None:
+            return read_logs(engine, self.mapping, self.inputs.files)
         if any(by_connector(file.path) for file in self.inputs.files):
             return read_connected(engine, self.inputs.files)
         if table is None:
             return read_files(engine, self.inputs.files, kept)
+        read = read_tables if self.mapping is None else partial(read_rows, self.mapping)
         if not is_frame(table):
-            return read_tables(engine, [table], self.names[0])
+            return read(engine, [table], self.names[0])
         if isinstance(engine, LocalEngine):
-            return read_tables(engine, [_collected(table)], self.names[0])
+            return read(engine, [_collected(table)], self.names[0])
         partitions = table.sparkSession.conf.get("spark.sql.shuffle.partitions") or ""
-        return read_tables(engine, table, self.names[0], int(partitions) if partitions.isdecimal() else 0)
+        return read(engine, table, self.names[0], int(partitions) if partitions.isdecimal() else 0)
 
-    def _add_further(self, carried: Carried, crashed: frozenset[str]) -> None:
+    def _add_further(self, carried: Carried, crashed: frozenset[str], translation: Translation) -> None:
         """Add the findings of properties beside P1 to P6 to the others that have no rows."""
-        table, name = _collected(self.table) if is_frame(self.table) else self.table, self.names[0]
-        if table is None:
-            batches = reader.read(span for file in self.inputs.files for span in reader.cut(file))
-        else:
-            batches = iter([(reader.from_arrow if isinstance(table, pa.Table) else reader.from_rows)(table, name)])
-        found, number = judge_further(self.further, batches, crashed)
-        carried.findings += found
+        found, number = judge_further(self.further, (translation.tables or self._tables)(), crashed)
+        carried.findings += translation.named(found)
         carried.counts += Counter(property=number)
         carried.notes.append(f"Also judged: {', '.join(sorted(self.further))}.")
 
+    def _tables(self) -> Iterator[pa.Table]:
+        table, name = _collected(self.table) if is_frame(self.table) else self.table, self.names[0]
+        if table is None:
+            yield from (batch.table for batch in reader.read(s for f in self.inputs.files for s in reader.cut(f)))
+        else:
+            yield (reader.from_arrow if isinstance(table, pa.Table) else reader.from_rows)(table, name).table
+
     def _judge(self, intake: Intake, out: Path | None) -> AuditResult:
         engine, where = intake.engine, notes.listed(self.names)
+        translation, grouped = intake.translation, self.mapping is not None
         check_names(self.further, sum(facts.rows for _, facts in intake.facts))
         on_driver = any(map(by_connector, self.inputs.imports))
         carried = check_carried(LocalEngine(engine.say) if on_driver else engine, self.inputs.imports, gaps=self.gaps)
@@ -323,11 +358,13 @@ class _Audit:
         absent = list(absent_logs(logged, known.absent, peers, coverage.gone | self.crashed, self.processes))
         named = (peers | coverage.gone | {f.process for f in absent if f.process is not None}) - logged
         judged = replace(judged, known=replace(known, absent=tuple(sorted(named.union(known.absent)))))
-        unread = self.inputs.not_judged({path for path, facts in intake.facts if facts.rows or facts.bad})
+        unread = self.inputs.not_judged({path for path, facts in intake.facts if grouped or facts.rows or facts.bad})
         found = [*notes.bad_row_findings(intake.bad), *notes.unread_findings(unread)]
         found += intake.located([*known.findings, *absent])
+        found += (wanted := [each for each in translation.findings if PROPERTY[each.kind] not in self.unwanted])
+        dropped += len(translation.findings) - len(wanted)
         if self.further:
-            self._add_further(carried, coverage.gone | self.crashed)
+            self._add_further(carried, coverage.gone | self.crashed, translation)
         refuse_changed(self.inputs)
         number = len(found) + sum(len(part) for replay in judged.faulty for part in replay.violations)
         if not (number or carried.events or carried.counts):
@@ -336,9 +373,10 @@ class _Audit:
                 coverage.refuse_unjudged(where, set(PROPERTIES) - self.unwanted)
         with (
             step(engine.say if number else None, f"Collecting the findings ({number:,})"),
-            FindingsFile(out / FINDINGS) if out else contextlib.nullcontext() as file,
+            FindingsFile(out / FINDINGS, translation.named_table) if out else contextlib.nullcontext() as file,
         ):
-            result = judged.result(judged.collect(found, file), intake.bad, self.crashed, self.names)
+            result = judged.result(judged.collect(found, file, grouped=grouped), intake.bad, self.crashed, self.names)
+            result = replace(result, findings=tuple(translation.named(result.findings)), grouped=grouped)
             if file is not None:
                 file.add_plain(carried.findings)
         if out is not None:
@@ -348,7 +386,7 @@ class _Audit:
             not_judged = dict.fromkeys(PROPERTIES, "no broadcasts, so the verdict is on the clocks and causes alone")
         not_judged = dict(sorted((not_judged | dict.fromkeys(self.unwanted, NOT_ASKED)).items()))
         said = [*notes.not_judged_notes(not_judged), *notes.unread_notes(unread), *time_notes(intake.facts)]
-        said += parser_notes(intake.facts) + name_notes(logged | set(judged.known.absent))
+        said += [*parser_notes(intake.facts), *translation.notes, *name_notes(logged | set(judged.known.absent))]
         said += [f"Findings of properties that were not asked for, and do not count: {dropped}."] if dropped else []
         return add_carried(replace(result, notes=(*result.notes, *said), not_judged=not_judged), carried)
 
@@ -373,7 +411,5 @@ def _nothing_usable(bad: BadRows) -> str:
         return "no rows"
     first = bad.rows[0]
     at = notes.place_of_row(first.file, first.line)
-    foreign = (
-        "" if bad.processes else " (logs of ShiViz, GoVector, TLA+ and OpenTelemetry need causalcast import first)"
-    )
+    foreign = "" if bad.processes else " (logs of ShiViz, GoVector and TLA+, and spans, need causalcast import first)"
     return f"none of {bad.count} rows can be used; the first: {at}: {first.reason}{foreign}"

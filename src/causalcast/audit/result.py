@@ -89,7 +89,7 @@ class SpaceTime:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One violation. `message` and `cause` are written `origin:counter`; `root` says no other finding explains it."""
+    """One violation. `message` and `cause` are `origin:counter` or ids; `root` says no other finding explains it."""
 
     property: str
     kind: FindingKind
@@ -103,6 +103,9 @@ class Finding:
     """The message at fault: late, missing, delivered twice. Findings of one process and culprit have one root."""
     explains: int = 0
     """Findings, shown or not, that this root explains."""
+    file: str | None = None
+    line: int | None = None
+    """In logs that were read through a mapping: the offending event, or else the broadcast of `message`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,6 +234,8 @@ class AuditResult:
     entitlement_rows: int = 0
     """How many there are, shown or not."""
     entitlement_total: Entitlement = field(default_factory=Entitlement)
+    grouped: bool = False
+    """Whether, as with a mapping, `findings` has one for all alike of a process and topic; `counts` has them all."""
 
     @property
     def loss_undecided(self) -> bool:

@@ -21,8 +21,8 @@ class Rules:
     """Whether each process was, from start to end, a member and a subscriber of all that it ever subscribed to."""
     grace: float | None = None
     """For logs with one clock: the seconds that a join may take to have effect, and a message to arrive."""
-    across_topics: bool = False
-    """Whether causal order holds between topics too."""
+    across_topics: bool | None = False
+    """Whether causal order holds between topics too; `None` leaves that to a mapping, and is no without one."""
     wildcards: Wildcards = "auto"
     """The syntax of subscriptions to patterns."""
 

@@ -11,6 +11,7 @@ from causalcast.audit.pipeline import Traces, run_audit
 if TYPE_CHECKING:
     from collections.abc import Collection
 
+    from causalcast.audit.mapping.file import MappingSource
     from causalcast.audit.result import AuditResult
     from causalcast.audit.rules import Wildcards
 
@@ -18,7 +19,7 @@ SHOWN: Final = 3
 """Findings in the text of a failure."""
 
 
-def assert_causal(
+def assert_causal(  # noqa: PLR0913 - the options of the command
     sources: Traces,
     *,
     crashed: Collection[str] = (),
@@ -26,8 +27,9 @@ def assert_causal(
     properties: Collection[str] | None = None,
     members_throughout: bool = False,
     grace: float | None = None,
-    across_topics: bool = False,
+    across_topics: bool | None = None,
     wildcards: Wildcards = "auto",
+    mapping: MappingSource | None = None,
 ) -> AuditResult:
     """Audit rows or files in this process, without Java, and return the result if it is a pass.
 
@@ -48,6 +50,7 @@ def assert_causal(
             grace=grace,
             across_topics=across_topics,
             wildcards=wildcards,
+            mapping=mapping,
         )
     except InputUnusable as error:
         raise AssertionError(str(error)) from None

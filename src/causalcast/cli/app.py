@@ -120,7 +120,7 @@ def _run(arguments: list[str]) -> int:
         forget_stdout()
         return 0
     except CommandError as error:
-        return _complain(str(error), error.exit_code)
+        return _complain(str(error), error.exit_code, error.below)
     except ControlError as error:
         return _complain(str(error), EXIT_NO_NODE)
     except MissingExtraError as error:
@@ -146,7 +146,9 @@ def _named(error: Exception) -> str:
         return type(error).__name__
 
 
-def _complain(text: str, code: int) -> int:
+def _complain(text: str, code: int, below: str = "") -> int:
     with contextlib.suppress(BrokenPipeError):
         print(f"causalcast: {' '.join(text.split())}", file=sys.stderr)
+        if below:
+            print(f"\n{below}", end="", file=sys.stderr)
     return code

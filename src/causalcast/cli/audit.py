@@ -40,6 +40,10 @@ ProcessesOption = Annotated[
     list[str] | None,
     typer.Option(metavar="N|NAMES", help="The number of processes, or their names with commas: each must have a log."),
 ]
+MappingOption = Annotated[
+    str | None,
+    typer.Option(metavar="FILE", help="Read logs in their own shape: this file says what their fields mean."),
+]
 ThroughoutOption = Annotated[
     bool,
     typer.Option("--members-throughout", help="All were members, and subscribers of their topics, from start to end."),
@@ -90,6 +94,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     grace: GraceOption = None,
     across_topics: AcrossOption = None,
     wildcards: WildcardsOption = "auto",
+    mapping: MappingOption = None,
 ) -> None:
     """Check traces against the properties of causal broadcast, and measure them.
 
@@ -101,6 +106,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     - `causalcast audit build/traces`
 
     - `causalcast audit paris.jsonl london.jsonl --crashed london --out build/audit`
+
+    - `causalcast audit logs --mapping mapping.toml`
 
     - `causalcast audit build/traces --grace 0.5 --across-topics`
 
@@ -141,12 +148,13 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
                 gaps=gaps,
                 members_throughout=members_throughout,
                 grace=grace,
-                across_topics=bool(across_topics),
+                across_topics=across_topics,
+                mapping=mapping,
                 wildcards=wildcards,
                 progress=progress,
             )
     except AuditError as error:
-        raise CommandError(str(error), error.exit_code) from error
+        raise CommandError(str(error), error.exit_code, error.offer) from error
     except MemoryError as error:
         other = "--engine spark" if engine == "local" else "a cluster (--master)"
         raise CommandError(f"the traces do not fit in memory; give this process more, or use {other}", 2) from error
@@ -205,7 +213,8 @@ def print_result(result: AuditResult, out: str | None, console: Console) -> None
             line(text)
     if result.findings:
         line()
-        line("Findings: " + ", ".join(f"{number} {kind}" for kind, number in sorted(result.counts.items())))
+        kinds = ", ".join(f"{number} {kind}" for kind, number in sorted(result.counts.items()))
+        line(f"Occurrences: {kinds}" if result.grouped else f"Findings: {kinds}")
     for row in result.quarantine[:QUARANTINED_SHOWN]:
         place = row.file if row.line is None else f"{row.file}:{row.line}"
         line(f"Set aside: {place}: {row.reason}")

@@ -16,8 +16,9 @@ EXIT_EVICTED: Final = 4
 
 
 class CommandError(CausalcastError):
-    """Ends the command with this line on stderr and this exit status."""
+    """Ends the command with this line on stderr and this exit status. `below` is printed under it as it is."""
 
-    def __init__(self, reason: str, exit_code: int) -> None:
-        super().__init__(reason)
+    def __init__(self, reason: str, exit_code: int, below: str = "") -> None:
+        super().__init__(reason.removesuffix(below))
+        self.below = below
         self.exit_code = exit_code

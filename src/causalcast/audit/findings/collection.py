@@ -12,6 +12,7 @@ from causalcast.audit.checks import violations as reasons
 from causalcast.audit.checks.violations import KINDS
 from causalcast.audit.findings.case import Case
 from causalcast.audit.findings.file import AT_ONCE
+from causalcast.audit.findings.habits import by_habit, with_count
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -32,9 +33,13 @@ _STABILITY: Final = frozenset({"stable-order", "unstable"})
 
 
 class Collection:
-    """Counts all violations, keeps a sample of each kind, and hands every one to a file when there is one."""
+    """Counts all violations, keeps a sample of each kind, and hands every one to a file when there is one.
 
-    def __init__(self, clock: Clock, file: FindingsFile | None = None) -> None:
+    If they are `grouped`, those of one habit have one root, and the sample has only roots.
+    """
+
+    def __init__(self, clock: Clock, file: FindingsFile | None = None, *, grouped: bool = False) -> None:
+        self._grouped = grouped
         self.clock = clock
         self.counts: Counter[str] = Counter()
         self.roots: Counter[str] = Counter()
@@ -72,6 +77,9 @@ class Collection:
 
     def add(self, replay: Replay) -> None:
         """Add one process's violations."""
+        culprits = None
+        if self._grouped:
+            replay, culprits = by_habit(replay, _culprits(replay))
         for violations in replay.violations:
             kind = KINDS[violations.kind]
             self.counts[kind] += len(violations)
@@ -81,13 +89,14 @@ class Collection:
         shown = any(self._may_be_shown(replay.process, part) for part in replay.violations)
         if self._file is None and not shown:
             return
-        naming = _Naming(replay, _first_effects(replay), _culprits(replay))
+        naming = _Naming(replay, _first_effects(replay), culprits or _culprits(replay))
         if shown:
             explains = _explaining(replay, naming.culprits)
             for k, part in enumerate(replay.violations):
-                some = np.lexsort((part.at, ~part.root))[:SAMPLE]
+                some = np.lexsort((part.at, ~part.root))[: min(SAMPLE, part.root.sum()) if self._grouped else SAMPLE]
                 cases = self._cases(naming, k, some)
-                self._keep(_with_explained(case, explains[k].get(i, 0)) for case, i in zip(cases, some, strict=True))
+                cases = [_with_explained(case, explains[k].get(i, 0)) for case, i in zip(cases, some, strict=True)]
+                self._keep([with_count(case, part) for case in cases] if self._grouped else cases)
         if self._file is not None:
             for cases in self._in_order(naming):
                 self._file.add(cases)

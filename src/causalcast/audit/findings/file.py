@@ -12,7 +12,7 @@ from causalcast.audit.checks.violations import PROPERTY
 from causalcast.audit.findings.outputs import unfinished
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
     from pathlib import Path
     from types import TracebackType
 
@@ -32,10 +32,14 @@ SCHEMA: Final = pa.schema(
         ("root", pa.bool_()),
         ("culprit", pa.string()),
         ("detail", pa.string()),
+        ("file", pa.string()),
+        ("line", pa.int64()),
     ]
 )
 AT_ONCE: Final = 20_000
 """Rows that are written at once."""
+NAMED_AT_ONCE: Final = 250_000
+"""Rows that wait for the ids and lines of mapped logs, since looking any up takes a pass over these."""
 
 
 def as_table(cases: Sequence[Case]) -> pa.Table:
@@ -53,13 +57,14 @@ def as_table(cases: Sequence[Case]) -> pa.Table:
         "culprit": [case.culprit for case in cases],
         "detail": [case.detail for case in cases],
     }
-    return pa.table(rows, schema=SCHEMA)
+    return pa.table(rows | {"file": pa.nulls(len(cases)), "line": pa.nulls(len(cases))}, schema=SCHEMA)
 
 
 class FindingsFile:
-    """Writes the file, whole or not at all."""
+    """Writes the file, whole or not at all. `named` puts the ids and lines of mapped logs into its rows."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, named: Callable[[pa.Table], pa.Table] | None = None) -> None:
+        self._named = named
         self._path = path
         self._unwritten: list[Case] = []
         self._writer = pq.ParquetWriter(unfinished(path), SCHEMA, compression="zstd")
@@ -79,7 +84,7 @@ class FindingsFile:
     def add(self, cases: Sequence[Case]) -> None:
         """Add findings, in their order."""
         self._unwritten += cases
-        if len(self._unwritten) >= AT_ONCE:
+        if len(self._unwritten) >= (AT_ONCE if self._named is None else NAMED_AT_ONCE):
             self._write_out()
 
     def add_plain(self, findings: Sequence[Finding]) -> None:
@@ -91,4 +96,4 @@ class FindingsFile:
     def _write_out(self) -> None:
         cases, self._unwritten = self._unwritten, []
         if cases:
-            self._writer.write_table(as_table(cases))
+            self._writer.write_table(as_table(cases) if self._named is None else self._named(as_table(cases)))

@@ -86,9 +86,11 @@ class Judged:
                     kept.violations.append(part)
         return replace(self, known=replace(self.known, findings=findings), faulty=faulty), dropped
 
-    def collect(self, findings: Iterable[LogFinding] = (), file: FindingsFile | None = None) -> Collection:
+    def collect(
+        self, findings: Iterable[LogFinding] = (), file: FindingsFile | None = None, *, grouped: bool = False
+    ) -> Collection:
         """Collect `findings` of the logs themselves, then all violations; write them to `file` when there is one."""
-        collection = Collection(self.known.clock, file)
+        collection = Collection(self.known.clock, file, grouped=grouped)
         collection.add_log_findings(findings)
         for replay in self.faulty:
             collection.add(replay)

@@ -87,6 +87,8 @@ def _finding_json(finding: Finding) -> dict[str, Any]:
         "root": finding.root,
         "culprit": finding.culprit,
         "explains": finding.explains,
+        "file": finding.file,
+        "line": finding.line,
     }
 
 

@@ -13,7 +13,7 @@ from causalcast.model.properties import Entry, History, breaches, further
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-    from causalcast.audit.reading.reader import Batch
+    import pyarrow as pa
 
 MOST_ROWS: Final = 10_000_000
 MOST_DESCRIBED: Final = 100
@@ -34,13 +34,13 @@ def check_names(names: Collection[str], rows: int = 0) -> None:
 
 
 def judge_further(
-    names: Collection[str], batches: Iterable[Batch], crashed: frozenset[str]
+    names: Collection[str], tables: Iterable[pa.Table], crashed: frozenset[str]
 ) -> tuple[list[Finding], int]:
     """Return the first findings of each property, and the number of all. Raises `InputUnusable` if a property fails."""
     logs: dict[str, dict[int, Entry]] = {}
     shared: dict[Entry, Entry] = {}
-    for batch in batches:
-        columns = (batch.table[name].to_pylist() for name in _COLUMNS)
+    for table in tables:
+        columns = (table[name].to_pylist() for name in _COLUMNS)
         for process, seq, event, origin, counter, topic in zip(*columns, strict=True):
             log = logs.setdefault(process, {})
             if event in _EVENTS:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 MOST_TITLE_LINES: Final = 50
 """Lines within which the header is looked for."""
-_SEPARATORS: Final = ",;\t|"
+SEPARATORS: Final = ",;\t|"
 _ROWS: Final = 20_000
 _CODE_PAGE: Final = "not UTF-8, so read as Windows-1252; if names look wrong, save it as UTF-8"
 _REGIONAL_DATE: Final = (
@@ -48,7 +48,7 @@ def find_header(lines: Iterable[str]) -> Header | None:
     """Return the first of the lines that name the most fields, if that is three or more, or two required ones."""
     best, most = None, 0
     for number, line in enumerate(itertools.islice(lines, MOST_TITLE_LINES), start=1):
-        for separator in _SEPARATORS:
+        for separator in SEPARATORS:
             with contextlib.suppress(csv.Error):
                 titles = next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])
                 fields = {field_named(title) for title in titles} - {None}
@@ -61,7 +61,7 @@ def find_header(lines: Iterable[str]) -> Header | None:
 
 def is_event(line: str) -> bool:
     """Return whether a line has the name of an event in one cell and a number in another, and a third cell."""
-    cells = [bare for cell in re.split(f"[{_SEPARATORS}]", line) if (bare := cell.strip(' "\r\n').lower())]
+    cells = [bare for cell in re.split(f"[{SEPARATORS}]", line) if (bare := cell.strip(' "\r\n').lower())]
     return len(cells) > 2 and not EVENTS.isdisjoint(cells) and any(cell[0].isdigit() for cell in cells)
 
 

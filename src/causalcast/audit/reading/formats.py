@@ -27,9 +27,11 @@ Form: TypeAlias = Literal["lines", "document", "csv", "parquet", "archive"]
 
 ENDINGS: Final = "jsonl|ndjson|json|csv|tsv|parquet|pq"
 _PACKED: Final = r"(?:\.(?:gz|gzip|zst|zstd|bz2|xz|lz4|snappy|deflate))?"
-TRACE_NAME: Final = re.compile(
-    rf"(?P<log>.*\.(?P<ending>{ENDINGS})){_PACKED}(?P<rotation>[._-]\d[\d._:TZ+-]*?)?{_PACKED}", re.I | re.DOTALL
-)
+LOG_ENDINGS: Final = f"{ENDINGS}|log|logfmt|out|txt"
+_NAME: Final = rf"(?P<log>.*\.(?P<ending>%s)){_PACKED}(?P<rotation>[._-]\d[\d._:TZ+-]*?)?{_PACKED}"
+LOG_NAME: Final = re.compile(_NAME % LOG_ENDINGS, re.I | re.DOTALL)
+"""Names of the files that are read through a mapping, and that may be rotated."""
+TRACE_NAME: Final = re.compile(_NAME % ENDINGS, re.I | re.DOTALL)
 """Names of trace files: `paris.jsonl`, `paris.jsonl.1`, `paris.jsonl-20240131.gz`."""
 HEAD: Final = 16 * 2**10
 """Bytes by which a format is told."""

@@ -88,7 +88,7 @@ def document_chunks(text: Iterable[bytes], partition: Mapping[str, str]) -> Iter
     Raises:
         Refused: the text is not JSON. Unlike lines, a document cannot be read on behind a fault.
     """
-    records = _document_records(codecs.iterdecode(text, "utf-8", "surrogateescape"))
+    records = document_records(codecs.iterdecode(text, "utf-8", "surrogateescape"))
     while some := list(itertools.islice(records, _RECORDS)):
         yield from_records(some, some[-1][0], partition)
 
@@ -154,7 +154,8 @@ def _line_records(data: bytes, before: int) -> Iterator[tuple[int, Any, str]]:
                 yield number, record, text
 
 
-def _document_records(text: Iterator[str]) -> Iterator[tuple[int, Any, str]]:
+def document_records(text: Iterator[str]) -> Iterator[tuple[int, Any, str]]:
+    """Yield line, value and text of each value of a document, or item of its arrays; raise as `document_chunks`."""
     decode = json.JSONDecoder().raw_decode
     buffer, at, line, in_array = "", 0, 1, False
     while True:

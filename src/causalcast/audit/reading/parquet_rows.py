@@ -16,7 +16,7 @@ from causalcast.audit.reading.values import REQUIRED, WORDS, Refused
 from causalcast.trace.schema import SCHEMA_KEY, other_schema
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
 
     from causalcast.audit.reading.formats import File
 
@@ -56,6 +56,19 @@ def parquet_chunk(file: File, first: int, last: int) -> Chunk:
         else:  # pyarrow 18 fails on an empty list
             table = pa.Table.from_batches([], pa.schema(fields.values()))
     return _chunk(with_partition(table.rename_columns(list(fields)), partition))
+
+
+def tables_of(file: File, first: int, last: int, wanted: Callable[[str], bool]) -> Iterator[pa.Table]:
+    """Yield the `wanted` columns of row groups `first` to `last - 1` as they are, a group at a time.
+
+    Raises:
+        InputUnusable: it is no Parquet file, or cut short.
+    """
+    with _opened(file) as source:
+        reader = pq.ParquetFile(source)
+        titles = list(filter(wanted, reader.schema_arrow.names))
+        for group in range(first, last if last >= 0 else reader.num_row_groups):
+            yield reader.read_row_group(group, columns=titles, use_threads=False)
 
 
 def columns_of(file: File) -> pa.Schema:

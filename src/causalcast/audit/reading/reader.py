@@ -113,7 +113,7 @@ def read(spans: Iterable[Span]) -> Iterator[Batch]:
     """
     builder = _Builder()
     for span in spans:
-        with _located(span.file.path, span):
+        with located(span.file.path, span):
             facts = Facts()
             builder.add(_chunks(span, facts), facts)
         if builder.rows >= BATCH_ROWS:
@@ -125,27 +125,27 @@ def read(spans: Iterable[Span]) -> Iterator[Batch]:
 
 def from_arrow(table: pa.Table, name: str) -> Batch:
     """Read an Arrow table as `read` does a file; messages call it `name`."""
-    with _located(name):
+    with located(name):
         return _single([parquet_rows.arrow_chunk(table)])
 
 
 def from_rows(rows: Iterable[Any], name: str) -> Batch:
     """Read mappings, dataclasses, named tuples or `TraceEvent`s as `read` does a file; messages call them `name`."""
-    records = [(number, _mapping(row), None) for number, row in enumerate(rows, start=1)]
-    with _located(name):
+    records = [(number, as_mapping(row), None) for number, row in enumerate(rows, start=1)]
+    with located(name):
         return _single([tables.from_records(records, len(records), {})])
 
 
 def from_lines(data: bytes, name: str, before: int = 0) -> Batch:
     """Read whole JSON lines that stand in the file `name` behind `before` others."""
-    with _located(name, before=before):
+    with located(name, before=before):
         return _single(line_chunks((data[at : at + text.BLOCK] for at in range(0, len(data), text.BLOCK)), {}))
 
 
 def from_fetched(file: File, table: pa.Table, *, first: bool) -> list[Batch]:
     """Read rows of Parquet, or lines in one column, that Spark fetched; `first` if the file begins with them."""
     partition = dict(file.partition)
-    with _located(file.path, before=0 if first else None):
+    with located(file.path, before=0 if first else None):
         if file.form == "parquet":
             return [_single([parquet_rows.arrow_chunk(table, partition)])]
         blocks = (b"\n".join([*lines.to_numpy(zero_copy_only=False), b""]) for lines in table.column(0).chunks)
@@ -154,14 +154,14 @@ def from_fetched(file: File, table: pa.Table, *, first: bool) -> list[Batch]:
 
 def parquet_columns(file: File) -> pa.Schema:
     """Return the columns of a Parquet file that `read` takes, and raise its errors on the footer."""
-    with _located(file.path):
+    with located(file.path):
         return parquet_rows.columns_of(file)
 
 
 def place_in(file: File, name: str) -> str:
     """Return where a name first stands in a file as process, origin or peer, as `path:line`."""
     for span in cut(file):
-        with _located(file.path, span):
+        with located(file.path, span):
             for chunk in _chunks(span, Facts()):
                 table, good = tables.normalized(tables.without_version(chunk))
                 named = [pc.equal(table.column(key), name).fill_null(False) for key in ("process", "origin", "peer")]
@@ -229,7 +229,8 @@ class _Builder:
                 self._sampled += 1
 
 
-def _mapping(row: Any) -> Any:
+def as_mapping(row: Any) -> Any:
+    """Return a struct, a dataclass or a named tuple as a dictionary, and any other row as it is."""
     if type(row) is dict:
         return row
     if isinstance(row, msgspec.Struct):
@@ -273,6 +274,12 @@ def _chunks(span: Span, facts: Facts) -> Iterable[Chunk]:
     file = span.file
     if file.form == "parquet":
         return [parquet_rows.parquet_chunk(file, span.first, span.last)]
+    return _PARSERS[file.form](text_of(span, facts), dict(file.partition))
+
+
+def text_of(span: Span, facts: Facts) -> Iterator[bytes]:
+    """Return the text of a span as blocks of UTF-8; once they are read, `facts` has its fingerprint."""
+    file = span.file
     raw = _fingerprinted(span, facts) if file.appendable else text.blocks(file.path, file.compression)
     blocks = raw if span.first else text.as_utf8(raw)
     if file.headless:
@@ -280,7 +287,7 @@ def _chunks(span: Span, facts: Facts) -> Iterable[Chunk]:
         blocks = itertools.chain([b"\n" + next(blocks, b"").partition(b"\n")[2]], blocks)
     if file.completion:
         blocks = itertools.chain(blocks, [file.completion])
-    return _PARSERS[file.form](blocks, dict(file.partition))
+    return blocks
 
 
 def _fingerprinted(span: Span, facts: Facts) -> Iterator[bytes]:
@@ -292,7 +299,8 @@ def _fingerprinted(span: Span, facts: Facts) -> Iterator[bytes]:
 
 
 @contextlib.contextmanager
-def _located(name: str, span: Span | None = None, before: int | None = 0) -> Iterator[None]:
+def located(name: str, span: Span | None = None, before: int | None = 0) -> Iterator[None]:
+    """Turn `Refused` into `InputUnusable` with the file `name` and the line, which counts from `span` or `before`."""
     try:
         yield
     except values.Refused as error:

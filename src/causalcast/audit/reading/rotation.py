@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from causalcast.audit.reading.formats import TRACE_NAME, head_of
+from causalcast.audit.reading.formats import LOG_NAME, head_of
 from causalcast.audit.reading.json_rows import parsed
 from causalcast.audit.reading.text import as_utf8, blocks, whole_lines
 from causalcast.audit.reading.values import Refused, Unfit
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
 
 def log_of(path: str) -> str:
     """Return the name that a file had before it was rotated and compressed."""
-    name = TRACE_NAME.fullmatch(path)
+    name = LOG_NAME.fullmatch(path)
     return name["log"] if name else path
 
 
 def is_rotated(path: str) -> bool:
     """Return whether a name has a number or a date behind its ending."""
-    name = TRACE_NAME.fullmatch(path)
+    name = LOG_NAME.fullmatch(path)
     return bool(name and name["rotation"])
 
 
@@ -50,7 +50,7 @@ def earlier_runs(files: Sequence[File]) -> dict[str, str]:
     for mine in begun.values():
         starts = [file for file, is_start in mine if is_start]
         # While a rotated file is being compressed it is there twice.
-        if len({_generation(file) for file in starts}) > 1:
+        if len({generation(file.path) for file in starts}) > 1:
             last = starts[-1]
             earlier |= {file.path: last.path for file, _ in mine if is_rotated(file.path) and age(file) < age(last)}
     return earlier
@@ -79,8 +79,9 @@ def age(file: File) -> tuple[bool, int]:
     return not is_rotated(file.path), file.look[1]
 
 
-def _generation(file: File) -> str | None:
-    name = TRACE_NAME.fullmatch(file.path)
+def generation(path: str) -> str | None:
+    """Return the number or date behind a name's ending, if it has one."""
+    name = LOG_NAME.fullmatch(path)
     return name["rotation"] if name else None
 
 

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from causalcast.audit.errors import InputUnusable, NoTraceFile
 from causalcast.audit.reading import rotation, storage
-from causalcast.audit.reading.formats import ENDINGS, TRACE_NAME, File, Sniffed, sniff
+from causalcast.audit.reading.formats import ENDINGS, LOG_ENDINGS, LOG_NAME, TRACE_NAME, File, Sniffed, sniff
 from causalcast.audit.reading.table_formats import Tables
 from causalcast.trace.importers.items import CLOCKS_FILE, REJECTED_FILE
 
@@ -26,7 +27,6 @@ __all__ = ["WATCH_STATE", "File", "Inputs", "Unread", "find_inputs", "refuse_cha
 
 WATCH_STATE: Final = ".causalcast-watch"
 """The folder among the traces where `watch` keeps its state, unless another is named."""
-_READ: Final = ", ".join(f"*.{ending}" for ending in ENDINGS.split("|"))
 _BOOKKEEPING: Final = re.compile(
     r"_SUCCESS|_(common_)?metadata|_(started|committed)_\d+|\..*\.crc|\._.*|\.DS_Store|\.causalcast-.*"
 )
@@ -34,7 +34,7 @@ _LIKE_A_TRACE: Final = re.compile(rf"\.({ENDINGS})\b", re.IGNORECASE)
 _LOG_NAME: Final = re.compile(r"\.(log|out|txt)\b", re.IGNORECASE)
 _BACKUP: Final = re.compile(r".*(\.bak|\.orig|\.sw[op]|~)|\.~lock\..*")
 _OUTPUT: Final = re.compile(
-    r"audit\.json|report\.html|\.state|(findings|quarantine|processes|metrics|timeline)\.parquet"
+    r"audit\.json|report\.html|\.state|(findings|entitlements|quarantine|processes|metrics|timeline)\.parquet"
 )
 _REQUESTS: Final = 16
 """Requests to remote storage that are under way at once."""
@@ -73,11 +73,17 @@ class Inputs:
         return (*self.unread, *(_empty(path, alone=rotation.log_of(path) not in logs) for path in empty))
 
 
-def find_inputs(sources: Sequence[str | Path], *, without: str | Path | None = None) -> Inputs:
+def find_inputs(
+    sources: Sequence[str | Path],
+    *,
+    without: str | Path | None = None,
+    examine: Callable[[Entry], Sniffed] | None = None,
+) -> Inputs:
     """List the trace files of `sources`: files or folders, as paths or URIs. Folders are searched to any depth.
 
     A file that is named itself is read whatever its name, and so are the files with events in a folder where none has
-    the name of a trace. What an audit writes to the folder `without` is left out.
+    the name of a trace. What an audit writes to the folder `without` is left out. Logs in their own shape are
+    looked for where `examine` is given, which tells their format and whether they hold `events`.
 
     Raises:
         InputUnusable: a source does not exist or cannot be read.
@@ -85,7 +91,7 @@ def find_inputs(sources: Sequence[str | Path], *, without: str | Path | None = N
     """
     if not sources:
         raise InputUnusable("no trace given: name at least one file or folder")
-    search = _Search()
+    search = _Search(examine)
     for source in sources:
         search.add(source, None if without is None else storage.canonical(without))
     logs: dict[str, list[Sniffed]] = {}
@@ -120,7 +126,8 @@ def refuse_changed(inputs: Inputs) -> None:
 class _Search:
     """The files of the sources so far, by their canonical paths."""
 
-    def __init__(self) -> None:
+    def __init__(self, examine: Callable[[Entry], Sniffed] | None) -> None:
+        self._examine = examine
         self.found: dict[str, Sniffed] = {}
         self.unread: dict[str, Unread] = {}
         self.imports: dict[str, None] = {}
@@ -142,12 +149,14 @@ class _Search:
         self.imports |= dict.fromkeys(storage.canonical(entry.path) for entry in imports)
         entries = [entry for entry in entries if entry not in imports]
         named = imports or any(TRACE_NAME.fullmatch(entry.path) for entry in entries)
-        seen = _each(partial(_examine, any_name=not named), entries, remote=storage.is_remote(source))
+        examine = partial(_examine_log, self._examine) if self._examine else partial(_examine, any_name=not named)
+        seen = _each(examine, entries, remote=storage.is_remote(source))
         found = {each.file.path: each for each in seen if isinstance(each, Sniffed)}
         unread = {each.path: each for each in seen if isinstance(each, Unread)}
         if not (found or imports or has_table):
             example = f"; {max(unread.values(), key=lambda each: each.suspect).detail}" if unread else ""
-            raise NoTraceFile(f"{source}: no trace file in this folder (looked for {_READ}){example}")
+            endings = ", ".join(f"*.{ending}" for ending in (LOG_ENDINGS if self._examine else ENDINGS).split("|"))
+            raise NoTraceFile(f"{source}: no trace file in this folder (looked for {endings}){example}")
         self.found |= found
         self.unread |= unread
 
@@ -165,7 +174,8 @@ class _Search:
             self.unread[path] = _empty(path, alone=not files)
         if len(files) < 2:
             return files
-        earlier = {path: last for path, last in rotation.earlier_runs(files).items() if path not in self._named}
+        runs = {} if self._examine else rotation.earlier_runs(files)
+        earlier = {path: last for path, last in runs.items() if path not in self._named}
         for path, last in earlier.items():
             self.unread[path] = _unread(path, f"it is of an earlier run, since {last} begins again with seq 1")
         return rotation.mended([file for file in files if file.path not in earlier])
@@ -204,14 +214,33 @@ def _examine(entry: Entry, *, any_name: bool) -> Sniffed | Unread:
         raise InputUnusable(f"{entry.path}: an import was ended before it was done: import again")
     if entry.below and (name.startswith((".", "_")) or not TRACE_NAME.fullmatch(name)):
         return _otherwise_named(entry, name, read=any_name and not name.startswith((".", "_")))
+    sniffed = _readable(entry, lambda real: sniff(real.path, real.look or (0, 0, 0, 0), real.partition))
+    if sniffed.foreign and not sniffed.empty and entry.below:
+        return _unread(sniffed.file.path, "it has no fields process, seq and event", suspect=sniffed.resembles)
+    return sniffed
+
+
+def _examine_log(examine: Callable[[Entry], Sniffed], entry: Entry) -> Sniffed | Unread:
+    name = os.path.basename(entry.path)
+    if not entry.below or (LOG_NAME.fullmatch(name) and not name.startswith(".")):
+        return _readable(entry, examine)
+    if not (_BACKUP.fullmatch(name) or name.startswith(".") or name.endswith((".tmp", ".part"))):
+        with contextlib.suppress(InputUnusable):
+            if (sniffed := _readable(entry, examine)).events:
+                return sniffed
+    unread = _otherwise_named(entry, name, read=False)
+    assert isinstance(unread, Unread)
+    like_a_log = re.search(r"\.log\b", name) and not _BACKUP.fullmatch(name)  # `shop.log.zip`
+    return replace(unread, suspect=True) if like_a_log else unread
+
+
+def _readable(entry: Entry, examine: Callable[[Entry], Sniffed]) -> Sniffed:
     if entry.look is None:
         raise InputUnusable(f"{entry.path}: cannot be read: it is a link to nothing, a pipe or a device")
     path = entry.path if entry.below and not os.path.islink(entry.path) else storage.canonical(entry.path)
-    sniffed = sniff(path, entry.look, entry.partition)
+    sniffed = examine(entry._replace(path=path))
     if sniffed.file.form == "archive":
         raise InputUnusable(f"{path}: is a workbook or an archive: save it as CSV, or unpack it")
-    if sniffed.foreign and not sniffed.empty and entry.below:
-        return _unread(path, "it has no fields process, seq and event", suspect=sniffed.resembles)
     return sniffed
 
 

@@ -30,7 +30,7 @@ def summary_rows(result: AuditResult) -> list[tuple[str, str]]:
         ("stability delay, median", quantity(result.stability_delay.p50, "ms")),
         ("events", count(result.events)),
         ("rows quarantined", count(result.quarantined)),
-        ("findings", count(sum(result.counts.values()))),
+        ("findings", count(sum((result.roots if result.grouped else result.counts).values()))),
         ("verdict", verdict(result)),
     ]
 

@@ -1,0 +1,55 @@
+"""One root for all that one process does wrong in one way with one topic, as a slow or a lossy handler does."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from causalcast.audit.checks.violations import KINDS
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from numpy.typing import NDArray
+
+    from causalcast.audit.checks.violations import Replay, Violations
+    from causalcast.audit.findings.case import Case
+
+HABITS: Final = {
+    "causal-order": "late",
+    "fifo-order": "late",
+    "undelivered": "lost",
+    "missing-cause": "lost",
+    "duplicate": "again",
+    "altered": "altered",
+}
+"""The kinds that are grouped. Their topic is that of the message at fault: the late one, not the one that overtook."""
+
+
+def by_habit(replay: Replay, culprits: Sequence[NDArray[np.int64]]) -> tuple[Replay, list[NDArray[np.int64]]]:
+    """Return violations of which only the first root of each habit and topic is one, and all have its culprit."""
+    parts, culprits = list(replay.violations), list(culprits)
+    habits: dict[tuple[str, str], list[int]] = {}
+    for number, part in enumerate(parts):
+        if habit := HABITS.get(KINDS[part.kind]):
+            habits.setdefault((habit, part.topic), []).append(number)
+    for numbers in habits.values():
+        roots = {number: np.flatnonzero(parts[number].root) for number in numbers}
+        firsts = [(n, int(some[parts[n].at[some].argmin()])) for n, some in roots.items() if some.size]
+        if not firsts:
+            continue
+        leader, first = min(firsts, key=lambda each: parts[each[0]].at[each[1]])
+        culprit = culprits[leader][first]
+        for number in numbers:
+            size = len(parts[number])
+            parts[number] = replace(parts[number], root=np.arange(size) == (first if number == leader else -1))
+            culprits[number] = np.full(size, culprit)
+    return replace(replay, violations=parts), culprits
+
+
+def with_count(root: Case, part: Violations) -> Case:
+    """Return a root of `part` that says how often its habit shows. A loss counts once, whatever followed from it."""
+    times = len(part) if root.kind == "undelivered" else root.explains + 1
+    return replace(root, detail=f"{root.detail}; {times:,} such cases in all") if times > 1 else root

@@ -1,0 +1,282 @@
+"""From records to events: the mapped fields of the lines that matter, and an account of all other lines."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+import pyarrow as pa
+
+from causalcast.audit.arrays import heads_of
+from causalcast.audit.events import EVENT_CODES, EVICT, LAST_MESSAGE_EVENT, NO_VALUE, RECEIVE, SEND
+from causalcast.audit.mapping.file import FILE, FOLDER, PLACEHOLDER
+from causalcast.audit.mapping.records import values_at
+from causalcast.audit.mapping.times import nanoseconds
+from causalcast.audit.reading import rotation
+from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
+from causalcast.audit.reading.values import Unfit, name_of, number_of, shown
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from numpy.typing import NDArray
+
+    from causalcast.audit.mapping.file import LogMapping
+    from causalcast.audit.mapping.records import Record, Records
+
+TEXT: Final = pa.large_string()
+EVENTS: Final = pa.schema(
+    [
+        *((name, TEXT) for name in ("process", "id", "topic", "peer")),
+        ("event", pa.int8()),
+        *((name, pa.int64()) for name in ("time", "size", "line")),
+    ]
+)
+MOST_WORDS: Final = 200
+"""Unmapped events, and processes that log only such, that are told apart in one span."""
+_MOST_KEYS: Final = 12
+_PLAIN: Final = {str, type(None)}
+
+
+@dataclass(slots=True)
+class Tally:
+    """The account of one span of a log."""
+
+    facts: Facts = field(default_factory=Facts)
+    words: Counter[str] = field(default_factory=Counter)
+    """Lines by the word of the mapping that they match."""
+    skipped: Counter[str] = field(default_factory=Counter)
+    """Other lines by their event; those without one count under the empty word."""
+    keys: list[str] = field(default_factory=list)
+    """The fields of the first record that has no event."""
+    mention: int = 0
+    """The first line without an event that has the word of one."""
+    bystanders: set[str] = field(default_factory=set)
+    """Processes of skipped lines."""
+    present: set[str] = field(default_factory=set)
+    """The optional fields that any event has."""
+    periods: dict[str, tuple[int, int] | None] = field(default_factory=dict)
+    """The first and last time of each process with events."""
+    forward: int = 0
+    backward: int = 0
+    """Steps in time from one event of a process to its next."""
+    untimed: tuple[int, str] | None = None
+    """Line and value of the first time that could not be read."""
+
+
+class Extractor:
+    """Turns the records of one span of the file `path` into tables of `EVENTS`, and keeps its `tally`."""
+
+    def __init__(self, mapping: LogMapping, path: str, partition: Iterable[tuple[str, str]] = ()) -> None:
+        self.tally = Tally()
+        self._mapping = mapping
+        folder, name = os.path.split(rotation.log_of(path))
+        self._constants = dict(partition) | {FILE: os.path.splitext(name)[0], FOLDER: os.path.basename(folder)}
+
+    def events(self, some: Records) -> pa.Table:
+        """Return the events among some records. A list of ids or topics gives an event for each."""
+        mapping, facts = self._mapping, self.tally.facts
+        facts.lines = some.end
+        bad: list[tuple[int, str, str, str | None]] = [(*broken, None) for broken in some.broken]
+        chosen, codes = self._chosen(some, bad)
+        records = [some.records[index] for index in chosen]
+        given = {name: self._values(name, records) for name in mapping.fields if name != "event"}
+        given |= {"event": codes, "index": chosen, "line": [some.lines[index] for index in chosen]}
+        for name in ("id", "topic"):
+            if list in set(map(type, given.get(name, ()))):
+                given = _spread(given, name)
+        reasons: dict[int, str] = {}
+        columns = self._columns(given, reasons)
+        table = pa.table([columns.get(f.name, pa.nulls(len(given["index"]), f.type)) for f in EVENTS], schema=EVENTS)
+        for row, name in self._lacking(table):
+            reasons.setdefault(row, self._lack(name, given, row, some))
+        if reasons:
+            for row, reason in reasons.items():
+                index = given["index"][row]
+                bad.append((some.lines[index], reason, some.text(index), columns["process"][row].as_py()))
+            table = table.filter(pa.array(~np.isin(np.arange(table.num_rows), list(reasons))))
+        _set_aside(sorted(bad, key=lambda each: each[0]), facts)
+        self._note(table)
+        return table
+
+    def _values(self, name: str, records: Sequence[Record]) -> list[Any]:
+        """Return each record's value at the first place of a field where it has one."""
+        found: list[Any] = []
+        for place in self._mapping.fields[name]:
+            if found and all(found):
+                break
+            if len(parts := PLACEHOLDER.split(place)) == 1:
+                values = self._at(place, records)
+            else:
+                rows = zip(*(self._at(path, records) for path in parts[1::2]), strict=True)
+                values = [_filled(parts, row) for row in rows]
+            found = [b if a is None or a == "" else a for a, b in zip(found, values, strict=True)] if found else values
+        return found
+
+    def _at(self, path: str, records: Sequence[Record]) -> list[Any]:
+        values = values_at(records, path)
+        if (constant := self._constants.get(path)) is not None:
+            return [constant if value is None else value for value in values]
+        return values
+
+    def _chosen(self, some: Records, bad: list[tuple[int, str, str, str | None]]) -> tuple[list[int], list[int]]:
+        """Return the indices of the records that are mapped events, and their codes; account for the others."""
+        mapping, tally = self._mapping, self.tally
+        values = _names(self._values("event", some.records), {})
+        codes: dict[str | None, int] = {}
+        for value, number in Counter(values).items():
+            if value is not None and (word := mapping.word_for(value)) is not None:
+                codes[value] = EVENT_CODES[mapping.events[word]]
+                tally.words[word] += number
+            else:
+                known = value in tally.skipped or len(tally.skipped) < MOST_WORDS
+                tally.skipped[(value or "") if known else ""] += number
+        others = [index for index, value in enumerate(values) if value not in codes]
+        for index in (index for index in others if values[index] is None):
+            tally.keys = tally.keys or keys_of(some.records[index])
+            if mapping.mention.search(text := some.text(index)):
+                tally.mention = tally.mention or some.lines[index]
+                if mapping.assignment.search(text):
+                    reason = f"it seems to be an event, but {_has_no(mapping.spelled('event'), some.records[index])}"
+                    bad.append((some.lines[index], reason, text, None))
+        if len(tally.bystanders) < MOST_WORDS:
+            records = [some.records[index] for index in others if values[index] is not None]
+            tally.bystanders.update(filter(None, _names(self._values("process", records), {})))
+        chosen = [index for index, value in enumerate(values) if value in codes]
+        return chosen, [codes[values[index]] for index in chosen]
+
+    def _columns(self, given: Mapping[str, list[Any]], reasons: dict[int, str]) -> dict[str, pa.Array]:
+        columns = {"event": pa.array(given["event"], pa.int8()), "line": pa.array(given["line"], pa.int64())}
+        for name in (name for name in ("process", "id", "topic", "peer") if name in given):
+            unfit: dict[int, str] = {}
+            columns[name] = pa.array(_names(given[name], unfit), TEXT)
+            for row, expected in unfit.items():
+                if name != "id" or given["event"][row] <= LAST_MESSAGE_EVENT:
+                    reasons[row] = f"{self._mapping.spelled(name)} is {shown(given[name][row])}, expected {expected}"
+        if "time" in given:
+            columns["time"] = nanoseconds(given["time"], self._mapping.options.time_unit)
+            if columns["time"].null_count and self.tally.untimed is None:
+                rows = np.flatnonzero(np.asarray(columns["time"].is_null())).tolist()
+                odd = (row for row in rows if given["time"][row] not in (None, ""))
+                self.tally.untimed = next(((given["line"][row], shown(given["time"][row])) for row in odd), None)
+        if "size" in given:
+            columns["size"] = pa.array(list(map(_size, given["size"])), pa.int64())
+        return columns
+
+    def _lacking(self, table: pa.Table) -> Iterable[tuple[int, str]]:
+        """Yield each row with each field that its event needs and that it lacks."""
+        event = np.asarray(table["event"])
+        needs = {"process": True, "id": event <= LAST_MESSAGE_EVENT, "peer": event == EVICT}
+        for name, needed in (needs | {"time": self._mapping.options.order == "time"}).items():
+            if table[name].null_count:
+                yield from ((row, name) for row in np.flatnonzero(needed & np.asarray(table[name].is_null())).tolist())
+
+    def _lack(self, name: str, given: Mapping[str, list[Any]], row: int, some: Records) -> str:
+        spelled = self._mapping.spelled(name)
+        if name == "time" and given[name][row] not in (None, ""):
+            return f"{spelled} is {shown(given[name][row])}, {EXPECTED_TIME}"
+        return f"the event needs its {name}, but {_has_no(spelled, some.records[given['index'][row]])}"
+
+    def _note(self, table: pa.Table) -> None:
+        tally = self.tally
+        if not table.num_rows:
+            return
+        tally.facts.rows += table.num_rows
+        tally.present.update(name for name in table.column_names if table[name].null_count < table.num_rows)
+        on_links = np.isin(np.asarray(table["event"]), (SEND, RECEIVE))
+        tally.facts.peers.update(table["peer"].filter(pa.array(on_links)).unique().drop_null().to_pylist())
+        process, names = codes_of(table["process"])
+        for name in names.to_pylist():
+            tally.periods.setdefault(name, None)
+        time = numbers_of(table["time"])
+        timed = np.flatnonzero(time != NO_VALUE)
+        timed = timed[np.argsort(process[timed], kind="stable")]
+        process, time = process[timed], time[timed]
+        heads = heads_of(process)
+        tally.forward += int(((time[1:] > time[:-1]) & ~heads[1:]).sum())
+        tally.backward += int(((time[1:] < time[:-1]) & ~heads[1:]).sum())
+        at = np.flatnonzero(heads)
+        ends = (np.minimum.reduceat(time, at).tolist(), np.maximum.reduceat(time, at).tolist())
+        for name, first, last in zip(names.take(process[at]).to_pylist(), *ends, strict=True):
+            tally.periods[name] = joined(tally.periods[name], (first, last))
+
+
+EXPECTED_TIME: Final = "expected a time like 2024-01-31T12:00:00.123Z, or a number with time_unit in [options]"
+
+
+def joined(one: tuple[int, int] | None, other: tuple[int, int] | None) -> tuple[int, int] | None:
+    """Return the period that covers two."""
+    return (min(one[0], other[0]), max(one[1], other[1])) if one and other else one or other
+
+
+def codes_of(column: pa.ChunkedArray) -> tuple[NDArray[np.int64], pa.Array]:
+    """Return each row's index among the distinct texts of a column, -1 for null, and these texts."""
+    encoded = column.combine_chunks().dictionary_encode()
+    return np.asarray(encoded.indices.fill_null(-1)).astype(np.int64), encoded.dictionary
+
+
+def numbers_of(column: pa.ChunkedArray) -> NDArray[np.int64]:
+    """Return a column of whole numbers, with `NO_VALUE` for null."""
+    return np.asarray(column.cast(pa.int64()).fill_null(NO_VALUE))
+
+
+def keys_of(record: Record) -> list[str]:
+    """Return the first paths of a record, two levels deep."""
+    inner = {key: value if isinstance(value, dict) else () for key, value in record.items()}
+    return [path for key, keys in inner.items() for path in [f"{key}.{k}" for k in keys] or [str(key)]][:_MOST_KEYS]
+
+
+def _has_no(spelled: str, record: Record) -> str:
+    keys = keys_of(record)
+    return f"has no {spelled}; its fields are {', '.join(keys)}" if keys else "is neither JSON nor logfmt"
+
+
+def _names(values: list[Any], unfit: dict[int, str]) -> list[str | None]:
+    """Return values as text without spaces around it; `unfit` gets what was expected of those that cannot be."""
+    if _PLAIN.issuperset(map(type, values)) and "".join(filter(None, values)).isascii():
+        return [(value.strip() or None) if value else None for value in values]
+    names: list[str | None] = []
+    for row, value in enumerate(values):
+        try:
+            names.append((name_of(value) or "").strip() or None)
+        except Unfit as error:
+            names.append(None)
+            unfit[row] = str(error)
+    return names
+
+
+def _filled(parts: list[str], values: Sequence[Any]) -> str | None:
+    """Return a text with its fields put in, `None` unless it has them all."""
+    names = _names(list(values), {})
+    return None if None in names else "".join(f"{a}{b}" for a, b in zip(parts[::2], (*names, ""), strict=True))
+
+
+def _spread(given: Mapping[str, list[Any]], name: str) -> dict[str, list[Any]]:
+    """Return columns with a row for each item of the lists in one of them."""
+    items = [value if isinstance(value, list) else [value] for value in given[name]]
+    rows = [row for row, some in enumerate(items) for _ in some]
+    spread = {key: [values[row] for row in rows] for key, values in given.items()}
+    return spread | {name: [item for some in items for item in some]}
+
+
+def _size(value: Any) -> int | None:
+    try:
+        size = number_of(value)
+    except Unfit:
+        return None
+    return size if size is not None and size >= 0 else None
+
+
+def _set_aside(bad: Sequence[tuple[int, str, str, str | None]], facts: Facts) -> None:
+    facts.bad += len(bad)
+    facts.unnamed += sum(process is None for *_, process in bad)
+    facts.doubtful.update(process for *_, process in bad if process is not None)
+    for line, reason, text, _ in bad[: MAX_QUARANTINED - len(facts.sample)]:
+        facts.sample.append((line, _printable(reason), _printable(text[:MAX_TEXT])))
+
+
+def _printable(text: str) -> str:
+    return text.encode(errors="replace").decode()

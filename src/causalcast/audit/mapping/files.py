@@ -1,0 +1,85 @@
+"""Which files are logs under a mapping, and the records of a span of one."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.audit.mapping import records
+from causalcast.audit.reading import parquet_rows, reader
+from causalcast.audit.reading.formats import LOG_NAME, head_of, partition_in, sniff
+from causalcast.audit.reading.quarantine import Facts
+from causalcast.audit.reading.sources import Inputs, find_inputs
+from causalcast.audit.reading.storage import canonical
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+    from pathlib import Path
+
+    from causalcast.audit.mapping.file import LogMapping
+    from causalcast.audit.reading.formats import Form, Sniffed
+    from causalcast.audit.reading.storage import Entry
+
+_NO_LOG: Final = re.compile(r".*\.(toml|md|rst|py|sh|ya?ml|html)", re.IGNORECASE | re.DOTALL)
+"""Files that may well quote a log."""
+
+
+def find_logs(mapping: LogMapping | None, sources: Sequence[str | Path], without: str | Path | None = None) -> Inputs:
+    """List the logs of `sources`, as `find_inputs` does traces. The mapping file may lie among them."""
+    inputs = find_inputs(sources, without=without, examine=partial(examine, mapping))
+    own = mapping and canonical(mapping.name)
+    files, unread = (each for each in inputs.files if each.path != own), (e for e in inputs.unread if e.path != own)
+    return replace(inputs, files=tuple(files), unread=tuple(unread))
+
+
+def examine(mapping: LogMapping | None, entry: Entry) -> Sniffed:
+    """Tell a file's format. `events` is set where it has the name of a log, or begins with a mapped event.
+
+    Without a mapping any record counts as an event.
+
+    Raises:
+        InputUnusable: the file cannot be read.
+    """
+    assert entry.look is not None
+    sniffed = sniff(entry.path, entry.look)
+    form: Form = sniffed.file.form
+    events = LOG_NAME.fullmatch(entry.path) is not None
+    if form in ("lines", "csv"):
+        lines = list(records.lines_of([head_of(entry.path, sniffed.file.compression)]))
+        table = mapping is not None and records.header_in(lines, mapping) is not None
+        form = "csv" if table else "lines"
+        if not (events or _NO_LOG.fullmatch(entry.path)):
+            events = table or any(map(_is_record if mapping is None else mapping.assignment.search, lines))
+    partition = tuple(partition_in(entry.path)) if entry.partition is None else entry.partition
+    file = msgspec.structs.replace(sniffed.file, form=form, partition=partition)
+    return replace(sniffed, file=file, events=events or form == "parquet", foreign=False, resembles=False)
+
+
+def _is_record(line: str) -> bool:
+    return len(records.opened(line)) > 2
+
+
+def records_in(span: reader.Span, mapping: LogMapping) -> Iterator[records.Records]:
+    """Yield the records of a span; their lines count from its start.
+
+    Raises:
+        InputUnusable: the file cannot be read.
+    """
+    file = span.file
+    with reader.located(file.path, span):
+        if file.form == "parquet":
+            yield from records.from_rows(_parquet_rows(span, mapping.paths()))
+        elif file.form == "csv":
+            yield from records.from_csv(reader.text_of(span, Facts()), mapping)
+        else:
+            parse = records.from_document if file.form == "document" else records.from_lines
+            yield from parse(reader.text_of(span, Facts()))
+
+
+def _parquet_rows(span: reader.Span, paths: list[str]) -> Iterator[records.Record]:
+    for table in parquet_rows.tables_of(span.file, span.first, span.last, lambda name: records.leads_into(name, paths)):
+        yield from records.rows_of(table, paths)

@@ -1,0 +1,167 @@
+"""From logs and their mapping to the tasks that `judge` takes, on either engine."""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import numpy as np
+import pyarrow as pa
+
+from causalcast.audit.engine.progress import step
+from causalcast.audit.intake import Intake, Translation, tasks_of
+from causalcast.audit.mapping import numbering, records
+from causalcast.audit.mapping.account import Account
+from causalcast.audit.mapping.extraction import Extractor, Tally
+from causalcast.audit.mapping.files import records_in
+from causalcast.audit.mapping.naming import Naming, looked_up
+from causalcast.audit.mapping.ordering import order_in
+from causalcast.audit.reading import reader
+from causalcast.audit.reading.storage import by_connector
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from causalcast.audit.engine.base import Engine, Keep, Output, Tasks
+    from causalcast.audit.mapping.file import LogMapping
+    from causalcast.audit.mapping.numbering import Odd
+    from causalcast.audit.reading.formats import File
+
+BYTES_PER_PARTITION: Final = 128 * 2**20
+"""Of logs, for each partition of the first shuffle."""
+ROWS_PER_PARTITION: Final = 1_000_000
+"""Events for each partition of the later shuffles, and that a task of reading holds before it hands them on."""
+_SMALL: Final = 100_000
+"""Events below which one partition is enough."""
+_PACKING: Final = 10
+"""The factor by which a compressed log is taken to be smaller than its text."""
+_POSITION: Final = "causalcast_position"
+
+
+class _Read(NamedTuple):
+    """The tally of one piece of the input. Pieces are numbered in their order."""
+
+    piece: int
+    file: int
+    tally: Tally
+
+
+class _Piece(NamedTuple):
+    number: int
+    file: int
+    span: reader.Span
+    done: tuple[list[pa.Table], Tally] | None = None
+    """Its events, where only the driver can open its file."""
+
+
+def read_logs(engine: Engine, mapping: LogMapping, files: Sequence[File]) -> Intake:
+    """Read the files of logs.
+
+    Raises:
+        InputUnusable: one cannot be read, the mapping does not fit them, or the order of a process is unknown.
+    """
+    spans = [(number, span) for number, file in enumerate(files) for span in reader.cut(file)]
+    pieces = {span: _Piece(piece, number, span) for piece, (number, span) in enumerate(spans)}
+    connected = [span for span in pieces if by_connector(span.file.path)]
+    with step(engine.say if connected else None, "Reading through Hadoop"):
+        for span in connected:
+            extractor = Extractor(mapping, span.file.path, span.file.partition)
+            tables = list(map(extractor.events, records_in(span, mapping)))
+            pieces[span] = pieces[span]._replace(done=(tables, extractor.tally))
+    size = sum(file.size * (_PACKING if file.compression or file.form == "parquet" else 1) for file in files)
+    partitions = size // BYTES_PER_PARTITION + 1
+    stage = partial(_read_pieces, mapping, max(partitions, engine.cores) if size > _SMALL * 100 else 1)
+    tasks = [[pieces[span] for span in task] for task in tasks_of(pieces)]
+    return _numbered(engine, mapping, [file.path for file in files], engine.run("Reading the logs", stage, tasks))
+
+
+def read_rows(mapping: LogMapping, engine: Engine, tasks: Tasks, name: str, partitions: int = 0) -> Intake:
+    """Read one task that is a list of records or an Arrow table, or a DataFrame of Spark; messages call it `name`.
+
+    The errors are those of `read_logs`.
+    """
+    if not isinstance(tasks, list):
+        used = [f"`{each.replace('`', '``')}`" for each in tasks.columns if records.leads_into(each, mapping.paths())]
+        tasks = tasks.selectExpr(*(used or ["*"]), f"monotonically_increasing_id() as {_POSITION}")
+    stage = partial(_read_rows, mapping, name, max(partitions, 1))
+    return _numbered(engine, mapping, [name], engine.run(f"Reading the {name}", stage, tasks))
+
+
+def _numbered(engine: Engine, mapping: LogMapping, paths: Sequence[str], read: Output[_Read]) -> Intake:
+    lines, pieces, spans = Counter[int](), {}, []
+    for piece, file, tally in sorted(read.results, key=lambda each: each.piece):
+        pieces[piece] = file, lines[file]
+        spans.append((file, lines[file], tally))
+        lines[file] += tally.facts.lines
+    account = Account(mapping, paths, spans)
+    account.refuse_misfit()
+    order = order_in(mapping, paths, [(file, tally) for file, _, tally in spans])
+    rows = sum(tally.facts.rows for _, _, tally in spans)
+    partitions = max(rows // ROWS_PER_PARTITION + 1, engine.cores) if rows > _SMALL else 1
+    counted: Output[Odd] = engine.run(
+        f"Numbering the events ({rows:,})", partial(numbering.count, order, pieces, partitions), read.kept
+    )
+    del read  # the local engine holds each stage's events for as long as they have a name
+    matched: Output[Odd] = engine.run("Matching the ids", partial(numbering.identify, partitions), counted.kept)
+    logs, odd = matched.kept, counted.results + matched.results
+    del counted
+    naming = Naming({name for _, _, t in spans for name in t.periods}, partial(looked_up, engine, logs, paths))
+    translation = Translation(
+        findings=tuple(account.findings(odd)),
+        notes=tuple(account.notes(odd)),
+        named=naming.findings,
+        named_table=naming.table,
+        tables=lambda: engine.run("Fetching the events", _traces, logs).results,
+    )
+    parts = engine.run("Gathering each log", partial(numbering.bundled, paths), logs).kept
+    return Intake(engine, parts, [(paths[file], tally.facts) for file, _, tally in spans], translation=translation)
+
+
+# ------------------------------------------------------------------------------------------------- stages
+
+
+def _read_pieces(mapping: LogMapping, partitions: int, pieces: list[_Piece]) -> Iterator[_Read | Keep]:
+    tallies = []
+
+    def tables() -> Iterator[tuple[int, pa.Table]]:
+        for number, file, span, done in pieces:
+            extractor = Extractor(mapping, span.file.path, span.file.partition)
+            events, tally = done or (map(extractor.events, records_in(span, mapping)), extractor.tally)
+            yield from ((number, table) for table in events)
+            tallies.append(_Read(number, file, tally))
+
+    yield from _by_process(tables(), partitions)
+    yield from tallies
+
+
+def _read_rows(mapping: LogMapping, name: str, partitions: int, rows: Any) -> Iterator[_Read | Keep]:
+    piece, extractor = 0, Extractor(mapping, name)
+    if isinstance(rows, pa.Table):
+        if _POSITION in rows.column_names and rows.num_rows:
+            piece, rows = rows[_POSITION][0].as_py(), rows.drop_columns(_POSITION)
+        rows = records.rows_of(rows, mapping.paths())
+    found = records.from_rows(map(reader.as_mapping, rows))
+    with reader.located(name):
+        yield from _by_process(((piece, extractor.events(some)) for some in found), partitions)
+    yield _Read(piece, 0, extractor.tally)
+
+
+def _by_process(tables: Iterable[tuple[int, pa.Table]], partitions: int) -> Iterator[Keep]:
+    held, rows = [], 0
+    for piece, table in tables:
+        held.append(table.append_column("piece", pa.array(np.full(table.num_rows, piece))))
+        if (rows := rows + table.num_rows) >= ROWS_PER_PARTITION:
+            yield from _scattered(held, partitions)
+            held, rows = [], 0
+    if rows:
+        yield from _scattered(held, partitions)
+
+
+def _scattered(tables: list[pa.Table], partitions: int) -> Iterator[Keep]:
+    events = pa.concat_tables(tables).combine_chunks()
+    return numbering.scattered(events, numbering.partitions_of(events["process"], partitions))
+
+
+def _traces(tables: list[pa.Table]) -> Iterator[pa.Table]:
+    yield numbering.as_trace(numbering.numbered(tables))

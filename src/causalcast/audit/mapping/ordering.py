@@ -1,0 +1,109 @@
+"""The order of each process's events: that of the lines, and of its files where it has several."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections import Counter
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from causalcast.audit.arrays import order_of
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.mapping.extraction import codes_of, joined, numbers_of
+from causalcast.audit.reading import rotation
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    import pyarrow as pa
+
+    from causalcast.audit.mapping.extraction import Tally
+    from causalcast.audit.mapping.file import LogMapping
+
+_FEW: Final = 2
+"""Steps back in time that a clock's correction may explain, even in a file with fewer steps forward."""
+_BY_TIME: Final = 'add order = "time" to [options]'
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """How to sort events. Files are numbers."""
+
+    by_time: bool
+    ranks: dict[str, dict[int, int]]
+    """For a process in several files, the place of each from the oldest on."""
+    backward: tuple[int, ...]
+    """Files whose newest line comes first."""
+
+    def applied(self, events: pa.Table) -> pa.Table:
+        """Return events, which have a column `file`, process by process and each in its order."""
+        process, names = codes_of(events["process"])
+        file, line = numbers_of(events["file"]), numbers_of(events["line"])
+        rank = np.zeros(file.size, dtype=np.int64)
+        for code, name in enumerate(names.to_pylist()):
+            if ranks := self.ranks.get(name):
+                mine, files = process == code, sorted(ranks)
+                rank[mine] = np.array([ranks[each] for each in files])[np.searchsorted(files, file[mine])]
+        times = [numbers_of(events["time"])] if self.by_time else []
+        return events.take(order_of(process, *times, rank, np.where(np.isin(file, self.backward), -line, line)))
+
+
+def order_in(mapping: LogMapping, paths: Sequence[str], tallies: Sequence[tuple[int, Tally]]) -> Order:
+    """Return the order of events, given the tally of each span with the number of its file.
+
+    Raises:
+        InputUnusable: the lines do not tell it, and the mapping does not ask for the order of the times.
+    """
+    by_time = mapping.options.order == "time"
+    periods: dict[str, dict[int, tuple[int, int] | None]] = {}
+    forward, backward = Counter[int](), Counter[int]()
+    for file, tally in tallies:
+        forward[file] += tally.forward
+        backward[file] += tally.backward
+        for process, period in tally.periods.items():
+            mine = periods.setdefault(process, {})
+            mine[file] = joined(mine.get(file), period)
+    against = tuple(file for file in backward if backward[file] > forward[file])
+    if not by_time and (wrong := [file for file in against if backward[file] > _FEW]):
+        raise InputUnusable(f"{paths[wrong[0]]}: its newest lines come first: {_BY_TIME}")
+    ranks = {}
+    for process, mine in sorted(periods.items()):
+        if len(mine) > 1:
+            timed = None not in mine.values()
+            files = sorted(mine, key=lambda file: (mine[file] if timed else (), _generation(paths[file])))
+            if not by_time:
+                _check(mapping, process, {paths[file]: mine[file] if timed else None for file in files})
+            ranks[process] = {file: rank for rank, file in enumerate(files)}
+    return Order(by_time, ranks, against if by_time else ())
+
+
+def _generation(path: str) -> tuple[str, int, tuple[int, ...]]:
+    """Return a key that sorts the files of a log from the oldest on: dates rise, and the numbers of logrotate fall."""
+    suffix = rotation.generation(path) or ""
+    numbers = tuple(map(int, re.findall(r"\d+", suffix)))
+    counted = len(numbers) == 1 and numbers[0] < 10_000
+    return rotation.log_of(path), not suffix, (-numbers[0],) if counted else numbers
+
+
+def _check(mapping: LogMapping, process: str, periods: Mapping[str, tuple[int, int] | None]) -> None:
+    """Refuse files of one process, given from the oldest on, of which it is unknown how they interleave."""
+    for (one, before), (other, after) in itertools.pairwise(periods.items()):
+        if _generation(one) == _generation(other):
+            raise InputUnusable(f"{one} and {other} are one log twice: remove one, or wait for the compression")
+        if rotation.log_of(one) == rotation.log_of(other):
+            continue
+        both = f"{process} has events in {one} and in {other}"
+        apart = f'tell them apart, as with process = "{{{mapping.paths("process")[0]}}}/{{$file}}"'
+        if before is None or after is None:
+            raise InputUnusable(
+                f"{both}, and no times say which is the earlier: give time in [fields], or join the files in their "
+                f"order; if they are of two processes, {apart}"
+            )
+        if after[0] < before[1] or after == before:
+            raise InputUnusable(
+                f"{both} at the same time: if one file copies the other, leave it out; if they are of two processes, "
+                f"{apart}; if they are of one, {_BY_TIME}"
+            )

@@ -1,0 +1,307 @@
+"""The records of a log in its own shape: JSON, logfmt, CSV or Parquet in, dictionaries with their lines out."""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import csv
+import itertools
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+import pyarrow as pa
+
+from causalcast.audit.mapping.file import CONTAINER
+from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, SEPARATORS, Header
+from causalcast.audit.reading.json_rows import document_records, parsed
+from causalcast.audit.reading.text import MAX_LINE, whole_lines
+from causalcast.audit.reading.values import Refused, Unfit
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+
+    from causalcast.audit.mapping.file import LogMapping
+
+Record = Mapping[str, Any]
+
+AT_ONCE: Final = 10_000
+"""Records of a document or a table that are held as dictionaries at once."""
+_NOTHING: Final[Record] = {}
+_DECODE: Final = msgspec.json.Decoder(dict[str, Any]).decode
+_COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
+_COMPOSE: Final = re.compile(r"([\w.-]++) ++\| ")
+_PAIR: Final = re.compile(r"""(?<!\S)([^\s="]++)=(?:"((?:[^"\\]++|\\.)*+)"|'([^']*+)'(?!\S)|(\S*+))""")
+_OBJECT: Final = re.compile(r'(?<![^\s:|\]])\{\s*"')
+_ROUNDED: Final = re.compile(r"\d[.,]\d+E\+\d\d")
+_WHOLE: Final = re.compile(r"-?\d+[.,]0")
+
+
+@dataclass(slots=True)
+class Records:
+    """Some records of one file, each with its line and text. A line that is no record has an empty one."""
+
+    records: list[Record] = field(default_factory=list)
+    lines: list[int] = field(default_factory=list)
+    texts: list[bytes | str | None] = field(default_factory=list)
+    end: int = 0
+    """Lines that have been read, with these."""
+    broken: list[tuple[int, str, str]] = field(default_factory=list)
+    """Line, reason and text of what was meant as a record and is none."""
+
+    def add(self, line: int, value: Any, text: bytes | str | None) -> None:
+        """Add a record, or set aside an `Unfit`."""
+        if isinstance(value, Unfit):
+            self.broken.append((line, str(value), _decoded(text or "")))
+            return
+        self.records.append(value if isinstance(value, Mapping) else _NOTHING)
+        self.lines.append(line)
+        self.texts.append(text)
+
+    def text(self, index: int) -> str:
+        """Return a record as its file has it."""
+        text = self.texts[index]
+        return repr(self.records[index]) if text is None else _decoded(text)
+
+
+def values_at(records: Sequence[Record], path: str) -> list[Any]:
+    """Return each record's value at a path, `None` where it has none.
+
+    A dot may be part of a key, or lead into an object. Text that holds a record counts as one, as in Docker's logs.
+    """
+    found: list[Any] = []
+    waiting = [(records, path)]
+    while waiting:
+        level, rest = waiting.pop()
+        here = [record.get(rest) for record in level]
+        if found.count(None) < len(found):
+            here = [other if value is None else value for value, other in zip(found, here, strict=True)]
+        found = here
+        if None not in found:
+            break
+        for dot in (at for at, character in enumerate(rest) if character == "."):
+            head = rest[:dot]
+            if any(inner := [record.get(head) for record in level]):
+                waiting.append(([each if type(each) is dict else opened(each) for each in inner], rest[dot + 1 :]))
+    return found
+
+
+def opened(value: Any) -> Record:
+    """Return the fields within a value; none unless it is an object, a map of Arrow, or the text of a record."""
+    if isinstance(value, str):
+        value = record_of(value) if "=" in value or "{" in value else None
+    elif isinstance(value, list) and all(isinstance(each, tuple) and len(each) == 2 for each in value):
+        value = dict(value)
+    return value if isinstance(value, Mapping) else _NOTHING
+
+
+def record_of(line: str) -> Any:
+    """Return the record, or the array of records, on a line; `Unfit` for one that is torn.
+
+    A JSON object may stand behind a prefix. Any other line is logfmt: its record has the pairs that it holds, if any.
+    """
+    line = (_COLOUR.sub("", line) if "\x1b" in line else line).strip().removeprefix("\ufeff")
+    record: dict[str, Any] = {}
+    if container := _COMPOSE.match(line):
+        record[CONTAINER], line = container[1], line[container.end() :]
+    if "{" in line and (start := _OBJECT.search(line)):
+        array = line[: start.start()].strip() == "[" or re.match(r"\[\s*\{", line)
+        value = parsed((line if array else line[start.start() :]).encode(errors="replace"))
+        if array or (isinstance(value, Unfit) and not start.start()):
+            return value
+        if isinstance(value, dict):
+            return record | _pairs(line[: start.start()]) | value
+    elif re.match(r"\[\s*\{", line):
+        return parsed(line.encode(errors="replace"))
+    return record | _pairs(line)
+
+
+def _pairs(line: str) -> dict[str, str]:
+    return {
+        key: _unescaped(quoted) if "\\" in quoted else quoted or single or bare
+        for key, quoted, single, bare in _PAIR.findall(line)
+        if not bare.startswith('"')  # the line ends within the value
+    }
+
+
+def _unescaped(text: str) -> str:
+    with contextlib.suppress(ValueError):
+        return str(json.loads(f'"{text}"', strict=False))
+    return text
+
+
+def _decoded(text: bytes | str) -> str:
+    try:
+        return text if isinstance(text, str) else text.decode()
+    except UnicodeError:  # in any code page, unlike names remain unlike
+        assert isinstance(text, bytes)
+        return text.decode("cp1252", "backslashreplace")
+
+
+def from_lines(text: Iterable[bytes]) -> Iterator[Records]:
+    """Yield the records of lines, each of which is JSON, logfmt or neither.
+
+    Raises:
+        Refused: a line is endless.
+    """
+    for before, after, data in whole_lines(text):
+        lines = data.removesuffix(b"\n").split(b"\n")
+        try:
+            numbers = list(range(before + 1, before + 1 + len(lines)))
+            some = Records(list(map(_DECODE, lines)), numbers, list(lines), after)
+        except (msgspec.MsgspecError, ValueError, RecursionError):
+            some = Records(end=after)
+            for number, line in enumerate(lines, start=before + 1):
+                if line.strip():
+                    value = record_of(_decoded(line))
+                    for record in value if isinstance(value, list) else [value]:
+                        some.add(number, record, None if isinstance(value, list) else line)
+        yield some
+
+
+def from_document(text: Iterable[bytes]) -> Iterator[Records]:
+    """Yield the records of arrays or objects that span lines.
+
+    Raises:
+        Refused: the text is not JSON.
+    """
+    values = document_records(codecs.iterdecode(text, "utf-8", "backslashreplace"))
+    while batch := list(itertools.islice(values, AT_ONCE)):
+        some = Records(end=batch[-1][0])
+        for line, value, written in batch:
+            some.add(line, value, written)
+        yield some
+
+
+def from_rows(rows: Iterable[Any]) -> Iterator[Records]:
+    """Yield rows that are dictionaries as records; a row's number is its line."""
+    numbered = enumerate(rows, start=1)
+    while batch := list(itertools.islice(numbered, AT_ONCE)):
+        some = Records(end=batch[-1][0])
+        for number, row in batch:
+            some.add(number, row, None)
+        yield some
+
+
+def rows_of(table: pa.Table, paths: Collection[str]) -> Iterator[Record]:
+    """Yield the rows of a table with the columns that `paths` lead into. Timestamps become ISO 8601 text.
+
+    Raises:
+        Refused: two columns have one name, or one has values that Python cannot hold.
+    """
+    table = table.select([index for index, name in enumerate(table.column_names) if leads_into(name, paths)])
+    _distinct(table.column_names, paths, None)
+    while any(pa.types.is_struct(kind) for kind in table.schema.types):
+        table = table.flatten()
+    table = table.select(
+        [i for i, name in enumerate(table.column_names) if leads_into(name, paths) or _below(name, paths)]
+    )
+    for index, kind in enumerate(table.schema.types):
+        if pa.types.is_timestamp(kind):
+            in_utc = table.column(index).cast(pa.timestamp(kind.unit))
+            table = table.set_column(index, table.column_names[index], in_utc.cast(pa.string()))
+    for start in range(0, table.num_rows, AT_ONCE):
+        try:
+            yield from table.slice(start, AT_ONCE).to_pylist()
+        except (ValueError, OverflowError) as error:
+            raise Refused(None, f"a column cannot be read: {error}") from None
+
+
+def _below(column: str, paths: Collection[str]) -> bool:
+    return any(column.startswith(f"{path}.") for path in paths)
+
+
+def leads_into(column: str, paths: Collection[str]) -> bool:
+    """Return whether one of `paths` is a column, or begins with it."""
+    return any(f"{path}.".startswith(f"{column}.") for path in paths)
+
+
+def header_in(lines: Iterable[str], mapping: LogMapping) -> Header | None:
+    """Return the first line that has a column for the event and one for the id, with titles as the mapping has them."""
+    for number, line in enumerate(itertools.islice(lines, MOST_TITLE_LINES), start=1):
+        for separator in "" if line.lstrip().startswith(("{", "[")) else SEPARATORS:
+            with contextlib.suppress(csv.Error):
+                cells = next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])
+                if len(cells) > 1 and (titles := _titles(cells, mapping)):
+                    return Header(number, separator, titles)
+    return None
+
+
+def _titles(cells: list[str], mapping: LogMapping) -> list[str] | None:
+    """Return cells as titles if they are a header. `Msg ID` is `msg.id`, unless another column has that very title."""
+
+    def folded(title: str) -> str:
+        return re.sub(r"[\W_]", "", title).casefold()
+
+    titles = [cell.strip() for cell in cells]
+    heads = {path.rsplit(".", depth)[0] for path in mapping.paths() for depth in range(path.count(".") + 1)}
+    spelled = {folded(head): head for head in sorted(heads.difference(titles)) if not head.startswith("$")}
+    titles = [title if title in heads else spelled.get(folded(title), title) for title in titles]
+    named = (any(leads_into(title, mapping.paths(name)) for title in titles if title) for name in ("event", "id"))
+    return titles if all(named) else None
+
+
+def lines_of(text: Iterable[bytes]) -> Iterator[str]:
+    """Yield the lines of a text, with their ends."""
+    return (_decoded(line) for _, _, data in whole_lines(text) for line in data.splitlines(keepends=True))
+
+
+def from_csv(text: Iterable[bytes], mapping: LogMapping, header: Header | None = None) -> Iterator[Records]:
+    """Yield the rows of a table. Its `header` is given where the text goes on from earlier lines.
+
+    Raises:
+        Refused: there is no header, a title stands twice, or quotes do not match.
+    """
+    lines = lines_of(text)
+    top = list(itertools.islice(lines, MOST_TITLE_LINES))
+    if (header := header._replace(line=0) if header else header_in(top, mapping)) is None:
+        raise Refused(1, f"no header with the columns {mapping.spelled('event')} and {mapping.spelled('id')}")
+    some, done, ids = Records(), header.line, set(mapping.paths("id"))
+    for number, line in enumerate(top[: max(0, header.line - 1)], start=1):
+        if mapping.mention.search(line) and line.count(header.separator) + 1 >= len(header.titles):
+            some.add(number, Unfit("an event above the header, expected the header first"), line.strip())
+    csv.field_size_limit(max(csv.field_size_limit(), MAX_LINE))  # a cell may hold a stack trace
+    reader = csv.reader(
+        itertools.chain(top[header.line :], lines), delimiter=header.separator, skipinitialspace=True, strict=True
+    )
+    titles, is_header = _distinct(header.titles, mapping.paths(), header.line), _header_test(mapping)
+    try:
+        for cells in reader:
+            if is_header(cells) and (further := _titles(cells, mapping)):
+                titles = _distinct(further, mapping.paths(), done + 1)
+            elif "".join(cells).strip():
+                some.add(done + 1, _row(titles, cells, ids), header.separator.join(cells))
+            some.end = done = header.line + reader.line_num
+            if len(some.lines) >= AT_ONCE:
+                yield some
+                some = Records(end=done)
+    except csv.Error as error:
+        raise Refused(done + 1, f"not CSV ({error}): check the quotes of this row") from None
+    yield some
+
+
+def _header_test(mapping: LogMapping) -> Callable[[list[str]], bool]:
+    """Return a quick test that every further header passes, as in files that were joined."""
+    titles = {path.rsplit(".", n)[0].casefold() for path in mapping.paths("event") for n in range(path.count(".") + 1)}
+    return lambda cells: not titles.isdisjoint(map(str.casefold, cells))
+
+
+def _distinct(titles: list[str], paths: Collection[str], line: int | None) -> list[str]:
+    if twice := [title for title in titles if title and titles.count(title) > 1 and leads_into(title, paths)]:
+        raise Refused(line, f"two columns of one name, {twice[0]}: remove one")
+    return titles
+
+
+def _row(titles: list[str], cells: list[str], ids: Collection[str]) -> Record | Unfit:
+    if "".join(cells[len(titles) :]).strip():
+        return Unfit(f"{len(cells)} cells, expected the header's {len(titles)}: quote a cell that has a separator")
+    row = {title: bare for title, cell in zip(titles, cells, strict=False) if (bare := cell.strip()) and bare != "\\N"}
+    for title in ids:
+        if _ROUNDED.fullmatch(cell := row.get(title, "")):
+            return Unfit(f"{title} is {cell!r}, a number that a spreadsheet has rounded: save the column as text")
+        if _WHOLE.fullmatch(cell):  # a data frame's way with whole numbers beside empty cells
+            row[title] = cell[:-2]
+    return row

@@ -1,0 +1,60 @@
+"""Times as logs write them, in nanoseconds since 1970."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any, Final
+
+import pyarrow as pa
+
+from causalcast.audit.mapping.file import NANOSECONDS
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+_ERA: Final = range(10**18, 4 * 10**18)
+"""Nanoseconds from 2001 to 2096. A number falls within them in at most one unit."""
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_NUMBER: Final = re.compile(r"-?\d{1,20}([.,]\d{1,20})?")
+_DATE: Final = re.compile(
+    r"(\d{4})[-/](\d\d)[-/](\d\d)[T ](\d\d:\d\d:\d\d)(?:[.,](\d+))? ?(Z|UTC|[+-]\d\d(?::?\d\d)?)?(?: [A-Z]{3,5})?"
+)
+
+
+def nanoseconds(values: Sequence[Any], unit: str | None) -> pa.Array:
+    """Return times as int64, null where a value is absent or no time. Text without a zone is in UTC."""
+    with contextlib.suppress(pa.ArrowException, UnicodeError):
+        texts = pa.array(values, pa.string())
+        # Arrow would take a bare date, which is what a spreadsheet leaves of a time, for midnight.
+        if all(value is None or len(value) > len("2024-01-31 12:00") for value in values):
+            for kind in (pa.timestamp("ns", "UTC"), pa.timestamp("ns")):
+                with contextlib.suppress(pa.ArrowInvalid):
+                    return texts.cast(kind).cast(pa.int64())
+    times = (time_of(value, unit) for value in values)
+    return pa.array([time if time is not None and abs(time) < 2**63 else None for time in times], pa.int64())
+
+
+def time_of(value: Any, unit: str | None = None) -> int | None:
+    """Return one time, `None` for a value that is none. A number without `unit` must be a date of our era."""
+    if isinstance(value, datetime):
+        return (value.replace(tzinfo=value.tzinfo or UTC) - _EPOCH) // timedelta(microseconds=1) * 1000
+    if type(value) is int:
+        return _scaled(value, unit)
+    text = str(value).strip()
+    if _NUMBER.fullmatch(text):
+        return _scaled(Decimal(text.replace(",", ".")), unit)
+    if found := _DATE.fullmatch(text):
+        year, month, day, clock, fraction, zone = found.groups("")
+        with contextlib.suppress(ValueError):
+            whole = datetime.fromisoformat(f"{year}-{month}-{day}T{clock}{zone.replace('UTC', '') or 'Z'}")
+            return (whole - _EPOCH) // timedelta(seconds=1) * 10**9 + int(fraction[:9].ljust(9, "0"))
+    return None
+
+
+def _scaled(number: int | Decimal, unit: str | None) -> int | None:
+    if unit is not None:
+        return int(number * NANOSECONDS[unit])
+    return next((time for factor in NANOSECONDS.values() if (time := int(number * factor)) in _ERA), None)
