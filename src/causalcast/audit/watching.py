@@ -15,6 +15,7 @@ from causalcast.audit.findings import notes
 from causalcast.audit.live.attempts import Attempts
 from causalcast.audit.live.follow import was_lost
 from causalcast.audit.live.watcher import Progress, Watcher
+from causalcast.audit.mapping.file import MappingSource, load_mapping
 from causalcast.audit.pipeline import is_frame, named_errors, run_audit
 from causalcast.audit.reading.sources import find_inputs
 from causalcast.audit.rules import Rules, Wildcards
@@ -58,8 +59,9 @@ def watch(  # noqa: PLR0913 - the options of the command
     processes: int | Collection[str] | None = None,
     members_throughout: bool = False,
     grace: float | None = None,
-    across_topics: bool = False,
+    across_topics: bool | None = None,
     wildcards: Wildcards = "auto",
+    mapping: MappingSource | None = None,
     progress: Callable[[str], None] = lambda _: None,
 ) -> WatchResult:
     """Judge traces while they are written, as `causalcast watch` does.
@@ -79,7 +81,8 @@ def watch(  # noqa: PLR0913 - the options of the command
         raise InputUnusable(f"there is no engine {engine!r}: choose spark or local")
     rules = Rules(members_throughout, grace, across_topics, wildcards)
     crashed = [crashed] if isinstance(crashed, str) else list(crashed)
-    make = partial(Watcher, crashed=crashed, processes=processes, rules=rules, say=progress)
+    loaded = None if mapping is None else load_mapping(mapping)
+    make = partial(Watcher, crashed=crashed, processes=processes, rules=rules, mapping=loaded, say=progress)
 
     def show(step: Progress) -> None:
         for finding in step.fresh:
@@ -138,7 +141,13 @@ def conclude(
     watcher.say(f"Auditing the whole trace, since: {'; '.join(doubts[:3])}")
     result = _audited(watcher, engine or watcher.engine, say)
     counts, said = result.counts, list(result.notes)
-    if shown and not counts and (was_lost(folder, progress.offsets) or result.events < progress.events):
+    if result.grouped:  # their counts are known only now
+        said[:0] = [f"{each.property} {each.kind}: {each.detail}." for each in result.findings[: notes.MAX_NOTED]]
+    if (
+        shown
+        and not counts
+        and (was_lost(folder, progress.offsets, watcher.mapping) or result.events < progress.events)
+    ):
         counts = dict(sorted(Counter(finding["kind"] for finding in shown).items()))
         said.append("The findings are those shown while watching: rows that were read then are gone from the folder.")
     elif shown and not counts:
@@ -155,6 +164,7 @@ def _audited(watcher: Watcher, engine: EngineName, say: Callable[[str], None]) -
                 engine=engine,
                 crashed=window.crashed,
                 processes=watcher.processes,
+                mapping=watcher.mapping,
                 progress=say,
                 **asdict(window.rules),
             )

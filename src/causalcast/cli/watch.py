@@ -19,6 +19,7 @@ from causalcast.cli.audit import (
     AcrossOption,
     EngineOption,
     GraceOption,
+    MappingOption,
     ProcessesOption,
     ThroughoutOption,
     WildcardsOption,
@@ -55,8 +56,9 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     engine: EngineOption = "spark",
     members_throughout: ThroughoutOption = False,
     grace: GraceOption = None,
-    across_topics: AcrossOption = False,
+    across_topics: AcrossOption = None,
     wildcards: WildcardsOption = "auto",
+    mapping: MappingOption = None,
 ) -> None:
     """Judge the traces of running members, line by line as they come.
 
@@ -75,6 +77,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     from causalcast.audit.engine.session import spark_session  # noqa: PLC0415
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark
     from causalcast.audit.live.watcher import Watcher  # noqa: PLC0415
+    from causalcast.audit.mapping.file import load_mapping  # noqa: PLC0415
     from causalcast.audit.pipeline import named_errors  # noqa: PLC0415
     from causalcast.audit.rules import Rules  # noqa: PLC0415
     from causalcast.audit.watching import conclude  # noqa: PLC0415
@@ -82,9 +85,16 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     screen = _Screen(console := stderr_console())
 
     try:
-        rules = Rules(members_throughout, grace, bool(across_topics), wildcards)
+        rules = Rules(members_throughout, grace, across_topics, wildcards)
         watcher = Watcher(
-            folder, state, crashed or (), engine=engine, processes=expected(processes), rules=rules, say=screen.say
+            folder,
+            state,
+            crashed or (),
+            engine=engine,
+            processes=expected(processes),
+            rules=rules,
+            mapping=None if mapping is None else load_mapping(mapping),
+            say=screen.say,
         )
         with named_errors(watcher.state), contextlib.ExitStack() as stack:
             with _collecting_interrupts() as stopped, screen:
@@ -96,7 +106,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
             with showing_progress(console) as say:
                 answer = asdict(conclude(watcher, say))
     except AuditError as error:
-        raise CommandError(str(error), error.exit_code) from error
+        raise CommandError(str(error), error.exit_code, error.offer) from error
     if json:
         print(msgspec.json.encode(answer | {"version": __version__}).decode(), flush=True)
     else:

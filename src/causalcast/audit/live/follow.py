@@ -1,4 +1,4 @@
-"""New lines of the JSON lines files in a folder, while others write and rotate them.
+"""New lines of the traces, or the mapped logs, in a folder, while others write and rotate them.
 
 A file is known by its first row, not by its name or inode. So its offset stays with its content when it is renamed,
 copied or compressed, and a file that was truncated is a new one.
@@ -14,15 +14,20 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from causalcast.audit.errors import InputUnusable
+from causalcast.audit.mapping.files import examine, find_logs, header_of, identity_of
 from causalcast.audit.reading import rotation, storage, text
 from causalcast.audit.reading.formats import HEAD, TRACE_NAME, File, head_of, sniff
 from causalcast.audit.reading.json_rows import parsed
-from causalcast.audit.reading.sources import find_inputs
+from causalcast.audit.reading.sources import find_inputs, is_leftover
 from causalcast.audit.reading.values import Refused
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
+
+    from causalcast.audit.mapping.file import LogMapping
+    from causalcast.audit.reading.csv_rows import Header
+    from causalcast.audit.reading.formats import Sniffed
 
 BYTES_PER_STEP: Final = 8 * 2**20
 """Of one file, in one step: the memory of a step is bounded by this and the number of files."""
@@ -36,6 +41,8 @@ class Lines(NamedTuple):
     path: str
     data: bytes
     before: int
+    header: Header | None = None
+    """Of a mapped log that is CSV."""
 
 
 class _Position(msgspec.Struct, array_like=True):
@@ -52,7 +59,7 @@ class _Offsets(msgspec.Struct):
     """Files that were read to their end, as they looked then."""
 
 
-def poll(folder: Path, offsets: str) -> tuple[list[Lines], str]:
+def poll(folder: Path, offsets: str, mapping: LogMapping | None = None) -> tuple[list[Lines], str]:
     """Return the whole lines that are new since `offsets` (empty at first), and the offsets behind them.
 
     A line without its end waits. So does a file that cannot be read now: it may be half compressed. See `unread`.
@@ -65,7 +72,7 @@ def poll(folder: Path, offsets: str) -> tuple[list[Lines], str]:
         storage.canonical(entry.path): entry.look
         for entry in storage.listing(folder)
         if entry.look is not None
-        and TRACE_NAME.fullmatch(entry.path)
+        and (TRACE_NAME.fullmatch(entry.path) if mapping is None else not is_leftover(entry.path))
         and not any(name.startswith((".", "_")) for name in entry.below)
     }
     state.done = {path: look for path, look in state.done.items() if looks.get(path) == look}
@@ -73,13 +80,13 @@ def poll(folder: Path, offsets: str) -> tuple[list[Lines], str]:
     for path, look in looks.items():
         if (log := logs.get(rotation.log_of(path))) is not None:
             with contextlib.suppress(InputUnusable):
-                seen = sniff(path, look)
-                if seen.file.form == "lines" and not (seen.empty or seen.foreign):
+                seen = sniff(path, look) if mapping is None else examine(mapping, storage.Entry(path, (), look))
+                if _is_followed(seen, mapping):
                     log.append(seen.file)
     found: list[Lines] = []
     for files in logs.values():
         with contextlib.suppress(InputUnusable, Refused):
-            _follow(files, state, found)
+            _follow(files, state, found, mapping)
     return found, offsets if state == _decoded(offsets) else msgspec.json.encode(state).decode()
 
 
@@ -99,14 +106,24 @@ def unread(folder: Path, offsets: str) -> list[str]:
     ]
 
 
-def was_lost(folder: Path, offsets: str) -> bool:
+def was_lost(folder: Path, offsets: str, mapping: LogMapping | None = None) -> bool:
     """Return whether a file of which lines were read is gone from the folder, or no longer has them."""
     positions = _decoded(offsets).positions
-    for file in find_inputs([folder]).files:
+    for file in (find_inputs([folder]) if mapping is None else find_logs(mapping, [folder])).files:
         with contextlib.suppress(InputUnusable, Refused):
-            if file.form == "lines" and (key := _identity(file)) in positions and _behind(file, positions[key]):
+            if (
+                file.form != "parquet"
+                and (key := _identity(file, mapping)) in positions
+                and _behind(file, positions[key])
+            ):
                 del positions[key]
     return bool(positions)
+
+
+def _is_followed(seen: Sniffed, mapping: LogMapping | None) -> bool:
+    if mapping is None:
+        return seen.file.form == "lines" and not (seen.empty or seen.foreign)
+    return seen.file.form in ("lines", "csv") and seen.events and seen.file.path != storage.canonical(mapping.name)
 
 
 def _decoded(offsets: str) -> _Offsets:
@@ -125,21 +142,21 @@ def _was_read(file: File, state: _Offsets) -> bool:
     return False
 
 
-def _follow(files: list[File], state: _Offsets, found: list[Lines]) -> None:
+def _follow(files: list[File], state: _Offsets, found: list[Lines], mapping: LogMapping | None) -> None:
     """Read on in the files of one log, the oldest first."""
-    keys = {file.path: _identity(file) for file in files if file.path not in state.done}
+    keys = {file.path: _identity(file, mapping) for file in files if file.path not in state.done}
     if len(files) > 1:
-        earlier = rotation.earlier_runs(files)
+        earlier = rotation.earlier_runs(files) if mapping is None else {}
         files = [file for file in files if file.path not in earlier]
         if any(file.path in keys and keys[file.path] not in state.positions for file in files):
             files = rotation.mended(files)
-            keys |= {file.path: _identity(file) for file in files if keys.get(file.path) == ""}
+            keys |= {file.path: _identity(file, mapping) for file in files if keys.get(file.path) == ""}
     for file in sorted(files, key=rotation.age):
         if not (key := keys.get(file.path)):
             continue
         at = state.positions.get(key, _Position(""))
         read = _behind(file, at)
-        if _identity(file) != key:
+        if _identity(file, mapping) != key:
             return  # it was rotated just now
         if read is None:
             continue
@@ -151,7 +168,7 @@ def _follow(files: list[File], state: _Offsets, found: list[Lines]) -> None:
         if file.headless and not at.offset:
             data = data[data.find(b"\n") :]
         if data:
-            found.append(Lines(file.path, data, at.lines))
+            found.append(Lines(file.path, data, at.lines, header_of(file, mapping) if mapping else None))
         checksum = zlib.crc32((checked + taken[-_CHECKED:])[-_CHECKED:])
         log = rotation.log_of(file.path)
         state.positions[key] = _Position(log, at.offset + len(taken), at.lines + data.count(b"\n"), checksum)
@@ -166,8 +183,10 @@ def _is_whole(file: File, last: bytes) -> bool:
     return bool(file.completion) or (rotation.is_rotated(file.path) and isinstance(parsed(last), dict))
 
 
-def _identity(file: File) -> str:
+def _identity(file: File, mapping: LogMapping | None = None) -> str:
     """Return a hash of a file's first line, of two if that is no row; empty as long as they are not whole."""
+    if mapping is not None:
+        return identity_of(file, mapping)
     head = b""
     for block in text.as_utf8(text.blocks(file.path, file.compression, size=HEAD)):
         head += block
@@ -199,7 +218,7 @@ def _behind(file: File, at: _Position) -> tuple[bytes, bytes, bool] | None:
 
 
 def _text_from(file: File, offset: int) -> Iterator[bytes]:
-    if file.utf8 and not file.compression and b"".join(text.blocks(file.path, last=1)) == b"{":
+    if file.utf8 and not file.compression and b"".join(text.blocks(file.path, last=1)) not in b"\0\xef":
         yield from text.blocks(file.path, first=offset)
         return
     for block in text.as_utf8(text.blocks(file.path, file.compression)):

@@ -12,6 +12,7 @@ import json
 import shutil
 import time
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -24,6 +25,7 @@ from causalcast.audit.findings.coverage import absent_logs
 from causalcast.audit.findings.outputs import write_whole
 from causalcast.audit.live.attempts import Attempts
 from causalcast.audit.live.follow import Lines, poll, unread
+from causalcast.audit.live.translator import Translator, parse
 from causalcast.audit.live.window import Window
 from causalcast.audit.logs import bundle_file
 from causalcast.audit.logs.bundles import bundle_logs, split
@@ -36,6 +38,8 @@ from causalcast.audit.state import locked, version
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence
     from pathlib import Path
+
+    from causalcast.audit.mapping.file import LogMapping
 
 PERIOD: Final = 1.0
 """Seconds from one step to the next."""
@@ -57,10 +61,16 @@ class Progress:
     """Files and logs that no step has read, once `run` has ended."""
     offsets: str = ""
     peers: set[str] = field(default_factory=set)
+    translator: Translator | None = None
+    """For logs that are read through a mapping."""
 
     @property
     def needs_batch(self) -> list[str]:
         """Why the window's verdict is not the last word; empty in ordinary runs."""
+        if self.translator is not None:
+            return [
+                self.translator.stopped or "only the whole logs show whether an id is used twice or never published"
+            ]
         bad = [f"{self.bad} rows could not be used"] if self.bad else []
         excused = ["messages were excused, and the whole trace shows how many and why"] if self.window.excused else []
         return [*bad, *self.unread, *self.window.open_questions, *excused]
@@ -86,6 +96,7 @@ class Watcher:
         engine: EngineName = "spark",
         processes: int | Collection[str] | None = None,
         rules: Rules = DEFAULT_RULES,
+        mapping: LogMapping | None = None,
         say: Callable[[str], None] = lambda _: None,
     ) -> None:
         if not folder.is_dir():
@@ -95,16 +106,23 @@ class Watcher:
         if _is_followed(self.state.resolve(), folder.resolve()):
             raise InputUnusable(f"{self.state}: lies among the traces and would be followed: name another --state")
         self.engine = engine
+        self.mapping = mapping
+        if mapping is not None:
+            crashed, rules = crashed or mapping.options.crashed, mapping.options.rules(rules)
+        rules = replace(rules, across_topics=bool(rules.across_topics))
         self.processes = processes
         saved = self._load()
+        translator = Translator(repr((mapping.fields, mapping.events, mapping.options))) if mapping else None
+        if saved is not None and (saved.translator and saved.translator.mapping) != (translator and translator.mapping):
+            saved = None
         if saved is not None and not (saved.window.crashed.issubset(crashed) and saved.window.rules == rules):
             saved = None  # it has pruned messages that a process owes after all
         self.discarded = saved is None and any((self.state / name).exists() for name in (SAVED, "window.pickle"))
         """Whether there is a state that cannot be used."""
         if self.discarded:
-            say(f"{self.state}: is damaged, or of another version, folder, --crashed or rule: beginning anew")
+            say(f"{self.state}: is damaged, or of another version, folder, mapping, --crashed or rule: beginning anew")
         self.say = say
-        self.progress = saved or Progress(window=Window(rules=rules))
+        self.progress = saved or Progress(window=Window(rules=rules), translator=translator)
         self.progress.window.crashed |= frozenset(crashed)
 
     def run(self, show: Callable[[Progress], None], stop: Callable[[float], bool]) -> Progress:
@@ -118,6 +136,8 @@ class Watcher:
             with _engine(self.engine) as engine:
                 self._poll(engine, show, stop)
         progress, window = self.progress, self.progress.window
+        if self.mapping is not None:
+            return progress
         absent = absent_logs(window.logs, (), progress.peers, window.coverage.gone | window.crashed, self.processes)
         progress.unread = [*unread(self.folder, progress.offsets), *(finding.detail for finding in absent)]
         return progress
@@ -135,7 +155,7 @@ class Watcher:
                 time.sleep(min(0.2, due - now))
                 continue
             due, quiet = now + PERIOD, now - busy
-            lines, offsets = poll(self.folder, self.progress.offsets)
+            lines, offsets = poll(self.folder, self.progress.offsets, self.mapping)
             if offsets == self.progress.offsets:
                 continue
             if attempts.due:
@@ -150,7 +170,12 @@ class Watcher:
     def _step(self, show: Callable[[Progress], None], engine: Engine, lines: list[Lines], offsets: str) -> None:
         began, before = time.monotonic(), self.progress
         tasks = [some for core in range(engine.cores) if (some := lines[core :: engine.cores])]
-        batches = engine.run("Reading", _parse, tasks).results
+        translator = before.translator
+        if self.mapping is None or translator is None:
+            batches = engine.run("Reading", _parse, tasks).results
+        else:
+            parsed = engine.run("Reading", partial(parse, self.mapping), tasks).results
+            batches = [translator.rows(self.mapping, parsed, self.say)]
         tables = [batch.table for batch in batches if batch.table.num_rows]
         self.progress = Progress(
             step=before.step + 1,
@@ -161,7 +186,11 @@ class Watcher:
             seconds=time.monotonic() - began,
             offsets=offsets,
             peers=before.peers.union(*(batch.facts[0].peers for batch in batches)),
+            translator=translator,
         )
+        if self.mapping is not None and translator is not None:
+            self.progress.fresh = translator.named(self.mapping, self.progress.fresh)
+            translator.forget(before.window.held())
         self._save()
         show(self.progress)
 
@@ -179,7 +208,7 @@ class Watcher:
         return None
 
     def _save(self) -> None:
-        progress, names = self.progress, ("property", "kind", "process", "message", "cause", "detail")
+        progress, names = self.progress, ("property", "kind", "process", "message", "cause", "detail", "file", "line")
         if found := [{name: getattr(finding, name) for name in names} for finding in progress.fresh]:
             write_whole(self._findings_file(), msgspec.json.Encoder().encode_lines(found))
         held = progress.window.held()

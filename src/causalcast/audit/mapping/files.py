@@ -2,26 +2,32 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from dataclasses import replace
 from functools import partial
+from hashlib import blake2b
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from causalcast.audit.mapping import records
-from causalcast.audit.reading import parquet_rows, reader
-from causalcast.audit.reading.formats import LOG_NAME, head_of, partition_in, sniff
+from causalcast.audit.mapping.extraction import Extractor
+from causalcast.audit.mapping.file import FILE, FOLDER
+from causalcast.audit.reading import parquet_rows, reader, rotation
+from causalcast.audit.reading.formats import HEAD, LOG_NAME, head_of, partition_in, sniff
 from causalcast.audit.reading.quarantine import Facts
 from causalcast.audit.reading.sources import Inputs, find_inputs
 from causalcast.audit.reading.storage import canonical
+from causalcast.audit.reading.values import Refused
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
     from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.reading.formats import Form, Sniffed
+    from causalcast.audit.reading.csv_rows import Header
+    from causalcast.audit.reading.formats import File, Form, Sniffed
     from causalcast.audit.reading.storage import Entry
 
 _NO_LOG: Final = re.compile(r".*\.(toml|md|rst|py|sh|ya?ml|html)", re.IGNORECASE | re.DOTALL)
@@ -57,6 +63,33 @@ def examine(mapping: LogMapping | None, entry: Entry) -> Sniffed:
     partition = tuple(partition_in(entry.path)) if entry.partition is None else entry.partition
     file = msgspec.structs.replace(sniffed.file, form=form, partition=partition)
     return replace(sniffed, file=file, events=events or form == "parquet", foreign=False, resembles=False)
+
+
+def header_of(file: File, mapping: LogMapping) -> Header | None:
+    """Return the header of a log that is CSV."""
+    return (
+        records.header_in(records.lines_of([head_of(file.path, file.compression)]), mapping)
+        if file.form == "csv"
+        else None
+    )
+
+
+def identity_of(file: File, mapping: LogMapping) -> str:
+    """Return what tells a log from all others while it grows and is rotated; nothing as long as it is too short.
+
+    That is a hash of its lines up to the first event, or of its first `HEAD` bytes: banners are alike in all.
+    """
+    head, header = head_of(file.path, file.compression)[:HEAD], header_of(file, mapping)
+    whole, extractor = head[: head.rfind(b"\n") + 1], Extractor(mapping, file.path, file.partition)
+    found = records.from_lines([whole]) if header is None else records.from_csv([whole], mapping, header)
+    first = None
+    with contextlib.suppress(Refused):  # the head ends within a cell
+        first = next((events["line"][0].as_py() for events in map(extractor.events, found) if len(events)), None)
+    if first is None and len(head) < HEAD:
+        return ""
+    named = {FILE, FOLDER, *dict(file.partition)}.intersection(mapping.paths("process"))  # its lines may not differ
+    log = rotation.log_of(file.path).encode() if named else b""
+    return blake2b(b"\n".join([log, *head.splitlines()[:first]]), digest_size=12).hexdigest()
 
 
 def _is_record(line: str) -> bool:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from causalcast.audit.reading.storage import Entry
 
-__all__ = ["WATCH_STATE", "File", "Inputs", "Unread", "find_inputs", "refuse_changed"]
+__all__ = ["WATCH_STATE", "File", "Inputs", "Unread", "find_inputs", "is_leftover", "refuse_changed"]
 
 WATCH_STATE: Final = ".causalcast-watch"
 """The folder among the traces where `watch` keeps its state, unless another is named."""
@@ -121,6 +121,12 @@ def refuse_changed(inputs: Inputs) -> None:
     if changed := [file.path for file, answer in zip(inputs.files, answers, strict=True) if answer]:
         more = f" and {len(changed) - 1} more" if len(changed) > 1 else ""
         raise InputUnusable(f"{changed[0]}{more}: written to while it was read: audit it when its writer is done")
+
+
+def is_leftover(path: str) -> bool:
+    """Return whether a file is hidden, a backup or unfinished, by its name."""
+    name = os.path.basename(path)
+    return bool(_BACKUP.fullmatch(name)) or name.startswith(".") or name.endswith((".tmp", ".part"))
 
 
 class _Search:
@@ -224,7 +230,7 @@ def _examine_log(examine: Callable[[Entry], Sniffed], entry: Entry) -> Sniffed |
     name = os.path.basename(entry.path)
     if not entry.below or (LOG_NAME.fullmatch(name) and not name.startswith(".")):
         return _readable(entry, examine)
-    if not (_BACKUP.fullmatch(name) or name.startswith(".") or name.endswith((".tmp", ".part"))):
+    if not is_leftover(name):
         with contextlib.suppress(InputUnusable):
             if (sniffed := _readable(entry, examine)).events:
                 return sniffed

@@ -1,0 +1,240 @@
+"""Logs in their own shape, turned into rows of a trace step by step, and the window's findings told in their words.
+
+This is what `mapping.numbering` does for whole logs. A delivery whose broadcast has not been read yet waits, and so
+do the later events of its process. Ids and lines are forgotten with the window's rows. So only a batch audit can tell
+that an id is used again much later, and it always gives the verdict.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+import pyarrow as pa
+
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.events import BROADCAST, LAST_MESSAGE_EVENT
+from causalcast.audit.findings.habits import HABITS
+from causalcast.audit.live.follow import BYTES_PER_STEP
+from causalcast.audit.mapping import records
+from causalcast.audit.mapping.extraction import EVENTS, TEXT, Extractor, Tally
+from causalcast.audit.mapping.naming import Naming, Place, key_of
+from causalcast.audit.mapping.numbering import as_trace
+from causalcast.audit.mapping.ordering import order_in
+from causalcast.audit.reading import rotation
+from causalcast.audit.reading.formats import partition_in
+from causalcast.audit.reading.quarantine import Facts
+from causalcast.audit.reading.reader import Batch
+from causalcast.audit.reading.values import Refused
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from causalcast.audit.columns import LogColumns
+    from causalcast.audit.live.follow import Lines
+    from causalcast.audit.mapping.file import LogMapping
+    from causalcast.audit.mapping.naming import Key
+    from causalcast.audit.result import Finding
+
+PATIENCE: Final = 10
+"""Steps for which a delivery waits for its broadcast, once all files are read to their ends."""
+MAX_WAITING: Final = 500_000
+"""Events of one process that wait, and ids that are remembered as waited for in vain."""
+_ROWS: Final = pa.schema([*EVENTS, ("counter", pa.int64()), ("origin", TEXT), ("seq", pa.int64())])
+
+
+class Parsed(NamedTuple):
+    """The events of some new lines of a file; `trouble` says why they could not be read."""
+
+    path: str
+    events: pa.Table
+    tally: Tally
+    behind: bool
+    """Whether the file has more than this step took."""
+    trouble: str = ""
+
+
+class _Event(NamedTuple):
+    process: str
+    id: str | None
+    topic: str | None
+    peer: str | None
+    event: int
+    time: int | None
+    size: int | None
+    line: int
+    path: str
+    counter: int | None = None
+
+
+@dataclass(slots=True)
+class _Log:
+    """What is known of one process."""
+
+    seq: int = 0
+    counter: int = 0
+    last: _Event | None = None
+    waiting: list[_Event] = field(default_factory=list)
+    waited: int = 0
+    rows: dict[int, tuple[str, int]] = field(default_factory=dict)
+    """File and line, by `seq`."""
+    sent: dict[int, Place] = field(default_factory=dict)
+    """Its broadcasts, by `counter`."""
+    unsure: bool = False
+    """Whether a row of it was left out that may have been a delivery."""
+
+
+def parse(mapping: LogMapping, task: list[Lines]) -> Iterator[Parsed]:
+    """The stage that reads a step's lines."""
+    for path, data, before, header in task:
+        extractor, trouble = Extractor(mapping, path, partition_in(path)), ""
+        found = records.from_lines([data]) if header is None else records.from_csv([data], mapping, header)
+        try:
+            events = pa.concat_tables([EVENTS.empty_table(), *map(extractor.events, found)])
+        except Refused as error:
+            events, trouble = EVENTS.empty_table(), f"{path}:{before + (error.line or 1)}: {error.reason}"
+        lines = pa.array(np.asarray(events["line"]) + before, pa.int64())
+        events = events.drop_columns("line").append_column("line", lines)
+        yield Parsed(path, events, extractor.tally, len(data) > BYTES_PER_STEP // 2, trouble)
+
+
+@dataclass(slots=True)
+class Translator:
+    """The state between steps, as plain data. `mapping` tells the mapping that it was made with from any other."""
+
+    mapping: str
+    logs: dict[str, _Log] = field(default_factory=dict)
+    ids: dict[str, dict[str, tuple[str, int]]] = field(default_factory=dict)
+    """By id and topic: the origin and the counter."""
+    missed: dict[str, set[str]] = field(default_factory=dict)
+    """The processes that waited in vain for the broadcast of an id."""
+    told: set[tuple[str, str, str]] = field(default_factory=set)
+    """Process, habit and topic of the findings that were shown."""
+    stopped: str = ""
+    """Why the order of events became unknown, so that nothing more is judged before the end."""
+
+    def rows(self, mapping: LogMapping, parsed: Sequence[Parsed], say: Callable[[str], None]) -> Batch:
+        """Take the events of a step, and return the rows that are ready. `say` is told when judging stops."""
+        behind = any(each.behind for each in parsed)
+        if not self.stopped:
+            try:
+                for event in _in_order(mapping, parsed):
+                    self._add(event, by_time=mapping.options.order == "time", behind=behind)
+            except InputUnusable as error:
+                self.stopped = str(error)
+                say(f"Judging nothing more before the end, since {error}")
+        for tally in (each.tally for each in parsed if each.tally.facts.bad):
+            for process in tally.facts.doubtful.union(tally.periods if tally.facts.unnamed else ()):
+                self.logs.setdefault(process, _Log()).unsure = True
+        ready = [] if self.stopped else [row for name in self.logs for row in self._ready(name, behind=behind)]
+        columns = zip(*ready, strict=True) if ready else [()] * len(_ROWS)
+        table = pa.table([pa.array(c, f.type) for c, f in zip(columns, _ROWS, strict=True)], schema=_ROWS)
+        facts = Facts(rows=len(ready), bad=sum(each.tally.facts.bad for each in parsed))
+        return Batch(as_trace(table), np.zeros(len(ready), dtype=np.int64), [facts])
+
+    def named(self, mapping: LogMapping, findings: Sequence[Finding]) -> list[Finding]:
+        """Return the first finding of each habit, with ids, files and lines."""
+        fresh, wanted = [], mapping.options.properties
+        for finding in findings:
+            culprit = self._place(key_of(finding.cause or finding.message))
+            habit = finding.process or "", HABITS.get(finding.kind, finding.kind), (culprit and culprit.topic) or ""
+            excused = finding.kind == "missing-cause" and self.logs[habit[0]].unsure
+            if habit not in self.told and not excused and (wanted is None or finding.property in wanted):
+                self.told.add(habit)
+                fresh.append(finding)
+        return Naming(self.logs, lambda keys: {key: at for key in keys if (at := self._place(key))}).findings(fresh)
+
+    def forget(self, held: Mapping[str, LogColumns]) -> None:
+        """Drop the ids and lines of rows that the window no longer holds, once they are the greater part."""
+        for name, rows in held.items():
+            if len((log := self.logs[name]).rows) <= 2 * rows.seq.size:
+                continue
+            log.rows = {seq: log.rows[seq] for seq in rows.seq.tolist()}
+            needed = {*rows.counter[rows.event == BROADCAST].tolist(), *(event.counter for event in log.waiting)}
+            for counter in log.sent.keys() - needed:
+                place = log.sent.pop(counter)
+                topics = self.ids.get(place.id or "", {})
+                if topics.get(place.topic or "") == (name, counter):
+                    del topics[place.topic or ""]
+                if not topics:
+                    self.ids.pop(place.id or "", None)
+
+    def _add(self, event: _Event, *, by_time: bool, behind: bool) -> None:
+        log = self.logs.get(event.process) or self.logs.setdefault(event.process, _Log())
+        if log.last is not None and (by_time or log.last.path != event.path):
+            _check_follows(log.last, event, behind=behind)
+        log.last = event
+        if event.event == BROADCAST:
+            id_, topic = event.id or "", event.topic or ""
+            origin, counter = self.ids.setdefault(id_, {}).setdefault(topic, (event.process, log.counter + 1))
+            if origin == event.process and counter <= log.counter:
+                return  # a retry
+            log.counter += 1
+            log.sent[log.counter] = Place(event.path, event.line, event.id, event.topic)
+            event = event._replace(counter=log.counter)
+            for process in self.missed.pop(id_, ()):
+                self.logs[process].unsure = True
+        log.waiting.append(event)
+
+    def _ready(self, name: str, *, behind: bool) -> Iterator[tuple[object, ...]]:
+        """Yield the rows of a process up to the first that still waits for its broadcast."""
+        log, done = self.logs[name], 0
+        patient = log.waited < PATIENCE and len(log.waiting) < MAX_WAITING
+        for event in log.waiting:
+            source = self._source(event)
+            if source is None and patient:
+                break
+            done += 1
+            if source is None:
+                if len(self.missed) < MAX_WAITING:
+                    self.missed.setdefault(event.id or "", set()).add(name)
+                else:
+                    log.unsure = True
+                continue
+            log.seq += 1
+            log.rows[log.seq] = event.path, event.line
+            topic, origin, counter = source
+            yield name, event.id, topic or None, *event[3:8], counter, origin, log.seq
+        del log.waiting[:done]
+        log.waited = 0 if done or not log.waiting else log.waited + (not behind)
+
+    def _source(self, event: _Event) -> tuple[str | None, str | None, int | None] | None:
+        """Return the topic, origin and counter of an event, by the rules of `numbering.identify`."""
+        if event.event > LAST_MESSAGE_EVENT:
+            return event.topic, None, None
+        if event.event == BROADCAST:
+            return event.topic, event.process, event.counter
+        topics = self.ids.get(event.id or "", {})
+        alone = list(topics) if event.topic is None and len(topics) == 1 else []
+        return next(((topic, *topics[topic]) for topic in (event.topic or "", "", *alone) if topic in topics), None)
+
+    def _place(self, key: Key) -> Place | None:
+        column, process, number = key
+        log = self.logs.get(process) or _Log()
+        if column == "counter":
+            return log.sent.get(number)
+        return Place(*log.rows[number]) if number in log.rows else None
+
+
+def _in_order(mapping: LogMapping, parsed: Sequence[Parsed]) -> Iterator[_Event]:
+    """Yield the events of a step, each process's in their order; raise `InputUnusable` where that is unknown."""
+    if trouble := next((each.trouble for each in parsed if each.trouble), None):
+        raise InputUnusable(trouble)
+    if not any(each.events.num_rows for each in parsed):
+        return
+    order = order_in(mapping, [each.path for each in parsed], [(n, each.tally) for n, each in enumerate(parsed)])
+    files = (each.events.append_column("file", pa.array(np.full(len(each.events), n))) for n, each in enumerate(parsed))
+    for *fields, file in zip(*order.applied(pa.concat_tables(files)).to_pydict().values(), strict=True):
+        yield _Event._make((*fields, parsed[file].path, None))
+
+
+def _check_follows(last: _Event, event: _Event, *, behind: bool) -> None:
+    """Raise `InputUnusable` unless an event of another file, or one that is ordered by time, comes after the last."""
+    moved = rotation.log_of(last.path) != rotation.log_of(event.path)
+    if last.time is None or event.time is None:
+        follows = not moved
+    else:
+        follows = last.time <= event.time and not (moved and behind)
+    if not follows:
+        raise InputUnusable(f"{event.path}:{event.line} may be earlier than {last.path}:{last.line}, which was judged")
