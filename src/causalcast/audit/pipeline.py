@@ -274,7 +274,11 @@ class _Audit:
         if self.table is not None:
             return self
         find = find_inputs if self.mapping is None else partial(find_logs, self.mapping)
-        return replace(self, inputs=find(self.names, without=out))
+        inputs = find(self.names, without=out)
+        large = inputs.size > reader.SPAN_BYTES  # reading it all, only to refuse every row, would take long
+        if self.mapping is None and large and not (inputs.recognised or inputs.imports) and offer_for(self.names, out):
+            raise InputUnusable(f"{notes.listed(self.names)}: no file begins with the fields process, seq and event")
+        return replace(self, inputs=inputs)
 
     @contextlib.contextmanager
     def offering(self, out: str | Path | None) -> Iterator[None]:

@@ -131,6 +131,16 @@ def test_a_dataframe_is_mapped_in_the_order_of_its_rows(spark: SparkSession) -> 
     assert records[first.line - 1]["msg"]["id"] == first.message
 
 
+@pytest.mark.usefixtures("in_pieces")
+def test_a_large_log_is_refused_before_it_is_read(tmp_path: Path) -> None:
+    steps: list[str] = []
+
+    with pytest.raises(InputUnusable, match=r'(?s)no file begins with the fields.*id = "msg.id"'):
+        pipeline.run_audit(write(tmp_path / "all.jsonl", run(0)[1]), progress=steps.append)
+
+    assert steps == []
+
+
 @pytest.mark.parametrize("shape", SHAPES)
 def test_a_refused_log_is_offered_a_mapping_that_reads_it(tmp_path: Path, shape: str) -> None:
     rows, records, _ = run(1)

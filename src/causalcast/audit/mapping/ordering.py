@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from causalcast.audit.arrays import order_of
+from causalcast.audit.arrays import keys_of, order_of
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping.extraction import codes_of, joined, numbers_of
 from causalcast.audit.reading import rotation
@@ -42,11 +42,9 @@ class Order:
         """Return events, which have a column `file`, process by process and each in its order."""
         process, names = codes_of(events["process"])
         file, line = numbers_of(events["file"]), numbers_of(events["line"])
-        rank = np.zeros(file.size, dtype=np.int64)
-        for code, name in enumerate(names.to_pylist()):
-            if ranks := self.ranks.get(name):
-                mine, files = process == code, sorted(ranks)
-                rank[mine] = np.array([ranks[each] for each in files])[np.searchsorted(files, file[mine])]
+        _, first, pair = np.unique(keys_of(process, file), return_index=True, return_inverse=True)
+        pairs = zip(names.take(process[first]).to_pylist(), file[first].tolist(), strict=True)
+        rank = np.array([self.ranks.get(name, {}).get(number, 0) for name, number in pairs], dtype=np.int64)[pair]
         times = [numbers_of(events["time"])] if self.by_time else []
         return events.take(order_of(process, *times, rank, np.where(np.isin(file, self.backward), -line, line)))
 

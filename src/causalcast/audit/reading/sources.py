@@ -60,6 +60,8 @@ class Inputs:
     unread: tuple[Unread, ...] = ()
     imports: tuple[str, ...] = ()
     """Files that an importer wrote: clocks, and lines that it rejected."""
+    recognised: bool = True
+    """Whether any file begins with what looks like events."""
 
     @property
     def size(self) -> int:
@@ -102,7 +104,7 @@ def find_inputs(
     unread = (*(each for path, each in search.unread.items() if path not in read), *search.versions())
     if not files and not search.imports:
         raise NoTraceFile(f"{next(iter(search.found))}: no rows" if search.found else f"no rows: {unread[-1].detail}")
-    return Inputs(tuple(files), unread, tuple(search.imports))
+    return Inputs(tuple(files), unread, tuple(search.imports), any(each.events for each in search.found.values()))
 
 
 def refuse_changed(inputs: Inputs) -> None:
