@@ -104,8 +104,10 @@ def test_further_properties_are_judged_and_name_ids() -> None:
     assert any(id_ in result.findings[0].detail for id_ in ids.values())
 
 
-@pytest.mark.usefixtures("in_pieces")
-def test_spark_writes_the_same_files_with_and_without_a_shared_folder(spark: SparkSession, tmp_path: Path) -> None:
+@pytest.mark.usefixtures("spark")
+def test_spark_writes_the_same_files_without_a_shared_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mapped, "_SMALL", 0)
+    monkeypatch.setattr(mapped, "ROWS_PER_PARTITION", 80)
     _, records, _ = run(1)
     logs = write(tmp_path / "logs" / "all.log", json_lines([*records, records[-1] | {"msg": {"id": "stray"}}]) + '{"to')
     here = run_audit(logs, mapping=MAPPING, out=tmp_path / "local")

@@ -64,7 +64,7 @@ def read_logs(engine: Engine, mapping: LogMapping, files: Sequence[File]) -> Int
     spans = [(number, span) for number, file in enumerate(files) for span in reader.cut(file)]
     pieces = {span: _Piece(piece, number, span) for piece, (number, span) in enumerate(spans)}
     connected = [span for span in pieces if by_connector(span.file.path)]
-    with step(engine.say if connected else None, "Reading through Hadoop"):
+    with step(engine.say if connected else None, "Reading the logs on the driver"):
         for span in connected:
             extractor = Extractor(mapping, span.file.path, span.file.partition)
             tables = list(map(extractor.events, records_in(span, mapping)))
