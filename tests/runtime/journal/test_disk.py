@@ -20,7 +20,8 @@ from causalcast.runtime.journal import database as journal_file
 from causalcast.runtime.journal import tail
 from causalcast.runtime.journal import writer as journal_writer
 from causalcast.runtime.journal.inputs import Broadcast
-from causalcast.runtime.journal.journal import Journal, Owner, owner_of
+from causalcast.runtime.journal.journal import SYNC_BURST, Journal, Owner, owner_of
+from causalcast.runtime.limits import TAIL_BYTES
 from tests.clock import until
 from tests.runtime.cluster import DIALS_US, run
 
@@ -56,11 +57,12 @@ async def pair(path, **options):
         yield a, b
 
 
-def test_while_the_disk_hangs_the_loop_runs_and_nothing_leaves(tmp_path, disk, monkeypatch):
+@pytest.mark.parametrize("durability", ["every-message", "interval"])
+def test_while_the_disk_hangs_the_loop_runs_and_nothing_leaves(tmp_path, disk, monkeypatch, durability):
     monkeypatch.setattr("causalcast.runtime.journal.journal.JOURNAL_INPUTS", 20)
 
     async def main():
-        async with pair(tmp_path / "j") as (a, b):
+        async with pair(tmp_path / "j", durability=durability) as (a, b):
             disk.clear()
             # Several volumes, a snapshot, and more than a connection holds back.
             for number in range(60):
@@ -77,33 +79,57 @@ def test_while_the_disk_hangs_the_loop_runs_and_nothing_leaves(tmp_path, disk, m
     run(main())
 
 
-def test_interval_waits_only_for_a_disk_that_is_far_behind(tmp_path, disk, monkeypatch):
-    monkeypatch.setattr(journal_writer, "BEHIND_BYTES", 0)
-    monkeypatch.setattr(journal_writer, "KEPT_BYTES", 0)
-
+def test_with_interval_only_commit_does_not_wait_for_the_disk(tmp_path, disk, monkeypatch):
     async def main():
-        async with pair(tmp_path / "j", durability="interval") as (a, b):
+        async with causalcast.open(
+            "a", listen="127.0.0.1:0", journal=tmp_path / "j", durability="interval", send_only=True
+        ) as a:
             disk.clear()
-            await a.broadcast(b"at once")
-            await anext(b)
-            await a.broadcast(bytes(2**20))
-            await asyncio.sleep(0.2)
-            assert not b.untaken
+            tag = await a.broadcast(b"1")
+            await a.commit()
+            waiting = [asyncio.create_task(a.replicated(tag, 1))]
+            monkeypatch.setattr(journal_writer, "BEHIND_BYTES", -1)
+            waiting.append(asyncio.create_task(a.commit()))
+            done, _ = await asyncio.wait(waiting, timeout=0.05)
+            monkeypatch.undo()
             disk.set()
-            await anext(b)
+            assert not done
+            await asyncio.gather(*waiting)
 
     run(main())
 
 
-def test_interval_syncs_by_itself_after_a_single_message(tmp_path, monkeypatch):
+def test_interval_syncs_by_itself_although_nothing_leaves(tmp_path, monkeypatch):
     monkeypatch.setattr("causalcast.runtime.journal.journal.SYNC_INTERVAL_S", 0.01)
     synced = []
-    monkeypatch.setattr(tail, "sync_data", lambda _: synced.append((tmp_path / "j-tail").read_bytes()))
+    monkeypatch.setattr(tail, "sync_data", lambda file: synced.append(os.pread(file, TAIL_BYTES, 0)))
 
     async def main():
-        async with pair(tmp_path / "j", durability="interval") as (a, _):
+        async with causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "j", durability="interval") as a:
             await a.broadcast(b"the only one")
             await until(lambda: synced and b"the only one" in synced[-1])
+
+    run(main())
+
+
+def test_interval_paces_syncs_unless_somebody_asks_for_the_disk_or_a_volume_is_full(tmp_path, limits):
+    limits(SYNC_PACE_S=1000)
+
+    async def main():
+        with closing(Journal(tmp_path / "j", OWNER, "interval")) as journal:
+
+            def barrier(size=1):
+                journal.write_ahead(Broadcast(bytes(size), "", 1))
+                return journal.barrier()
+
+            for _ in range(SYNC_BURST):
+                await barrier()
+            paused = barrier()
+            assert barrier() is paused
+            assert journal._syncing is None
+            await journal.durable()
+            assert paused.done()
+            await barrier(TAIL_BYTES)
 
     run(main())
 
