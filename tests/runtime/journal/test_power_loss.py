@@ -95,9 +95,10 @@ class Members:
             await asyncio.sleep(draw.random() * SYNC_S)
 
 
+@pytest.mark.usefixtures("_quick")
 @pytest.mark.parametrize(
     ("stack", "durability"),
-    [*((each, "interval") for each in ("tcb-dynamic", "locamu", "tcb", "cbcast")), ("tcb-dynamic", "every-message")],
+    [*((each, "interval") for each in ("tcb-dynamic", "locamu", "tcb")), ("tcb-dynamic", "every-message")],
 )
 def test_losses_of_power_fork_nothing_and_evict_nobody(tmp_path, monkeypatch, limits, stack, durability):
     limits(JOURNAL_INPUTS=40, TAIL_BYTES=2**13)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 import random
 import resource
 import struct
@@ -46,13 +45,6 @@ SMALL = 512
 def _small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tail_module, "TAIL_BYTES", SMALL)
     monkeypatch.setattr(journal_writer, "KEPT_BYTES", 5 * SMALL)
-
-
-@pytest.fixture
-def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What a process leaves behind does not depend on what is on the disk."""
-    for name in ("fsync", "fdatasync"):
-        monkeypatch.setattr(os, name, lambda _: None)
 
 
 class Stepped:

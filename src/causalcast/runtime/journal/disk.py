@@ -10,11 +10,14 @@ import os
 import threading
 from concurrent.futures import Future
 from queue import SimpleQueue
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
+
+REWRITE_BYTES: Final = 2**20
+"""Read and written at once by `rewrite`."""
 
 
 def sync_data(file: int) -> None:
@@ -27,6 +30,19 @@ def sync_data(file: int) -> None:
     full = getattr(fcntl, "F_FULLFSYNC", None)
     if full is not None:
         _if_supported(lambda: fcntl.fcntl(file, full))
+
+
+def write_at(file: int, data: bytes, offset: int) -> None:
+    """Write all of `data`. Raises `OSError`."""
+    rest = memoryview(data)
+    while rest:
+        rest = rest[os.pwrite(file, rest, offset + len(data) - len(rest)) :]
+
+
+def rewrite(file: int) -> None:
+    """Write a file over itself, so that the next sync covers all that can be read of it. Raises `OSError`."""
+    for offset in range(0, os.fstat(file).st_size, REWRITE_BYTES):
+        write_at(file, os.pread(file, REWRITE_BYTES, offset), offset)
 
 
 def sync_folder(path: Path) -> None:
