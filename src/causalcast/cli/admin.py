@@ -1,4 +1,4 @@
-"""These commands ask a running node through its control socket: `status`, `members`, `found`, `evict` and `leave`."""
+"""These commands ask a running node through its control socket: `status`, `members`, `evict` and others."""
 
 from __future__ import annotations
 
@@ -11,9 +11,11 @@ from rich.table import Table
 from rich.text import Text
 
 from causalcast.cli.console import stdout_console
-from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_found, ask_to_leave
+from causalcast.cli.errors import CommandError
+from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_found, ask_to_leave, confirm_move
 from causalcast.daemon.health import why_not_ready
 from causalcast.runtime import Status
+from causalcast.runtime.journal.database import forget_address
 
 ControlSocket = Annotated[
     Path, typer.Argument(metavar="PATH", help="The control socket of the node: what it was given with `--control`.")
@@ -70,6 +72,8 @@ def _show(state: Status) -> None:
         say("waits for", state.obstacle)
     if state.conflict:
         say("conflict", state.conflict)
+    if state.isolation:
+        say("isolated", f"{state.isolation}; see `causalcast moved --help`")
     if state.alone:
         say("alone", "it has no neighbour, and looks for others")
     if state.lagging:
@@ -150,6 +154,31 @@ def evict(
         print(f"{name} is evicted")
     else:
         print(f"{name} is being evicted: the other members have not all agreed yet")
+
+
+def moved(
+    control: Annotated[Path | None, typer.Option(metavar="PATH", help="The control socket of the node.")] = None,
+    journal: Annotated[Path | None, typer.Option(metavar="FILE", help="Instead: a journal that is not in use.")] = None,
+) -> None:
+    """Confirm that a member with `--pin-address` has moved to a new address, so that it goes back to its group.
+
+    Never run it for a copy: that would take the member's place, and its writes would reach the group.
+
+    Exits with 2 if no node answers there, or the journal cannot be opened.
+
+    Examples:
+
+    - `causalcast moved --control /run/paris.sock`
+
+    - `causalcast moved --journal paris.journal`
+    """
+    if control is not None and journal is None:
+        print("it goes back to its group" if confirm_move(control) else "it was not isolated: nothing has changed")
+    elif journal is not None and control is None:
+        forget_address(journal)
+        print(f"{journal} will take the address of its next start")
+    else:
+        raise CommandError("give either --control of a running node, or --journal of a stopped one", 2)
 
 
 def leave(

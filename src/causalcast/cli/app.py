@@ -35,6 +35,7 @@ _COMMANDS: Final = {
     "found": "admin:found",
     "evict": "admin:evict",
     "leave": "admin:leave",
+    "moved": "admin:moved",
     "simulate": "simulate:simulate",
     "explore": "explore:explore",
     "audit": "audit:audit",

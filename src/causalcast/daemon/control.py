@@ -34,7 +34,7 @@ POLL_SECONDS: Final = 0.02
 
 
 class Answer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What comes back: one of the four."""
+    """What comes back: one of these."""
 
     status: dict[str, Any] | None = None
     evicted: bool | None = None
@@ -42,6 +42,8 @@ class Answer(msgspec.Struct, frozen=True, omit_defaults=True):
     leaves: bool | None = None
     """The node leaves its group."""
     error: str | None = None
+    moved: bool | None = None
+    """Whether the node was isolated at a new address until now."""
 
 
 @contextlib.asynccontextmanager
@@ -119,6 +121,8 @@ async def _answer(group: Group, leave: asyncio.Event, question: str) -> Answer:
         group.found()
         await _soon(lambda: group.status().phase != "joining")
         return Answer(status=msgspec.to_builtins(group.status()))
+    if question == "moved":
+        return Answer(moved=await group.confirm_move())
     if word == "evict" and name:
         # Operators know names; a member in a later life has a longer identity.
         lives = [each for each in group.members if member_name(each) == name]
@@ -147,6 +151,11 @@ async def _soon(condition: Callable[[], bool]) -> bool:
 def ask_to_found(path: Path) -> dict[str, Any]:
     """Have the node whose control socket is `path` found its group; its status then. Raises `ControlError`."""
     return _ask(path, "found").status or {}
+
+
+def confirm_move(path: Path) -> bool:
+    """Tell the node at the control socket `path` that it has moved; whether it was isolated. Raises `ControlError`."""
+    return bool(_ask(path, "moved").moved)
 
 
 def ask_status(path: Path) -> dict[str, Any]:

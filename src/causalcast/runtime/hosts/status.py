@@ -57,6 +57,13 @@ class Status(msgspec.Struct, frozen=True):
     """In an overlay: it has lost all its neighbours."""
     given_up: tuple[Gap, ...] = ()
     """Stable messages that it has given up in a `resync`; its journal `FILE.previous` has their effects."""
+    isolation: str = ""
+    """Not empty while it keeps away from its group, because its pinned journal is at a new address."""
+
+    @property
+    def isolated(self) -> bool:
+        """Whether there is an `isolation`."""
+        return bool(self.isolation)
 
     @property
     def connected(self) -> int:

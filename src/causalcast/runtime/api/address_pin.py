@@ -1,0 +1,74 @@
+"""The address pin keeps a copy of a journal, such as one for staging, from taking its member's place in the group.
+
+Nothing tells a copy from a member that has moved, so an operator decides. The journal records its member's address, and
+whether that is pinned. The pin is in the journal so that it also holds for a copy that is started without the option.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.hosts.durable import Host
+from causalcast.runtime.hosts.dynamic.host import DynamicHost
+from causalcast.runtime.journal.database import JournalError, LastAddress
+from causalcast.runtime.transport.address_book import EVERYWHERE
+
+if TYPE_CHECKING:
+    from causalcast.runtime.hosts.base import BaseHost
+    from causalcast.runtime.journal.journal import Journal
+    from causalcast.runtime.transport.address import Address
+
+
+class AddressPin:
+    """Compares the address of this start with that in the journal."""
+
+    def __init__(self, address: Address, *, pinned: bool) -> None:
+        """`address` is the one that was configured. If it means every interface, the machine's name stands for it."""
+        if address.host in EVERYWHERE:
+            address = address._replace(host=socket.gethostname())
+        self._here = LastAddress(str(address), pinned)
+
+    def check(self, host: BaseHost) -> None:
+        """Before `host` starts: warn of a new address, and isolate it if either address is pinned.
+
+        Raises `JournalError` if the journal would then have to join anew, which it cannot do alone.
+        """
+        journal = _journal(host)
+        if journal is None or (last := journal.last_address) is None or last.address == self._here.address:
+            return
+        change = f"the journal {journal.path} was last used at {last.address}, not at {self._here.address}"
+        if not (last.pinned or self._here.pinned):
+            advice = "if this is a copy, it takes the member's place; --pin-address (pin_address=True) prevents that"
+            host.log(logging.WARNING, f"{change}; {advice}")
+            return
+        if isinstance(host, DynamicHost) and host.is_spent:
+            raise JournalError(
+                f"{change}, and has to join its group anew; if it has moved and is no copy, run "
+                f"`causalcast moved --journal {journal.path}`; it is left as it is"
+            )
+        host.mesh.isolation = f"{host.name} is isolated: its address was {last.address}, and is {self._here.address}"
+        host.log(
+            logging.WARNING,
+            f"{change}, so it dials nobody and takes no member's call; if it has moved and is no copy, confirm that "
+            "with `causalcast moved`, CAUSAL MOVED or Group.confirm_move",
+        )
+
+    async def record(self, host: BaseHost) -> None:
+        """`host` has started: its address is now that of its journal, unless it is isolated. Raises `JournalError`."""
+        if (journal := _journal(host)) is not None and not host.mesh.isolation:
+            await journal.record_address(self._here)
+
+    async def confirm_move(self, host: BaseHost) -> bool:
+        """End the isolation of `host` for good; returns whether there was one. Raises `JournalError`."""
+        if (journal := _journal(host)) is None or not host.mesh.isolation:
+            return False
+        await journal.record_address(self._here)
+        host.mesh.isolation = ""
+        host.log(logging.WARNING, f"has moved to {self._here.address}, and looks for its group")
+        return True
+
+
+def _journal(host: BaseHost) -> Journal | None:
+    return host.recorder.journal if isinstance(host, Host) and host.recorder is not None else None

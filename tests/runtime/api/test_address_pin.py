@@ -1,0 +1,105 @@
+"""A copy of a journal at a new address warns; with a pin it keeps away from the group until its move is confirmed."""
+
+import asyncio
+import shutil
+
+import pytest
+
+import causalcast
+from causalcast.cli.admin import moved
+from causalcast.daemon import control
+from harness.ports import free_address
+from tests.clock import run, until
+
+
+class Places:
+    """The members `r` and `r.a`. The journal of `r` is copied; `r.a` has the address of the copy among its peers."""
+
+    def __init__(self, folder, stack):
+        self.folder, self.stack = folder, stack
+        self.where = {place: free_address() for place in ("r", "r.a", "copy")}
+
+    def open(self, place, *, finds="r", **options):
+        name = "r.a" if place == "r.a" else "r"
+        others = {"peers": {"r.a": self.where["r.a"]} if name == "r" else {"r": self.where[finds]}}
+        if self.stack == "locamu":
+            others = {"join": () if name == "r" else self.where["r"]}
+        options = {"listen": self.where[place], "journal": self.folder / place, "send_only": True} | options
+        return causalcast.open(name, stack=self.stack, **others, **options)
+
+    async def prepare(self, **options):
+        async with self.open("r", **options) as first, self.open("r.a") as second:
+            await first.broadcast(b"1")
+            await until(lambda: second.status().deliveries)
+        shutil.copy(self.folder / "r", self.folder / "copy")
+
+
+@pytest.mark.parametrize("stack", ["tcb-dynamic", "tcb", "locamu"])
+def test_a_pinned_copy_works_alone_until_its_move_is_confirmed(tmp_path, stack):
+    places = Places(tmp_path, stack)
+
+    async def main():
+        await places.prepare(pin_address=True)
+        async with places.open("r.a", finds="copy") as other:
+            async with places.open("copy") as copy:
+                await copy.broadcast(b"2")
+            async with places.open("copy") as copy:
+                reader, writer = await asyncio.open_connection(*copy.address.split(":"))
+                assert b"r is isolated" in await reader.read()
+                writer.close()
+                await asyncio.sleep(8)
+                assert places.where["r"] in copy.status().isolation
+                assert (other.status().connected, other.status().deliveries) == (0, 0)
+                assert (await control._answer(copy, None, "moved")).moved
+                await until(lambda: other.status().deliveries == 1)
+                assert not await copy.confirm_move()
+            async with places.open("copy", pin_address=True) as copy:
+                await until(lambda: copy.status().connected)
+
+    run(main())
+
+
+def test_without_a_pin_a_new_address_warns_once(tmp_path, caplog):
+    places = Places(tmp_path, "tcb-dynamic")
+
+    async def main():
+        await places.prepare()
+        async with places.open("r.a"):
+            for _ in range(2):
+                async with places.open("copy") as copy:
+                    await until(lambda: copy.status().connected)
+
+    run(main())
+    assert sum(f"was last used at {places.where['r']}, not at" in each for each in caplog.messages) == 1
+
+
+def test_the_same_settings_on_another_machine_are_a_new_address(tmp_path, monkeypatch):
+    async def is_isolated(machine, **options):
+        monkeypatch.setattr("socket.gethostname", lambda: machine)
+        async with causalcast.open("a", journal=tmp_path / "j", listen="127.0.0.1:0", **options) as group:
+            return group.status().isolated
+
+    async def main():
+        assert not await is_isolated("production", advertise=":7400")
+        assert await is_isolated("staging", advertise=":7400", pin_address=True)
+        assert not await is_isolated("production", advertise="0.0.0.0:7400", pin_address=True)
+        assert await is_isolated("staging", advertise=":7400")
+
+    run(main())
+
+
+def test_a_copy_that_would_have_to_join_anew_is_refused_until_its_move_is_confirmed(tmp_path):
+    async def main():
+        async with causalcast.open("a", listen="127.0.0.1:0") as contact:
+            settings = {"join": contact.address, "journal": tmp_path / "j", "pin_address": True}
+            async with causalcast.open("b", listen=free_address(), **settings) as member:
+                await member.leave(0.5)
+            with pytest.raises(causalcast.JournalError, match="causalcast moved --journal"):
+                await causalcast.open("b", listen=free_address(), **settings).__aenter__()
+            moved(journal=tmp_path / "j")
+            async with causalcast.open("b", listen=free_address(), send_only=True, **settings) as member:
+                assert member.identity in contact.members
+                with pytest.raises(causalcast.JournalError, match="has it open"):
+                    moved(journal=tmp_path / "j")
+
+    run(main())
