@@ -28,8 +28,8 @@ from typing import TYPE_CHECKING, ClassVar
 
 import msgspec
 
-from causalcast.protocols.dissemination.safelinks import Along
-from causalcast.protocols.dissemination.search import Search
+from causalcast.protocols.dissemination.safelinks import Along, SafeLinks
+from causalcast.protocols.dissemination.search import SEARCH_TIMER, Found, Help, Search, Seek
 from causalcast.protocols.ordering.path import PathMessage
 from causalcast.protocols.port import WireMessage
 
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.dissemination.retention import Retention
     from causalcast.protocols.dissemination.safelinks import Opening
     from causalcast.protocols.membership.overlay import Overlay
-    from causalcast.protocols.port import Port
+    from causalcast.protocols.port import Port, Timer
 
 
 class Begin(WireMessage, frozen=True, array_like=True, gc=False, tag=131):
@@ -74,15 +74,20 @@ class Burst(msgspec.Struct, eq=False, gc=False):
     """B_alpha."""
 
 
-class PRC(Search):
+class PRC(SafeLinks):
     """Link memory over flooding."""
 
-    __slots__ = ("_ahead", "_bursts", "_expected", "_in", "_incoming")
+    __slots__ = ("_ahead", "_bursts", "_expected", "_in", "_incoming", "_searches")
 
-    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (*Search.wire_types, Begin, Ack)
+    wire_types: ClassVar[tuple[type[WireMessage], ...]] = (*SafeLinks.wire_types, Seek, Help, Found, Begin, Ack)
+    timers: ClassVar[tuple[str, ...]] = (*SafeLinks.timers, SEARCH_TIMER)
 
     def __init__(self, port: Port, membership: Overlay, retention: Retention | None = None) -> None:
-        super().__init__(port, membership, retention)
+        if retention is None:
+            super().__init__(port, membership)
+        else:
+            super().__init__(port, membership, retention)
+        self._searches = Search(port)
         self._in: dict[ProcessId, int] = {}
         """Neighbours from whom every message comes over the link, once, and which attempt has made it so."""
         self._incoming: dict[ProcessId, Incoming] = {}
@@ -170,7 +175,7 @@ class PRC(Search):
         return others
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """An acknowledgement, the beginning of a link, or what all protocols over safe links share."""
+        """An acknowledgement, the beginning of a link, a search, or what all protocols over safe links share."""
         # Not `match`: its class patterns would cost more than the handling of a duplicate.
         if type(message) is PathMessage and message.counter > 0:
             self._arrived(sender, message)
@@ -179,6 +184,13 @@ class PRC(Search):
                 self._came(sender, (message.origin, message.counter))
         elif type(message) is Begin:
             self._begins(sender, message.number, message.burst)
+        elif type(message) is Seek:
+            self._found(self._searches.seek(message, sender, self._safe))
+        elif type(message) is Help:
+            if sender in self._membership.neighbours:
+                self._found(self._searches.begin(sender, message.number, self._port.name, self._safe))
+        elif type(message) is Found:
+            self._found(message)
         else:
             super().receive(sender, message)
 
@@ -192,6 +204,31 @@ class PRC(Search):
             self._ahead[peer] = {origin: last for origin, last in ahead.items() if last > self._ledger.count(origin)}
             if not self._ahead[peer]:
                 del self._ahead[peer]
+
+    # ------------------------------------------------------------------ searches
+
+    def _search(self, peer: ProcessId, opening: Opening) -> bool:
+        if not self._searches.pays(self._ledger.origins):
+            return False
+        self._port.send((peer,), Help(opening.number))
+        self._found(self._searches.begin(self._port.name, opening.number, peer, self._safe))
+        return True
+
+    def _found(self, found: Found | None) -> None:
+        """Try the way, if it is usable and its link still waits for one."""
+        opening = None if found is None else self._opening.get(found.target)
+        if found is None or opening is None or opening.number != found.number or opening.under_way:
+            return
+        path = found.path
+        if len(path) > 2 and path[0] == self._port.name and path[-1] == found.target and path[1] in self._safe:
+            self._try_way(found.target, opening, path)
+
+    def timer(self, timer: Timer) -> None:
+        """A search is old, or one of the links' own timers is due."""
+        if timer == SEARCH_TIMER:
+            self._searches.forget()
+        else:
+            super().timer(timer)
 
     # ------------------------------------------------------------------ links
 
@@ -281,12 +318,13 @@ class PRC(Search):
             for name in [name for name, links in self._expected.items() if peer in links]:
                 self._came(peer, name)
 
-    standing = Search.standing | {"in"}
+    standing = SafeLinks.standing | {"in"}
 
     def tables(self) -> dict[str, int]:
         held = sum(len(incoming.before) + len(incoming.since or ()) for incoming in self._incoming.values())
         return {
             **super().tables(),
+            "traversals": len(self._searches.traversals),
             "in": len(self._in),
             "incoming": len(self._incoming),
             "held": held,
