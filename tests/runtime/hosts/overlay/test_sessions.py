@@ -376,8 +376,7 @@ def test_a_silent_peer_counts_as_gone(idle: bool, monkeypatch: pytest.MonkeyPatc
             a.send("b", b"answered by a heartbeat")
             await asyncio.sleep(0.6)
             assert (a.downs, b.downs) == ([], [])
-            assert b.sessions._ticking is not None
-            b.sessions._ticking.cancel()
+            b.sessions.watch.stop()
             for connection in b.sessions._connections.values():
                 connection.pause_reading()
             if not idle:
@@ -479,7 +478,7 @@ def test_whatever_is_connected_and_disconnected_what_arrives_is_in_order(seed: i
             for node in made:
                 assert not node.sessions._peers
                 assert not node.sessions._greetings
-                assert not node.sessions.full
+                assert not node.sessions.watch.full
 
     run(main())
 
