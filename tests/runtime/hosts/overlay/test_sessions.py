@@ -209,6 +209,9 @@ class Node:
     def may_read(self) -> bool:
         return self.reads
 
+    def has_spare_room(self) -> bool:
+        return self.reads
+
     def send(self, peer: str, body: bytes, *mentions: str) -> None:
         self.sessions.send(peer, [data_frame(0, body)], mentions)
         self.sessions.flush_soon()
