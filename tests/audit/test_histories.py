@@ -100,7 +100,7 @@ def test_a_register_read_of_what_nobody_wrote_is_named_and_not_guessed(tmp_path:
 
     result = check(tmp_path, text, "h.json")
 
-    assert result.verdict == "pass"
+    assert result.verdict == "undecided"
     assert [(item.kind, item.number) for item in result.unjudged] == [("phantom-read", 1)]
     assert "h.json:2" in result.unjudged[0].detail
 
@@ -112,7 +112,7 @@ def test_two_reads_that_saw_a_group_forked(tmp_path: Path) -> None:
     result = check(tmp_path, text, "h.edn")
 
     assert violated(result) == {"no-long-fork"}
-    assert result.guarantees[CC] == "holds"
+    assert result.guarantees[CC] == "not judged"
 
 
 def test_a_set_that_lacks_an_element_of_another_session_is_judged_by_what_was_seen(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import msgspec
 import typer
@@ -27,6 +27,7 @@ class HistoryFormat(StrEnum):
 
     jepsen_edn = "jepsen-edn"
     jepsen_json = "jepsen-json"
+    jepsen_log = "jepsen-log"
     awdit = "awdit"
 
 
@@ -34,22 +35,32 @@ def history(
     files: Annotated[list[Path], typer.Argument(metavar="FILE...", help="Histories, each judged by itself.")],
     form: Annotated[
         HistoryFormat | None,
-        typer.Option("--format", help="Without it the name decides: .edn, .json (Jepsen), .txt (AWDIT, Plume)."),
+        typer.Option("--format", help="Without it the name decides: .edn, .json, .log (Jepsen), .txt (AWDIT, Jepsen)."),
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object a history and nothing else.")] = False,
     master: Annotated[
         str | None, typer.Option(metavar="URL", help="A Spark master for large histories, instead of this machine.")
     ] = None,
+    model: Annotated[
+        Literal["causal-convergence", "causal-memory", "reliable-broadcast"] | None,
+        typer.Option(help="What the system promises. Default: causal-convergence; for broadcasts reliable-broadcast."),
+    ] = None,
+    initial: Annotated[
+        str | None, typer.Option(metavar="VALUE", help="What every key holds at the start; nil for nothing.")
+    ] = None,
 ) -> None:
-    """Check client histories for the four session guarantees and causal consistency.
+    """Check client histories for the four session guarantees and causal consistency, or for reliable broadcast.
 
     Exit status: 0 every guarantee holds, 1 at least one is violated, 2 the input cannot be used or leaves the verdict
-    undecided (values that are not unique, operations that cannot be read), 3 Spark is needed and cannot run.
+    undecided (values that are not unique or that nobody wrote, operations that cannot be read), 3 Spark is needed
+    and cannot run.
     Of several histories the worst counts: 1 before 2 before 0.
 
     Examples:
 
     - `causalcast history store/latest/history.edn`
+
+    - `causalcast history jepsen.log --model causal-memory --initial 0`
 
     - `causalcast history run.json --json | jq .guarantees`
     """
@@ -63,7 +74,9 @@ def history(
         with showing_progress(stderr_console()) as progress:
             for path in files:
                 chosen = None if form is None else str(form)
-                results.append(check_history(path, form=chosen, master=master, progress=progress))
+                results.append(
+                    check_history(path, form=chosen, model=model, initial=initial, master=master, progress=progress)
+                )
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
     try:
@@ -92,7 +105,7 @@ def _print(result: HistoryResult, console: Console) -> None:
         console.print(text, markup=False, highlight=False, soft_wrap=True)
 
     said = {"pass": "every guarantee holds", "fail": "violated", "undecided": "undecided"}[result.verdict]
-    line(f"{result.source} ({result.model}): {said}")
+    line(f"{result.source} ({result.model}, {result.consistency}): {said}")
     counted = f"{result.writes} writes, {result.reads} reads"
     line(f"{result.transactions} transactions of {result.sessions} sessions, {counted}")
     table = Table()

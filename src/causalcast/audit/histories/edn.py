@@ -24,15 +24,15 @@ _WORDS: Final[dict[str, Any]] = {"nil": None, "true": True, "false": False}
 _CLOSES: Final = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 
 
-def read_edn(text: str) -> Any:
-    """Return the one value in `text`.
+def read_edn(text: str, *, first: bool = False) -> Any:
+    """Return the one value in `text`; with `first`, whatever follows it is left unread.
 
     Raises:
         ValueError: it is not EDN, nested deeper than `MAX_DEPTH`, or uses `#_`.
     """
     stack: list[tuple[str, list[Any]]] = [("", [])]
     at = 0
-    while at < len(text):
+    while at < len(text) and not (first and stack[0][1]):
         token = _TOKEN.match(text, at)
         if token is None:
             raise ValueError(f"not EDN at character {at + 1}: {text[at : at + 20]!r}")

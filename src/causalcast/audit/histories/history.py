@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from array import array
 from dataclasses import dataclass, field, replace
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 import numpy as np
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from numpy.typing import NDArray
 
@@ -68,6 +69,16 @@ class History:
     notes: list[str] = field(default_factory=list)
     snapshots: bool = False
     """Whether this is a workload for long forks: keys written once, and read in groups."""
+    broadcasts: bool = False
+    """Whether this is a workload for broadcast: a set, whose elements are added by `broadcast`."""
+    final: list[int] = field(default_factory=list)
+    """The transactions that read a set for the last time, after all writes."""
+    unfinished: list[int] = field(default_factory=list)
+    """The lines of such reads that did not succeed."""
+    start_known: bool = False
+    """Whether keys are known to hold nothing at the start but `initial`, so that any other value needs a write."""
+    initial: str | None = None
+    """The value of a register before its first write; `None` is nothing."""
 
     def add(self, session: str, status: int, line: int, operations: Sequence[Write | Read]) -> None:
         """Add a transaction, after those of its session that came before it."""
@@ -88,6 +99,41 @@ class History:
                 self.read_order.append(order)
                 self.seen.extend([self._value(value) for value in operation.values])
                 self.read_ends.append(len(self.seen))
+
+    def with_reads(self, values_of: Callable[[int, array[int]], Iterable[int] | None]) -> History:
+        """Return the history with other results: `values_of` gets each read and its values; `None` drops the read."""
+        kept = replace(self, read_txn=array("q"), read_key=array("q"), read_order=array("q"))
+        kept.read_ends, kept.seen = array("q"), array("q")
+        for read, (start, end) in enumerate(pairwise([0, *self.read_ends])):
+            if (values := values_of(read, self.seen[start:end])) is not None:
+                kept.read_txn.append(self.read_txn[read])
+                kept.read_key.append(self.read_key[read])
+                kept.read_order.append(self.read_order[read])
+                kept.seen.extend(values)
+                kept.read_ends.append(len(kept.seen))
+        return kept
+
+    def from_initial(self, *, choose: bool) -> History:
+        """Return the history in which reads of `initial` return nothing, unless a write of their key has it too.
+
+        With `choose`, only a write above the read counts.
+        """
+        if self.initial not in self.values:
+            return self
+        initial = self.values[self.initial]
+        first: dict[int, tuple[int, int]] = {}
+        for txn, key, value, order in zip(
+            self.write_txn, self.write_key, self.write_value, self.write_order, strict=True
+        ):
+            if value == initial and self.status[txn] != FAILED:
+                first.setdefault(key, (txn, order))
+
+        def values_of(read: int, values: array[int]) -> Iterable[int]:
+            written = first.get(self.read_key[read])
+            unwritten = written is None or (choose and written > (self.read_txn[read], self.read_order[read]))
+            return () if unwritten and initial in values else values
+
+        return self.with_reads(values_of)
 
     def _value(self, text: str) -> int:
         return self.values.setdefault(text, len(self.values))
@@ -112,16 +158,12 @@ class Loaded:
     def certain(self) -> Loaded:
         """Return the history without the reads that an operation that was set aside may explain."""
         history, names = self.history, list(self.history.keys)
-        kept = replace(history, read_txn=array("q"), read_key=array("q"), read_order=array("q"))
-        kept.read_ends, kept.seen = array("q"), array("q")
-        for read, (txn, key) in enumerate(zip(history.read_txn, history.read_key, strict=True)):
-            if all(history.line[txn] < self.doubts[name] for name in (None, names[key]) if name in self.doubts):
-                kept.read_txn.append(txn)
-                kept.read_key.append(key)
-                kept.read_order.append(history.read_order[read])
-                kept.seen.extend(history.seen[history.read_ends[read - 1] if read else 0 : history.read_ends[read]])
-                kept.read_ends.append(len(kept.seen))
-        return replace(self, history=kept)
+
+        def values_of(read: int, values: array[int]) -> Iterable[int] | None:
+            since = (self.doubts[name] for name in (None, names[history.read_key[read]]) if name in self.doubts)
+            return values if all(history.line[history.read_txn[read]] < line for line in since) else None
+
+        return replace(self, history=history.with_reads(values_of))
 
     def reject(self, line: int, reason: str, keys: Iterable[str | None] = (None,), since: int = 0) -> None:
         """Set an operation aside that may have written `keys`, at the earliest at the line `since`."""

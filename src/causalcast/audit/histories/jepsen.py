@@ -1,4 +1,4 @@
-"""Jepsen's histories, as EDN or JSON.
+"""Jepsen's histories, as EDN, JSON or lines of its log.
 
 Operations are maps with `type` (invoke, ok, fail, info), `process`, `f` and `value`. A process is a session; without
 processes each completed operation is a session of its own. An operation that is `fail` did not happen; one that is
@@ -6,7 +6,8 @@ processes each completed operation is a session of its own. An operation that is
 
 - transactions of `[r key value]`, `[w key value]` (registers) or `[append key element]` (lists), whatever `f` is;
   with `f` `read` and `write` instead of `txn` this is the workload for long forks;
-- `add` and `read` of a set, and `write`, `read` and `cas` of a register: of one, or of many with values `[key value]`.
+- `add` and `read` of a set, and `write`, `read` and `cas` of a register: of one, or of many with values `[key value]`;
+- Maelstrom's `broadcast`, which is `add`, and `read-init`, which is `read`.
 """
 
 from __future__ import annotations
@@ -25,10 +26,11 @@ from causalcast.trace.importers.items import process_name
 
 if TYPE_CHECKING:
     import mmap
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
 _STATUS: Final = {"ok": OK, "info": MAYBE, "fail": FAILED}
 _SIMPLE: Final = ("read", "write", "add", "cas")
+_SYNONYMS: Final = {"broadcast": "add", "read-init": "read"}
 _SAMPLE: Final = 10_000
 """Operations by which the shape of a history is told."""
 _Steps: TypeAlias = "list[Write | Read]"
@@ -41,15 +43,17 @@ class _Operation:
     process: str | None
     f: str
     value: Any
+    broadcast: bool
+    final: bool
 
     @property
     def of_nemesis(self) -> bool:
         return "nemesis" in (self.process or "").lower()
 
 
-def read_jepsen(text: mmap.mmap, *, edn: bool) -> Loaded:
-    """Read a history."""
-    operations = _parsed(text, edn=edn)
+def read_jepsen(maps: Iterable[tuple[int, dict[str, Any]] | Broken]) -> Loaded:
+    """Read a history from the line and the fields of each operation."""
+    operations = map(_operation, maps)
     first = list(itertools.islice(operations, _SAMPLE))
     reader = _Reader([each for each in first if isinstance(each, _Operation) and not each.of_nemesis])
     for operation in itertools.chain(first, operations):
@@ -57,7 +61,35 @@ def read_jepsen(text: mmap.mmap, *, edn: bool) -> Loaded:
     return reader.finish()
 
 
-def _parsed(text: mmap.mmap, *, edn: bool) -> Iterator[_Operation | Broken]:
+def value_text(edn: str) -> str | None:
+    """Return a value that the user wrote, in EDN or JSON, as a history holds it; `None` for nothing.
+
+    Raises:
+        ValueError: it is not one value.
+    """
+    value = None if edn.strip() == "null" else read_edn(edn)
+    return None if value in (None, []) else _text(value)
+
+
+def _operation(found: tuple[int, dict[str, Any]] | Broken) -> _Operation | Broken:
+    if isinstance(found, Broken):
+        return found
+    line, fields = found
+    try:
+        process, f = fields.get("process"), _word(fields.get("f"))
+        name = None if process is None else process_name(process) or _text(process)
+        kind, final = _word(fields.get("type")), fields.get("final?") is True
+    except (ValueError, RecursionError) as error:
+        return _broken(line, error)
+    return _Operation(line, kind, name, _SYNONYMS.get(f, f), fields.get("value"), f == "broadcast", final)
+
+
+def _broken(line: int, error: Exception) -> Broken:
+    return Broken(line, "nested too deeply" if isinstance(error, RecursionError) else str(error))
+
+
+def maps_in(text: mmap.mmap, *, edn: bool) -> Iterator[tuple[int, dict[str, Any]] | Broken]:
+    """Yield the line and the fields of each operation of a history in EDN or JSON."""
     for found in forms(text, edn=edn):
         if isinstance(found, Broken):
             yield found
@@ -67,11 +99,9 @@ def _parsed(text: mmap.mmap, *, edn: bool) -> Iterator[_Operation | Broken]:
             fields = read_edn(form.decode()) if edn else msgspec.json.decode(form)
             if not isinstance(fields, dict):
                 raise ValueError("no map")
-            process = fields.get("process")
-            name = None if process is None else process_name(process) or _text(process)
-            yield _Operation(line, _word(fields.get("type")), name, _word(fields.get("f")), fields.get("value"))
+            yield line, fields
         except (ValueError, msgspec.DecodeError, RecursionError) as error:
-            yield Broken(line, "nested too deeply" if isinstance(error, RecursionError) else str(error))
+            yield _broken(line, error)
 
 
 class _Reader:
@@ -87,6 +117,9 @@ class _Reader:
         self.invoked: dict[str, list[_Operation]] = {}
         """Invocations without a process, by what they write."""
         self.nameless = self.others = 0
+        self.last_write = 0
+        self.last_reads: dict[str | None, tuple[_Operation, int | None]] = {}
+        """Of each process, how its last read began, and its transaction if it succeeded."""
 
     def take(self, operation: _Operation | Broken) -> None:
         since = operation.line if self.timed else 0
@@ -108,6 +141,7 @@ class _Reader:
     def finish(self) -> Loaded:
         for begun in itertools.chain(self.pending.values(), *self.invoked.values()):
             self._complete(begun, begun)
+        self._find_final_reads()
         notes = self.loaded.history.notes
         if self.keyed:
             notes.append("Values are pairs, and were read as [key value].")
@@ -116,6 +150,13 @@ class _Reader:
         if self.others:
             notes.append(f"{self.others} operations of no client (nemesis and such) were left out.")
         return self.loaded
+
+    def _find_final_reads(self) -> None:
+        """Take the reads that are marked as final; without any, each process's last one after the last write."""
+        last = [(begun, txn) for begun, txn in self.last_reads.values() if begun.final]
+        last = last or [(begun, txn) for begun, txn in self.last_reads.values() if begun.line > self.last_write]
+        self.loaded.history.final = [txn for _, txn in last if txn is not None]
+        self.loaded.history.unfinished = sorted(begun.line for begun, txn in last if txn is None)
 
     def _is_remark(self, operation: _Operation) -> bool:
         """Return whether a named process reports something that it did not invoke and no client does."""
@@ -144,9 +185,14 @@ class _Reader:
             keys = [] if status == FAILED else self._keys(operation.f, value)
             self.loaded.reject(operation.line, str(error), keys, begun.line if begun else 0)
             return
+        history = self.loaded.history
+        history.broadcasts |= operation.broadcast
+        if operation.f == "read":
+            self.last_reads[operation.process] = begun or operation, history.transactions if status == OK else None
+        else:
+            self.last_write = max(self.last_write, (operation if status == OK else begun or operation).line)
         if not steps:
             return
-        history = self.loaded.history
         if model is not None:
             self.model = history.model = model
         self.nameless += operation.process is None

@@ -4,6 +4,7 @@ Formally (after Biswas and Enea, and Terry and others): a guarantee holds when t
 transactions that extends happens-before (session order and reads-from) such that no read of a key returns a write
 older than one that the guarantee demands it not to miss. Demands become edges, demanded write before returned write;
 such an order exists exactly when happens-before and these edges have no cycle. `guarantees` lists the demands.
+That is causal convergence. Causal memory asks for such an order for each session by itself; see `memory`.
 
 Cost: clocks O(n k) for n transactions of k sessions, demands O(reads * sessions of the key * log), the cycle
 O(n + edges). From `SPARK_ROWS` reads and writes on Spark computes the demands, key by key in parallel.
@@ -14,29 +15,33 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, get_args
 
 import numpy as np
 import pyarrow as pa
 
 from causalcast.audit.engine.depot import Stored, store
 from causalcast.audit.engine.session import spark_session
+from causalcast.audit.errors import InputUnusable
 from causalcast.audit.graph import cycle
+from causalcast.audit.histories import broadcast
 from causalcast.audit.histories.guarantees import CC, GUARANTEES, MW, ROWS, demands
 from causalcast.audit.histories.lists import list_orders
 from causalcast.audit.histories.longfork import long_forks
+from causalcast.audit.histories.memory import SessionOrders
 from causalcast.audit.histories.reading import Loaded, load_history
 from causalcast.audit.histories.resolve import Past, Resolved, past_of, resolve
-from causalcast.audit.histories.result import HistoryFinding, HistoryResult, Judgement, Unjudged, Verdict
+from causalcast.audit.histories.result import Consistency, HistoryFinding, HistoryResult, Judgement, Unjudged, Verdict
 from causalcast.audit.histories.words import Words
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
     from numpy.typing import NDArray
 
     Ints = NDArray[np.int64]
+    Mask = NDArray[np.bool_]
 
 SPARK_ROWS: Final = 300_000
 """Reads and writes from which on starting Spark is worth it."""
@@ -47,9 +52,26 @@ SAMPLE: Final = 50
 LONG_FORK: Final = "no-long-fork"
 _FATAL: Final = ("aborted-read", "future-read", "intermediate-read")
 _CHOSEN: Final = "Values repeat: the guarantees hold with each read taken to return the last write of its value."
-_NOT_COVERED: Final = (
-    "Not judged: real-time order, serializability, snapshot isolation, and whether keys converge. "
-    "A history that passes may still violate these."
+_NOTES: Final[dict[Consistency, tuple[str, str]]] = {
+    "causal-convergence": (
+        "Judged as causal convergence: all sessions must agree on one order of concurrent writes.",
+        "Not judged: real-time order, serializability and snapshot isolation.",
+    ),
+    "causal-memory": (
+        "Judged as causal memory: each session may see concurrent writes in an order of its own.",
+        "Not judged: real-time order, serializability, snapshot isolation, and whether keys converge.",
+    ),
+    "reliable-broadcast": (
+        "Judged as reliable broadcast: the final reads must have every message that was acknowledged or read.",
+        "Not judged: the order in which messages arrive. --model causal-memory judges it.",
+    ),
+}
+_ONLY_ORDERS: Final = (
+    "All findings are about the order of writes. "
+    "If sessions may order concurrent ones differently, give --model causal-memory."
+)
+_UNDECIDING: Final = frozenset(
+    {"ambiguous-read", "phantom-read", "set-aside", "long-fork", "no-reads", "no-final-read"}
 )
 
 
@@ -57,10 +79,15 @@ def check_history(
     path: Path,
     *,
     form: str | None = None,
+    model: Consistency | None = None,
+    initial: str | int | None = None,
     master: str | None = None,
     progress: Callable[[str], None] | None = None,
 ) -> HistoryResult:
     """Check one history; `form` is one of `reading.FORMATS`, without it the file's name decides.
+
+    `model` is by default reliable broadcast for a history of broadcasts, else causal convergence. `initial` is the
+    value of every key before its first write, written as in the history.
 
     Raises:
         InputUnusable: nothing in the file can be judged, or it is too large.
@@ -68,17 +95,28 @@ def check_history(
     """
     say = progress or (lambda _: None)
     say(f"Reading {path}")
-    loaded = load_history(path, form)
-    return judge_history(loaded, str(path), master=master, progress=say)
+    loaded = load_history(path, form, None if initial is None else str(initial))
+    return judge_history(loaded, str(path), model=model, master=master, progress=say)
 
 
 def judge_history(
-    loaded: Loaded, source: str, *, master: str | None = None, progress: Callable[[str], None] | None = None
+    loaded: Loaded,
+    source: str,
+    *,
+    model: Consistency | None = None,
+    master: str | None = None,
+    progress: Callable[[str], None] | None = None,
 ) -> HistoryResult:
     """Judge a history that has been read; see `check_history`."""
+    consistency = model or ("reliable-broadcast" if loaded.history.broadcasts else "causal-convergence")
+    if consistency not in get_args(Consistency):
+        raise InputUnusable(f"there is no model {model!r}: choose among {', '.join(get_args(Consistency))}")
+    if consistency == "reliable-broadcast" and loaded.history.model != "set":
+        raise InputUnusable(f"{source}: reliable-broadcast is judged on sets, and this is a {loaded.history.model}")
 
     def judge(some: Loaded, *, choose: bool = False) -> HistoryResult:
-        return _Judge(some, source, master, progress or (lambda _: None), choose=choose).run()
+        some = replace(some, history=some.history.from_initial(choose=choose))
+        return _Judge(some, source, consistency, master, progress or (lambda _: None), choose=choose).run()
 
     result = judge(loaded)
     if result.verdict == "fail" and loaded.doubts:
@@ -112,10 +150,21 @@ class _Judge:
     """One check."""
 
     def __init__(
-        self, loaded: Loaded, source: str, master: str | None, say: Callable[[str], None], *, choose: bool
+        self,
+        loaded: Loaded,
+        source: str,
+        consistency: Consistency,
+        master: str | None,
+        say: Callable[[str], None],
+        *,
+        choose: bool,
     ) -> None:
         self.loaded = loaded
         self.history = loaded.history
+        self.consistency = consistency
+        self.causal = consistency != "reliable-broadcast"
+        self.delivery = self.history.broadcasts or not self.causal
+        """Whether the guarantees of a broadcast are judged."""
         self.master = master
         self.say = say
         self.source = source
@@ -124,22 +173,16 @@ class _Judge:
         self.violated: Counter[str] = Counter()
         self.findings: list[HistoryFinding] = []
         self.unjudged: list[Unjudged] = []
-        self.judged = list(GUARANTEES)
+        self.judged = list(GUARANTEES) if self.causal else []
         self.rested = 0
         """Reads that the verdict rests on."""
 
     def run(self) -> HistoryResult:
         self._troubles()
-        self.say("Ordering the transactions")
-        past = past_of(self.resolved)
-        if isinstance(past, list):
-            self._round(past)
-        else:
-            self.say("Checking every key")
-            self._demands(past)
-            if self.rested == 0 and not self.history.snapshots:
-                self.judged = []
-                self.unjudged.append(Unjudged("no-reads", 1, "no read returned what one known operation wrote"))
+        if self.causal:
+            self._order()
+        if self.delivery:
+            self._broadcasts()
         if self.history.snapshots:
             self.judged.append(LONG_FORK)
             forks = long_forks(self.resolved)
@@ -152,23 +195,56 @@ class _Judge:
                     self._add(LONG_FORK, "long-fork", first, self.words.fork(first, second), count=False)
         return self._result()
 
+    def _order(self) -> None:
+        self.say("Ordering the transactions")
+        past = past_of(self.resolved)
+        if isinstance(past, list):
+            self._round(past)
+            return
+        self.say("Checking every key")
+        self._demands(past)
+        if self.rested == 0 and not self.history.snapshots:
+            self.judged = []
+            self.unjudged.append(Unjudged("no-reads", 1, "no read returned what one known operation wrote"))
+
+    def _broadcasts(self) -> None:
+        history = self.history
+        self.judged += broadcast.GUARANTEES
+        for breach in broadcast.breaches(self.resolved):
+            self.violated[breach.guarantee] += breach.messages
+            if breach.guarantee == broadcast.DELIVERY:
+                text = self.words.lost(breach.read, breach.messages, breach.write)
+            else:
+                text = self.words.listed(breach.kind, breach.read, -1, -1)
+            self._add(breach.guarantee, breach.kind, breach.read, text, count=False)
+        if history.unfinished or not history.final:
+            self.judged.remove(broadcast.DELIVERY)
+            detail = "no read begins after the last write"
+            if history.unfinished:
+                detail = f"final reads that did not succeed; the first: {self.source}:{history.unfinished[0]}"
+            self.unjudged.append(Unjudged("no-final-read", len(history.unfinished) or 1, detail))
+
     # --------------------------------------------------------------------------- reads by themselves
 
     def _troubles(self) -> None:
         phantom: dict[str, list[int]] = {}
         for trouble in self.resolved.troubles:
-            if trouble.kind in _FATAL or trouble.kind == "own-write-missed":
-                name = "read-your-writes" if trouble.kind == "own-write-missed" else "causal-consistency"
+            if trouble.kind == "own-write-missed":
+                self._add("read-your-writes", trouble.kind, trouble.read, self.words.trouble(trouble))
+                self.violated["causal-consistency"] += 1
+            elif trouble.kind in _FATAL or (trouble.kind == "phantom-read" and self.history.start_known):
+                name = broadcast.NO_CREATION if self.delivery else "causal-consistency"
                 self._add(name, trouble.kind, trouble.read, self.words.trouble(trouble))
-                if name != "causal-consistency":
-                    self.violated["causal-consistency"] += 1
-            else:
+            elif self.causal or trouble.kind == "phantom-read":
                 phantom.setdefault(trouble.kind, []).append(trouble.read)
-        said = {"phantom-read": "nobody wrote", "ambiguous-read": "several operations wrote"}
+        said = {
+            "phantom-read": "nobody wrote (if one is the initial value, give --initial)",
+            "ambiguous-read": "several operations wrote",
+        }
         for kind, reads in phantom.items():
             first = self.words.read(reads[0])
             self.unjudged.append(Unjudged(kind, len(reads), f"reads of values that {said[kind]}; the first: {first}"))
-        if self.resolved.repeated.size:
+        if self.resolved.repeated.size and self.causal:
             first = self.words.write(int(self.resolved.repeated[0]))
             detail = f"writes of values that another write of the key has too; the first: {first}"
             self.unjudged.append(Unjudged("repeated-value", int(self.resolved.repeated.size), detail))
@@ -194,10 +270,10 @@ class _Judge:
     # ------------------------------------------------------------------------------------- guarantees
 
     def _demands(self, past: Past) -> None:
-        found = self._unmet(past)
+        rows = self._rows()
+        found = self._unmet(rows, past)
         guarantee, read, needed, returned = (np.asarray(found.column(name)) for name in found.column_names)
         registers = self.history.model == "register"
-        orders: tuple[Ints, Ints] = (np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64))
         if registers:
             known = returned >= 0
             kept = np.flatnonzero(known)
@@ -211,15 +287,39 @@ class _Judge:
         else:
             direct = np.ones(read.size, dtype=bool)
             edges = ~direct
-            if self.history.model == "list":
-                orders = self._lists(past)
         self._direct(guarantee[direct], read[direct], needed[direct], returned[direct])
-        for number, name in enumerate(GUARANTEES):
-            chosen = edges & (guarantee == number)
-            self._cycle(name, needed[chosen], returned[chosen], read[chosen], orders)
+        if self.history.model == "list":
+            self._lists(past)
+        elif self.consistency == "causal-memory":
+            sessions = past.chain[self.resolved.read_txn[read]]
+            missed = read[direct]
+            orders = SessionOrders(self.resolved, past)
+            for session in np.unique(sessions[edges]).tolist():
+                mine = edges & (sessions == session)
+                if not self._session_holds(orders, rows, past.chain == session, missed):
+                    self._cycles(GUARANTEES[:CC], guarantee[mine], needed[mine], returned[mine], read[mine])
+        else:
+            self._cycles(GUARANTEES, guarantee[edges], needed[edges], returned[edges], read[edges])
 
-    def _unmet(self, past: Past) -> pa.Table:
-        table = self._rows()
+    def _session_holds(self, orders: SessionOrders, rows: pa.Table, session: Mask, missed: Ints) -> bool:
+        """Judge the transactions `session` as a causal memory; the reads `missed` are reported already."""
+        reads, txn = np.asarray(rows.column("read")), np.asarray(rows.column("txn"))
+        mine = (reads >= 0) & session[txn] & ~np.isin(reads, missed)
+        if not mine.any():
+            return False
+        seen = rows.column("seen").filter(mine).to_pylist()
+        found = orders.demands(reads[mine], np.array([some[0] if some else -1 for some in seen], dtype=np.int64))
+        before, edges = self.violated[GUARANTEES[CC]], found.returned >= 0
+        self._direct(np.full(edges.size, CC)[~edges], *(column[~edges] for column in found))
+        self._cycle(GUARANTEES[CC], found.needed[edges], found.returned[edges], found.read[edges])
+        return self.violated[GUARANTEES[CC]] == before
+
+    def _cycles(self, names: Sequence[str], guarantee: Ints, needed: Ints, returned: Ints, read: Ints) -> None:
+        for number, name in enumerate(names):
+            chosen = guarantee == number
+            self._cycle(name, needed[chosen], returned[chosen], read[chosen])
+
+    def _unmet(self, table: pa.Table, past: Past) -> pa.Table:
         registers = self.history.model == "register"
         if table.num_rows < SPARK_ROWS:
             return demands(table, past, registers=registers)
@@ -288,35 +388,41 @@ class _Judge:
                 kind, text = self.words.missed(int(read[at]), int(needed[at]), int(returned[at]))
                 self._add(name, kind, int(read[at]), text, count=False)
 
-    def _cycle(self, name: str, needed: Ints, returned: Ints, read: Ints, orders: tuple[Ints, Ints]) -> None:
+    def _cycle(self, name: str, needed: Ints, returned: Ints, read: Ints | None) -> None:
+        """Report a cycle of happens-before and these edges; `read` demands each, or else a list shows it."""
         resolved = self.resolved
-        if needed.size == 0 and (orders[0].size == 0 or name != GUARANTEES[CC]):
+        if needed.size == 0:
             return
-        before = np.concatenate((resolved.before, needed, orders[0]))
-        after = np.concatenate((resolved.after, returned, orders[1]))
+        before, after = np.concatenate((resolved.before, needed)), np.concatenate((resolved.after, returned))
         nodes = cycle(self.history.transactions, before, after)
         if not nodes:
             return
         self.violated[name] += 1
         if name != GUARANTEES[CC]:
             self.violated[GUARANTEES[CC]] += 1
-        why = {(int(a), int(b)): int(r) for a, b, r in zip(needed, returned, read, strict=True)}
+        why = {} if read is None else {(int(a), int(b)): int(r) for a, b, r in zip(needed, returned, read, strict=True)}
         detail = f"the reads demand an order of {len(nodes)} writing transactions that goes round"
         witness = self.words.walk(nodes, why)
-        if not any(finding.witness == witness for finding in self.findings):
+        # The most specific guarantee has a cycle that several share.
+        same = next((finding for finding in self.findings if finding.witness == witness), None)
+        if same is not None and same.property == GUARANTEES[CC]:
+            self.findings.remove(same)
+        if (same is None or same.property == GUARANTEES[CC]) and self._has_room(name):
             self.findings.append(
                 HistoryFinding(name, "conflicting-order", self.words.session(nodes[0]), detail, witness)
             )
 
-    def _lists(self, past: Past) -> tuple[Ints, Ints]:
-        """Check the order in which lists show their elements; return it as edges between transactions."""
-        orders = list_orders(self.resolved, past)
-        for kind, read, one, other in orders.troubles:
-            name = GUARANTEES[MW] if kind == "reordered-writes" else GUARANTEES[CC]
-            if name != GUARANTEES[CC]:
-                self.violated[GUARANTEES[CC]] += 1
-            self._add(name, kind, read, self.words.listed(kind, read, one, other))
-        return orders.before, orders.after
+    def _lists(self, past: Past) -> None:
+        """Check the order in which lists show their elements: to all sessions, or in a causal memory to each."""
+        sessions = past.chain[self.resolved.read_txn] * (self.consistency == "causal-memory")
+        for session in np.unique(sessions).tolist():
+            orders = list_orders(self.resolved, past, np.flatnonzero(sessions == session))
+            for kind, read, one, other in orders.troubles:
+                name = GUARANTEES[MW] if kind == "reordered-writes" else GUARANTEES[CC]
+                if name != GUARANTEES[CC]:
+                    self.violated[GUARANTEES[CC]] += 1
+                self._add(name, kind, read, self.words.listed(kind, read, one, other))
+            self._cycle(GUARANTEES[CC], orders.before, orders.after, None)
 
     # ----------------------------------------------------------------------------------------- result
 
@@ -332,14 +438,19 @@ class _Judge:
 
     def _result(self) -> HistoryResult:
         counts = +self.violated
-        names = [*GUARANTEES, *([LONG_FORK] if self.history.snapshots else [])]
+        names = [*(GUARANTEES if self.causal else ()), *(broadcast.GUARANTEES if self.delivery else ())]
+        names += [LONG_FORK] if self.history.snapshots else []
+        unjudged = {item.kind for item in self.unjudged}
+        # A value that nobody wrote may be the initial one, and then stale.
+        judged = {LONG_FORK}.intersection(self.judged) if "phantom-read" in unjudged else self.judged
         guarantees: dict[str, Judgement] = {
-            name: "violated" if counts[name] else "holds" if name in self.judged else "not judged" for name in names
+            name: "violated" if counts[name] else "holds" if name in judged else "not judged" for name in names
         }
-        doubtful = {"ambiguous-read", "set-aside", "long-fork", "no-reads"}
-        verdict: Verdict = "fail" if counts else "pass"
-        if not counts and any(item.kind in doubtful for item in self.unjudged):
-            verdict = "undecided"
+        verdict: Verdict = "fail" if counts else "undecided" if unjudged & _UNDECIDING else "pass"
+        notes = [*self.history.notes, *_NOTES[self.consistency]]
+        kinds = {finding.kind for finding in self.findings}
+        if self.consistency == "causal-convergence" and kinds and kinds <= {"conflicting-order", "incompatible-order"}:
+            notes.append(_ONLY_ORDERS)
         resolved = self.resolved
         return HistoryResult(
             source=self.source,
@@ -353,7 +464,8 @@ class _Judge:
             counts=dict(counts),
             findings=tuple(sorted(self.findings, key=lambda finding: names.index(finding.property))),
             unjudged=tuple(self.unjudged),
-            notes=(*self.history.notes, _NOT_COVERED),
+            notes=tuple(notes),
+            consistency=self.consistency,
         )
 
 

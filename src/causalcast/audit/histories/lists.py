@@ -25,15 +25,15 @@ class ListOrders:
     troubles: list[tuple[str, int, int, int]] = field(default_factory=list)
 
 
-def list_orders(resolved: Resolved, past: Past) -> ListOrders:
-    """Compare all reads of each list with its longest one. Costs the elements that were read, once.
+def list_orders(resolved: Resolved, past: Past, among: Ints) -> ListOrders:
+    """Compare the reads `among` of each list with its longest one. Costs the elements that were read, once.
 
     - `duplicate-element`: a read shows an element twice;
     - `incompatible-order`: a read is no prefix of the longest;
     - `reordered-writes`: elements of one session stand in another order than it appended them in.
     """
     per_key: dict[int, list[int]] = {}
-    for read, key in enumerate(resolved.read_key.tolist()):
+    for read, key in zip(among.tolist(), resolved.read_key[among].tolist(), strict=True):
         per_key.setdefault(key, []).append(read)
     before: list[int] = []
     after: list[int] = []

@@ -177,6 +177,8 @@ def _match(history: History, read_of: Ints) -> tuple[Ints, Ints]:
     repeated = np.zeros(ordered.size, dtype=bool)
     repeated[1:] |= same
     repeated[:-1] |= same
+    if history.initial in history.values:
+        repeated |= ordered % size == history.values[history.initial]
     if ordered.size == 0:
         return np.full(wanted.size, NOBODY, dtype=np.int64), ordered
     at = np.minimum(np.searchsorted(ordered, wanted), ordered.size - 1)

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
 Verdict: TypeAlias = Literal["pass", "fail", "undecided"]
+Consistency: TypeAlias = Literal["causal-convergence", "causal-memory", "reliable-broadcast"]
 Judgement: TypeAlias = Literal["holds", "violated", "not judged"]
 
 
@@ -34,7 +35,7 @@ class HistoryResult:
     """The verdict on a history.
 
     `pass`: every guarantee holds. `fail`: at least one is violated. `undecided`: none is, but values that are not
-    unique, or operations that could not be read, may hide a violation.
+    unique or that nobody wrote, or operations that could not be read, may hide a violation.
     """
 
     source: str
@@ -51,3 +52,5 @@ class HistoryResult:
     unjudged: tuple[Unjudged, ...] = ()
     notes: tuple[str, ...] = field(default=())
     """What the verdict rests on, and what it does not cover."""
+    consistency: Consistency = "causal-convergence"
+    """The consistency model that was judged; `model` is the data type."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.histories.history import FAILED
+from causalcast.audit.histories.resolve import NOBODY
 
 if TYPE_CHECKING:
     from causalcast.audit.histories.resolve import Resolved, Trouble
@@ -45,7 +46,7 @@ class Words:
         start, end = int(resolved.read_starts[read]), int(resolved.read_starts[read + 1])
         shown = [_short(self._values[value]) for value in self.history.seen[start : min(end, start + 12)]]
         if self.history.model == "register":
-            value = shown[0] if shown else "nothing"
+            value = shown[0] if shown else _short(self.history.initial or "nothing")
         else:
             value = f"[{' '.join(shown)}{' ...' if end - start > 12 else ''}]"
         key = self._keys[resolved.read_key[read]]
@@ -53,6 +54,10 @@ class Words:
 
     def trouble(self, trouble: Trouble) -> tuple[str, tuple[str, ...]]:
         """Describe what is wrong with one read by itself."""
+        if trouble.kind == "phantom-read":
+            start, end = self.resolved.read_starts[trouble.read : trouble.read + 2]
+            value = self._values[self.history.seen[start + int((self.resolved.seen[start:end] == NOBODY).argmax())]]
+            return f"a read returned {_short(value)}, which nobody wrote", (self.read(trouble.read),)
         said = {
             "aborted-read": "a read returned what a failed operation wrote",
             "future-read": "a transaction read what it wrote only later",
@@ -80,10 +85,15 @@ class Words:
         witness = (self.write(older), self.write(newer), self.read(read))
         return "stale-read", ("a read returned a write that had been overwritten before", witness)
 
+    def lost(self, read: int, number: int, write: int) -> tuple[str, tuple[str, ...]]:
+        """Describe a final read that lacks `number` elements, the first of them that of `write`."""
+        lacks = "an element that was" if number == 1 else f"{number} elements that were"
+        return f"a final read lacks {lacks} acknowledged or read", (self.write(write), self.read(read))
+
     def listed(self, kind: str, read: int, one: int, other: int) -> tuple[str, tuple[str, ...]]:
         """Describe what is wrong with a list."""
         if kind == "duplicate-element":
-            return "a list shows an element twice", (self.read(read),)
+            return f"a {self.history.model} shows an element twice", (self.read(read),)
         if kind == "incompatible-order":
             return "two reads of a list are no prefixes of one another", (self.read(read), self.read(one))
         said = "a list shows two elements of a session in another order than it appended them in"
@@ -136,7 +146,8 @@ class Words:
     def _named(self, what: str, key: str, value: str) -> str:
         if self.history.model == "register":
             return f"{what} {_short(key)}={value}" if key else f"{what} {value}"
-        verb = {"write": "append" if self.history.model == "list" else "add", "read": "read"}[what]
+        adds = "append" if self.history.model == "list" else "broadcast" if self.history.broadcasts else "add"
+        verb = adds if what == "write" else what
         return f"{verb} {_short(key)} {value}" if key else f"{verb} {value}"
 
 
