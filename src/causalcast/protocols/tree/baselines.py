@@ -227,6 +227,7 @@ GROUP_VECTORS: Final = laboratory_stack(
     summary="CBCAST with a compressed vector for each topic",
     dissemination=GroupVectors,
     wire_types=GroupVectors.wire_types,
+    across_topics=True,
     message_cost="1 entry per sender and topic that changed",
     process_cost="1 entry per sender and topic, for each topic published to",
 )
@@ -235,6 +236,7 @@ CAUSAL_BARRIERS: Final = laboratory_stack(
     summary="causal multicast by the direct predecessors at every destination",
     dissemination=CausalBarriers,
     wire_types=CausalBarriers.wire_types,
+    across_topics=True,
     message_cost="1 entry per destination and direct predecessor",
     process_cost="as a message",
 )
