@@ -16,7 +16,7 @@ from rich.console import Console
 
 from causalcast.audit.errors import AuditError
 from causalcast.audit.pipeline import run_audit
-from causalcast.audit.report import finding_lines, summary_table, write_report
+from causalcast.audit.report import entitlement_table, finding_lines, summary_table, write_report
 from chaos.faults import PAUSE_SECONDS
 from chaos.fixed import run_fixed, run_tree
 from chaos.members import Setting, rows
@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 PIPE_WIDTH: Final = 110
 FINDINGS_SHOWN: Final = 3
+GRACE_SECONDS: Final = 30.0
+"""The audit's grace time: longer than faults that overlap keep a message from a member that then leaves."""
 HEAL_SECONDS: Final = 120.0
 """After the faults: until everything must be delivered and stable everywhere."""
 
@@ -129,7 +131,11 @@ def _run_part(part: Part, setting: Setting, members: int, durability: str, engin
     run_group = {"fixed": run_fixed, "moving": run_moving, "service": run_service, "tree": run_tree}[part]
     report = asyncio.run(run_group(setting, members, durability))
     result = run_audit(
-        [folder / "trace"], out=folder / "audit", engine=engine, progress=lambda step: setting.say(f"  {step}")
+        [folder / "trace"],
+        out=folder / "audit",
+        engine=engine,
+        grace=GRACE_SECONDS,
+        progress=lambda step: setting.say(f"  {step}"),
     )
     write_report(result, folder / "audit" / "report.html")
     outcome = _outcome(part, result, report, setting)
@@ -154,6 +160,7 @@ def _outcome(part: Part, result: AuditResult, report: Report, setting: Setting) 
 
 def _show(outcome: Outcome, result: AuditResult, folder: Path, console: Console) -> None:
     console.print(summary_table(result, title="The audit"))
+    console.print(entitlement_table(result))
     for finding in [finding for finding in result.findings if finding.root][:FINDINGS_SHOWN]:
         for line in finding_lines(finding, width=console.width):
             console.print(line, markup=False, highlight=False, soft_wrap=True)

@@ -12,7 +12,7 @@ from rich.console import Console
 
 from causalcast.audit.errors import AuditError
 from causalcast.audit.pipeline import run_audit
-from causalcast.audit.report import finding_lines, summary_table, write_report
+from causalcast.audit.report import entitlement_table, finding_lines, summary_table, write_report
 from harness.processes import RunError
 
 if TYPE_CHECKING:
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 PIPE_WIDTH: Final = 110
 FINDINGS_SHOWN: Final = 3
+GRACE_SECONDS: Final = 3.0
+"""All members share this machine's clock, so what is sent this long after a join and before a leave is owed."""
 
 Outcome = TypeVar("Outcome")
 
@@ -44,7 +46,11 @@ def judge(
         out = traces.parent / "audit"
         shutil.rmtree(out, ignore_errors=True)
         result = run_audit(
-            [traces], out=out, crashed=crashed, progress=lambda step: screen.print(f"  {step}", highlight=False)
+            [traces],
+            out=out,
+            crashed=crashed,
+            grace=GRACE_SECONDS,
+            progress=lambda step: screen.print(f"  {step}", highlight=False),
         )
         write_report(result, out / "report.html")
     except (RunError, AuditError, OSError) as error:
@@ -55,10 +61,13 @@ def judge(
         return 130
     passes = result.verdict == "pass"
     screen.print(summary_table(result, title="The audit"))
+    screen.print(entitlement_table(result))
     for finding in [finding for finding in result.findings if finding.root][:FINDINGS_SHOWN]:
         for line in finding_lines(finding, width=screen.width):
             screen.print(line, markup=False, highlight=False, soft_wrap=True)
     screen.print(f"report: {os.path.relpath(out / 'report.html')}", highlight=False, soft_wrap=True)
+    if result.loss_undecided:
+        screen.print(f"No loss is shown, but {result.not_judged['P2']}.", style="yellow")
     screen.print(
         f"As it should be: {meaning}." if passes else "Not as it should be: the audit has to pass.",
         style="green" if passes else "red",

@@ -88,7 +88,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
         str | None, typer.Option("--stack", help="Judge what this stack promises; your own is module:NAME.")
     ] = None,
     properties: Annotated[
-        str, typer.Option(metavar="P,...", help="Judge these: P1 to P6, fifo, total-order, module:function.")
+        str,
+        typer.Option(metavar="P,...", help="Judge these: P1 to P6, fifo, total-order, across-topics, module:function."),
     ] = "",
     members_throughout: ThroughoutOption = False,
     grace: GraceOption = None,

@@ -56,7 +56,7 @@ class SessionOrders:
                 return found
 
     def _place(self, key: Ints, chain: Ints, position: Ints | NDArray[np.int32]) -> Ints:
-        places: Ints = (key * self._resolved.chains + chain) * self._width + position
+        places: Ints = (key * self._resolved.chains + chain) * self._width + position.astype(np.int64)
         return places
 
     def _unmet(self, reads: Ints, returned: Ints, clocks: NDArray[np.int32]) -> Demands:
