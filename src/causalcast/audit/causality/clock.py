@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from causalcast.audit.arrays import runs_of
+from causalcast.audit.arrays import places, runs_of
 from causalcast.audit.causality.closure_many_origins import MANY_ORIGINS
 from causalcast.audit.causality.many_topics import order_plain
 from causalcast.audit.causality.one_topic import TopicBuilder, doubts_of, joiners_of
@@ -93,7 +93,7 @@ def build_clock(
     findings = [finding for log in logs for finding in findings_in(log)]
     seen = overview(logs)
     topics = (seen.names[code] for code in np.unique(seen.topic).tolist())
-    subscriptions = Subscriptions.of(_named(logs, SUBSCRIBE), _named(logs, UNSUBSCRIBE), topics, rules.wildcards)
+    subscriptions = Subscriptions.of(_named(seen, SUBSCRIBE), _named(seen, UNSUBSCRIBE), topics, rules.wildcards)
     by_name = {log.process: log for log in logs}
 
     @cache
@@ -121,15 +121,14 @@ def build_clock(
     return Known(clock, findings, absent)
 
 
-def _named(logs: Sequence[LogIndex], event: int) -> set[str]:
+def _named(seen: Overview, event: int) -> set[str]:
     """Return the topics and patterns in the rows of one event."""
     names: set[str] = set()
-    for log in logs:
-        marks = log.source.marks
-        topics = marks.topic[marks.starts[log.place] : marks.starts[log.place + 1]]
-        if topics.size:
-            codes = topics[marks.events(log.place) == event].tolist()
-            names.update(marks.names[code] if code >= 0 else "" for code in codes)
+    for source in seen.sources:
+        marks = source.columns.marks
+        rows = places(marks.starts[source.places], np.diff(marks.starts)[source.places])
+        codes = np.unique(marks.topic[rows[marks.event[rows] == event]])
+        names.update(marks.names[code] if code >= 0 else "" for code in codes.tolist())
     return names
 
 

@@ -54,10 +54,6 @@ class Marks:
     peers: dict[int, str]
     opening: Ints
 
-    def events(self, log: int) -> NDArray[np.int8]:
-        """Return what the marks of one log are."""
-        return self.event[self.starts[log] : self.starts[log + 1]]
-
     def of(self, log: int, *, turns: bool = False) -> tuple[Mark, ...]:
         """Return the marks of one log; with `turns`, without its subscriptions."""
         rows = np.arange(self.starts[log], self.starts[log + 1])

@@ -100,9 +100,10 @@ def find_members(logs: Sequence[LogIndex], crashed: Collection[str], doubtful: C
     """Judge every process that has a log. `crashed` is the user's word, `doubtful` have rows set aside."""
     fallen = set(crashed)
     evictions: dict[str, list[Eviction]] = {}
-    for log in logs:
-        fallen |= _crashed(log)
-        for mark in log.turns:
+    turns = [log.turns for log in logs]
+    for log, marks in zip(logs, turns, strict=True):
+        fallen |= _crashed(log.process, marks)
+        for mark in marks:
             if mark.event == EVICT and mark.peer is not None and mark.peer != log.process:
                 evictions.setdefault(mark.peer, []).append(Eviction(log.process, mark.seq, mark.time))
             if mark.event == CRASH and mark.peer is not None and mark.peer != log.process:
@@ -114,19 +115,19 @@ def find_members(logs: Sequence[LogIndex], crashed: Collection[str], doubtful: C
             crashed=log.process in fallen,
             evictions=tuple(evictions.get(log.process, ())),
             holes=bool(log.missing or log.conflicts) or log.process in doubtful,
-            joined_late=_first(log.turns, JOIN, LEAVE) == JOIN,
-            left=_last(log.turns, JOIN, LEAVE) == LEAVE,
-            returned=any(mark.event == JOIN and mark.seq > 1 for mark in log.turns),
+            joined_late=_first(marks, JOIN, LEAVE) == JOIN,
+            left=_last(marks, JOIN, LEAVE) == LEAVE,
+            returned=any(mark.event == JOIN and mark.seq > 1 for mark in marks),
         )
-        for log in logs
+        for log, marks in zip(logs, turns, strict=True)
     }
 
 
-def _crashed(log: LogIndex) -> set[str]:
-    own = [m for m in log.turns if m.event in (CRASH, RECOVER) and (m.peer is None or m.peer == log.process)]
+def _crashed(process: str, turns: Sequence[Mark]) -> set[str]:
+    own = [m for m in turns if m.event in (CRASH, RECOVER) and (m.peer is None or m.peer == process)]
     crashes = [m.seq for m in own if m.event == CRASH]
     recoveries = [m.seq for m in own if m.event == RECOVER]
-    return {log.process} if crashes and max(crashes) >= max(recoveries, default=0) else set()
+    return {process} if crashes and max(crashes) >= max(recoveries, default=0) else set()
 
 
 def _first(marks: Sequence[Mark], *events: int) -> int | None:

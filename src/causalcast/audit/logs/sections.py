@@ -29,6 +29,8 @@ class Source:
     sections: Ints
     log: Ints
     codes: Ints
+    places: Ints
+    """The logs that count, as places in `columns`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +60,7 @@ def overview(logs: Sequence[LogIndex]) -> Overview:
         sizes = source.sections[mine + 1] - source.sections[mine]
         codes = np.array([*(code[name] for name in source.names), 0], dtype=np.int64)
         sections = places(source.sections[mine], sizes)
-        sources.append(Source(source, sections, np.repeat(np.array(numbers, dtype=np.int64), sizes), codes))
+        sources.append(Source(source, sections, np.repeat(np.array(numbers, dtype=np.int64), sizes), codes, mine))
     return Overview(
         names=names,
         code=code,
