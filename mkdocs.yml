@@ -29,6 +29,7 @@ nav:
       - The library: library.md
       - Members: members.md
       - The journal: journal.md
+      - Restored disks: forks.md
       - Operations: operations.md
       - Overlays: overlays.md
       - Multicast over a tree: locamu.md
