@@ -22,6 +22,8 @@ from causalcast.audit.measures.entitlements import first_rows
 from causalcast.audit.result import EXCUSES
 from causalcast.audit.rules import Rules
 from causalcast.model.properties import Entry, History, across_topics
+from causalcast.protocols import stack
+from causalcast.simulation import Constant, Exponential, Publications, Simulator, process_names
 from tests.audit.churn import Churn, Row
 from tests.audit.foreign_traces import write_jsonl
 from tests.audit.histories import mutate
@@ -30,6 +32,7 @@ from tests.audit.oracle import Contradiction, Oracle
 from tests.audit.test_agreement import comparable, spoil
 from tests.audit.test_coverage import command  # noqa: F401 - a fixture
 from tests.cli.command import main_in_process
+from tests.simulation.memory import Memory
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -253,6 +256,21 @@ def test_logs_that_contradict_each_other_only_across_topics_fail() -> None:
     ann, bob = ["deliver bob 1 b", "broadcast ann 1 a"], ["deliver ann 1 a", "broadcast bob 1 b"]
 
     assert "not-broadcast" in run_audit(rows_of(ann=ann, bob=bob), across_topics=True).counts
+
+
+@pytest.mark.parametrize("name", ["vcube-ps", "srpt-s", "srpt-b"])
+def test_our_subscribers_that_come_and_go_lose_nothing_by_the_simulators_clock(name: str) -> None:
+    trace, stay = Memory(), Exponential(5 * SECOND)
+    workload = Publications(
+        3, 40, Constant(SECOND // 3), subscribers=3, subscribers_only=True, session=stay, until_ns=12 * SECOND
+    )
+    Simulator(stack(name), process_names(8), workload, trace=trace, seed=1).run()
+
+    without, timed = run_audit(trace.rows), run_audit(trace.rows, grace=0.3)
+
+    assert (without.verdict, without.loss_undecided) == ("pass", True)
+    assert (timed.verdict, timed.entitlement_total.missing) == ("pass", 0)
+    assert timed.entitlement_total.undecided < without.entitlement_total.undecided / 20
 
 
 def test_spark_follows_the_same_rules(spark: SparkSession, tmp_path: Path) -> None:
