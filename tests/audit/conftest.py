@@ -13,7 +13,7 @@ from unittest import mock
 import pytest
 
 from benchmarks.spark_cluster import ON_LOOPBACK, connect_server
-from causalcast.audit.engine.session import _connected, is_connect, release, spark_session
+from causalcast.audit.engine.session import _connected, _Own, is_connect, release, spark_session
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -27,7 +27,9 @@ classic_only = pytest.mark.skipif(ON_CONNECT, reason="needs the Java of a classi
 @pytest.fixture(scope="session")
 def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
     with contextlib.ExitStack() as stack:
-        if ON_CONNECT:
+        if _Own.session is not None:  # each folder that imports this fixture has its own copy of it
+            session = stack.enter_context(spark_session(None))
+        elif ON_CONNECT:
             url = stack.enter_context(connect_server(tmp_path_factory.mktemp("connect")))
             # As `spark-submit --remote` and managed services leave them.
             stack.enter_context(mock.patch.dict(os.environ, SPARK_REMOTE=url, SPARK_CONNECT_MODE_ENABLED="1"))
