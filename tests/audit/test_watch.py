@@ -259,8 +259,9 @@ def test_a_pass_after_a_finding_says_why(tmp_path: Path) -> None:
 
 
 def test_a_stream_of_the_caller_is_judged_once_although_a_batch_fails_and_watch_starts_again(
-    spark: SparkSession, tmp_path: Path
+    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(attempts, "PAUSES", (0.0,) * 6)  # a busy machine adds failures of its own
     source, state, said, shown = tmp_path / "source", tmp_path / "state", [], []
     source.mkdir()
     written(source / "1.json", [*PAIR[::-1], THIRD[1]])
@@ -269,7 +270,7 @@ def test_a_stream_of_the_caller_is_judged_once_although_a_batch_fails_and_watch_
 
     def note(text: str) -> None:
         said.append(text)
-        if text.startswith("Trying again"):
+        if text.startswith("Trying again") and obstacle.is_dir():
             obstacle.rmdir()
 
     watching_it = partial(watch, frame.json(str(source)), state=state, engine="local", progress=note)

@@ -30,7 +30,7 @@ from causalcast.audit.engine import jobs
 from causalcast.audit.engine.base import Keep, Numbered, Order, Output, Rows, Tasks, Unpack, routed
 from causalcast.audit.engine.depot import Stored, store
 from causalcast.audit.engine.progress import step
-from causalcast.audit.engine.session import is_connect, on_this_machine
+from causalcast.audit.engine.session import is_connect, on_this_machine, release
 from causalcast.audit.errors import AuditError, EnvironmentUnusable, FolderNotShared
 from causalcast.version import __version__
 
@@ -171,7 +171,7 @@ def running(
 
 def as_table(frame: DataFrame) -> pa.Table:
     """Return the rows of a DataFrame; Spark 3.5 has no `toArrow`."""
-    if hasattr(type(frame), "toArrow"):
+    if release() >= (4, 0):
         return frame.toArrow()
     with running(frame.sparkSession) as engine:
         tables: list[pa.Table] = engine.run("", lambda table: [table], frame).results
@@ -179,10 +179,10 @@ def as_table(frame: DataFrame) -> pa.Table:
 
 
 def as_frame(session: SparkSession, table: pa.Table) -> DataFrame:
-    """Return a table as a DataFrame; Spark 3.5 takes no Arrow table."""
+    """Return a table as a DataFrame; Spark 3.5 takes no Arrow table, and Connect no empty one."""
     from pyspark.sql.pandas.types import from_arrow_schema  # noqa: PLC0415 - imports pandas
 
-    if hasattr(type(session.range(0)), "toArrow"):
+    if table.num_rows and release() >= (4, 0):
         return session.createDataFrame(table)
     rows = zip(*(column.to_pylist() for column in table.columns), strict=True)
     return session.createDataFrame(list(rows), from_arrow_schema(table.schema))
