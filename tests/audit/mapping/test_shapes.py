@@ -14,9 +14,10 @@ import pytest
 
 from causalcast.audit import InputUnusable, assert_causal, audit_in_session, intake, pipeline
 from causalcast.audit.mapping import intake as mapped
-from causalcast.audit.reading import reader
+from causalcast.audit.reading import reader, storage
 from tests.audit.local import run_audit
 from tests.audit.mapping.logs import MAPPING, SHAPES, by_service, json_lines, logfmt, mapping, run, sheet, write
+from tests.audit.reading.test_table_formats import commit
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -93,6 +94,25 @@ def test_rows_lines_and_tables_are_mapped_as_files_are() -> None:
     assert essence(run_audit(lines, mapping=mapping({k: f"line.{v}" for k, v in within.items()}))) == expected
     with pytest.raises(AssertionError, match=r"\(rows:\d+\)"):
         assert_causal(records, mapping=MAPPING)
+
+
+@pytest.mark.usefixtures("in_pieces")
+def test_the_driver_reads_what_executors_cannot_open(tmp_path: Path) -> None:
+    logs = write(tmp_path / "all.log", run(3)[1])
+    expected = run_audit(logs, mapping=MAPPING)
+
+    with storage.unseen_by_executors():
+        assert run_audit(logs, mapping=MAPPING) == expected
+
+
+def test_a_delta_table_of_logs_is_mapped_with_its_partitions(tmp_path: Path) -> None:
+    rows, records, _ = run(3)
+    for number, (name, log) in enumerate(by_service(records).items()):
+        write(tmp_path / f"{number}.parquet", SHAPES["table.parquet"](log))
+        commit(tmp_path, number, {"add": {"path": f"{number}.parquet", "partitionValues": {"app": name}}})
+    write(tmp_path / "deleted.parquet", SHAPES["table.parquet"](records))
+
+    assert essence(run_audit(tmp_path, mapping=mapping({"process": "app"}))) == essence(run_audit(rows))
 
 
 def test_further_properties_are_judged_and_name_ids() -> None:
