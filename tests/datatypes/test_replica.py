@@ -13,9 +13,10 @@ import pytest
 
 import causalcast
 from causalcast import datatypes
-from causalcast.datatypes import BatchError, FormatError, HistoryError, Replica, TokenError, VersionError, feed
+from causalcast.datatypes import BatchError, FormatError, HistoryError, Replica, TokenError, VersionError
 from causalcast.model import EvictedError, GroupClosedError, NoRoomError, NotAMemberError, PayloadTooLargeError
 from harness.ports import free_ports
+from tests import clock
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -26,7 +27,7 @@ ANY_PORT = "127.0.0.1:0"
 def on_a_loop(test: Callable[..., Any]) -> Callable[..., None]:
     @functools.wraps(test)
     def run(**fixtures: Any) -> None:
-        asyncio.run(asyncio.wait_for(test(**fixtures), 90))
+        clock.run(asyncio.wait_for(test(**fixtures), 90))
 
     return run
 
@@ -80,8 +81,8 @@ async def test_a_batch_is_one_change_and_is_seen_whole() -> None:
 
 
 @on_a_loop
-async def test_subscribers_may_write_or_fail_and_slow_readers_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(feed, "MAX_WAITING_CHANGES", 2)
+async def test_subscribers_may_write_or_fail_and_slow_readers_are_told(limits) -> None:
+    limits(MAX_WAITING_CHANGES=2)
     async with replica("a") as a:
         heard, slow = [], a.changes()
         a.subscribe(lambda _: a["n"] < 3 and a.counter("n").increment())

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from causalcast.datatypes import cell, document, runs, sequence, storage
 from causalcast.datatypes.errors import InvalidValueError, WrongTypeError
 from tests.datatypes.network import Member, Network
 from tests.datatypes.specification import value_of
@@ -92,15 +91,9 @@ WRITES["map"] = [
 
 
 @pytest.fixture(autouse=True)
-def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
+def small_bounds(limits) -> None:
     """Small values cross pages, split nodes and rows, and are settled in several steps, too."""
-    monkeypatch.setattr(document, "SETTLED_AT_ONCE", 2)
-    monkeypatch.setattr(storage, "MAX_ROW_BYTES", 64)
-    monkeypatch.setattr(cell, "CHECKPOINT_DISTANCES", (8, 2, 1))
-    monkeypatch.setattr(runs, "FANOUT", 4)
-    monkeypatch.setattr(runs, "NEARBY", 2)
-    monkeypatch.setattr(runs, "PAGE", 8)
-    monkeypatch.setattr(sequence, "PAGE", 8)
+    limits(SETTLED_AT_ONCE=2, MAX_ROW_BYTES=64, CHECKPOINT_DISTANCES=(8, 2, 1), FANOUT=4, NEARBY=2, PAGE=8)
 
 
 def attempt(write: Callable[[Any, int], object], member: Member, number: int) -> None:

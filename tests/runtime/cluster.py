@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import causalcast
 from causalcast import Delivered, Stable
 from harness.proxy import Proxy
+from tests import clock
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
@@ -20,7 +21,9 @@ DIALS_US = "127.0.0.1:1"
 """Stands for the address of a peer whose name is smaller: it is not used."""
 
 
-def run(main: Coroutine[Any, Any, None], seconds: float = 30) -> None:
+def run(main: Coroutine[Any, Any, None], seconds: float = 30, *, real_time: bool = False) -> None:
+    """Run on the jumping clock, or in `real_time` beside child processes. No task may be left."""
+
     async def bounded() -> None:
         async with asyncio.timeout(seconds):
             await main
@@ -30,7 +33,7 @@ def run(main: Coroutine[Any, Any, None], seconds: float = 30) -> None:
         left = {task for task in asyncio.all_tasks() if task is not asyncio.current_task()}
         assert not left, f"tasks are left: {left}"
 
-    asyncio.run(bounded())
+    (asyncio.run if real_time else clock.run)(bounded())
 
 
 @asynccontextmanager

@@ -2,11 +2,13 @@ from __future__ import annotations
 
 import pytest
 
+from tests import clock
+
 
 @pytest.fixture(params=["asyncio", "uvloop"])
 def run_on(request):
     """`run` of each event loop."""
-    return pytest.importorskip(request.param).run
+    return clock.run if request.param == "asyncio" else pytest.importorskip("uvloop").run
 
 
 @pytest.fixture

@@ -59,8 +59,8 @@ def test_a_member_that_is_opened_again_has_one_series():
     asyncio.run(main())
 
 
-def test_a_stuck_loop_is_reported_and_fails_no_scrape(monkeypatch):
-    monkeypatch.setattr(metrics, "ANSWER_SECONDS", 0.05)
+def test_a_stuck_loop_is_reported_and_fails_no_scrape(limits):
+    limits(metrics, ANSWER_SECONDS=0.05)
 
     async def main():
         async with member("x") as group:

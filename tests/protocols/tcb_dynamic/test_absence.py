@@ -9,8 +9,6 @@ import pytest
 
 from causalcast.model import Delivered, Stable, TopicError
 from causalcast.protocols.tcb_dynamic import backlog
-from causalcast.protocols.tcb_dynamic import joins as dot_joins
-from causalcast.protocols.tcb_dynamic import repair as dot_repair
 from causalcast.simulation.world.properties import Judge
 from causalcast.simulation.world.steps import Crash, Join, Leave, Receive, Restart, Suspect, Take
 from tests.protocols.tcb_dynamic.worlds import (
@@ -33,12 +31,14 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture(autouse=True)
-def tiny_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(backlog, "PAGE_WEIGHT", 2 * backlog.DOT_WEIGHT)
-    monkeypatch.setattr(backlog, "MARKS", 1)
-    monkeypatch.setattr(backlog, "MARKS_WHILE_ABSENT", 1)
-    monkeypatch.setattr(dot_repair, "SUPPLY_WEIGHT", 2 * backlog.DOT_WEIGHT)
-    monkeypatch.setattr(dot_joins, "PAGES_AT_ONCE", 1)
+def tiny_pages(limits) -> None:
+    limits(
+        PAGE_WEIGHT=2 * backlog.DOT_WEIGHT,
+        MARKS=1,
+        MARKS_WHILE_ABSENT=1,
+        SUPPLY_WEIGHT=2 * backlog.DOT_WEIGHT,
+        PAGES_AT_ONCE=1,
+    )
 
 
 def member(run: World, name: str) -> Any:

@@ -65,8 +65,8 @@ def test_a_restarted_fixed_member_is_told_whichever_side_dials(stack, name):
 
 @pytest.mark.parametrize("apart", "ac")
 @pytest.mark.parametrize("minority_talks", [False, True])
-def test_after_a_cut_that_lost_messages_the_minority_is_told_that_it_is_out(apart, minority_talks, monkeypatch):
-    monkeypatch.setattr("causalcast.runtime.links.link.RESEND_FRAMES", 100)
+def test_after_a_cut_that_lost_messages_the_minority_is_told_that_it_is_out(apart, minority_talks, limits):
+    limits(RESEND_FRAMES=100)
 
     async def main():
         async with proxies() as (made, through), members("abc", through, stack="vcube-tree") as groups:

@@ -392,11 +392,9 @@ def test_an_address_in_use_is_an_os_error_and_leaves_nothing_behind() -> None:
 
 
 def test_a_broadcast_that_waits_when_its_group_closes_is_told_so_and_what_it_waited_for_is_logged(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    limits, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("causalcast.runtime.links.link.RESEND_FRAMES", 10)
-    monkeypatch.setattr("causalcast.runtime.api.group.STALL_WARNING_S", 0.05)
-    monkeypatch.setattr("causalcast.runtime.api.group.LINGER_S", 0.1)
+    limits(RESEND_FRAMES=10, STALL_WARNING_S=0.05, LINGER_S=0.1)
 
     async def main() -> None:
         async with causalcast.open("b", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US}) as b:

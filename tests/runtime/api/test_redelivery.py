@@ -62,8 +62,8 @@ def test_what_is_not_done_comes_again_in_order(tmp_path: Path, killed: bool) -> 
     run(main())
 
 
-def test_events_that_are_never_done_reach_a_bound(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.api.redelivery.UNDONE_EVENTS", 1)
+def test_events_that_are_never_done_reach_a_bound(tmp_path: Path, limits) -> None:
+    limits(UNDONE_EVENTS=1)
 
     async def main() -> None:
         async with causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "j", redeliver=True) as group:
@@ -77,11 +77,8 @@ def test_events_that_are_never_done_reach_a_bound(tmp_path: Path, monkeypatch: p
 
 
 @pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
-def test_a_program_that_only_sends_keeps_little_and_loses_no_event(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stack: str
-) -> None:
-    for module in ("api.redelivery", "api.group"):
-        monkeypatch.setattr(f"causalcast.runtime.{module}.QUEUED_EVENTS", 40)
+def test_a_program_that_only_sends_keeps_little_and_loses_no_event(tmp_path: Path, limits, stack: str) -> None:
+    limits(QUEUED_EVENTS=40)
 
     async def main() -> None:
         async with members("ab", stack=stack, trace=tmp_path) as (a, b):
@@ -109,18 +106,17 @@ def test_a_program_that_only_sends_keeps_little_and_loses_no_event(
 
 
 def test_an_application_that_takes_nothing_is_named_in_its_log_and_to_joiners(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    limits, caplog: pytest.LogCaptureFixture
 ) -> None:
-    for name, value in {"QUEUED_EVENTS": 2, "WATCH_S": 0.01, "STALL_WARNING_S": 0.05}.items():
-        monkeypatch.setattr(f"causalcast.runtime.api.redelivery.{name}", value)
-    monkeypatch.setattr("causalcast.runtime.hosts.dynamic.bootstrap.JOIN_S", 0.4)
+    limits(QUEUED_EVENTS=4, WATCH_S=0.01, STALL_WARNING_S=0.05, JOIN_S=0.4)
 
     async def main() -> None:
         async with members("ab", stack=None, group="orders") as (a, b):
-            await a.broadcast(b"x")
-            await until(lambda: "b: its application has taken none of 2 events" in caplog.text)
+            for _ in range(4):
+                await a.broadcast(b"x")
+            await until(lambda: "b: its application has taken none of 4 events" in caplog.text)
             assert "(group orders)" in caplog.text
-            with pytest.raises(JoinError, match="the application of b has taken none of its 2 events"):
+            with pytest.raises(JoinError, match="the application of b has taken none of its 4 events"):
                 await causalcast.open("c", listen="127.0.0.1:0", join=b.address, group="orders").__aenter__()
 
     run(main())
@@ -174,8 +170,8 @@ def test_calls_from_another_loop_or_thread_are_refused() -> None:
     run(main())
 
 
-def test_close_takes_a_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.api.group.LINGER_S", 3_600)
+def test_close_takes_a_time_limit(limits) -> None:
+    limits(LINGER_S=3_600)
 
     async def main() -> None:
         async with causalcast.open("b", listen="127.0.0.1:0", peers={"a": "127.0.0.1:1"}) as group:

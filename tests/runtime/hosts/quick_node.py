@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from causalcast.cli import main
-from causalcast.runtime.hosts import suspicion
-from causalcast.runtime.transport import endpoint
+from tests.limits import set_limits
 
 if __name__ == "__main__":
-    vars(suspicion)["SUSPECT_S"] = 1.5
-    vars(endpoint)["HEARTBEAT_S"] = 0.3
+    set_limits(SUSPECT_S=1.5, HEARTBEAT_S=0.3)
     main()

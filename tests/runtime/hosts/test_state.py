@@ -142,7 +142,7 @@ def test_joiners_get_an_exact_state_from_a_contact_that_never_rests(tmp_path: Pa
 
 
 def test_a_joiner_whose_contact_dies_amid_the_state_takes_it_from_another(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limits
 ) -> None:
     async def main() -> None:
         async with counters(tmp_path) as members:
@@ -157,7 +157,7 @@ def test_a_joiner_whose_contact_dies_amid_the_state_takes_it_from_another(
                 members.kill(a)
 
             monkeypatch.setattr(admission, "_chunks", dying)
-            monkeypatch.setattr("causalcast.runtime.hosts.dynamic.bootstrap.WELCOME_S", 0.1)
+            limits(WELCOME_S=0.1)
             assert (await members.open("c", a, b)).state == b.state
             assert a.status().phase == "closed"
 
@@ -259,9 +259,8 @@ def test_an_evicted_member_comes_back_with_the_state_and_learns_what_was_lost(tm
     run(main())
 
 
-def test_send_says_that_there_is_no_room_and_who_would_make_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.dynamic.flow_control.UNSTABLE_MESSAGES", 3)
-    monkeypatch.setattr("causalcast.runtime.hosts.dynamic.flow_control.STALLED_S", 60)
+def test_send_says_that_there_is_no_room_and_who_would_make_it(limits) -> None:
+    limits(UNSTABLE_MESSAGES=3, STALLED_S=60)
 
     async def main() -> None:
         async with counters() as members:
@@ -337,10 +336,8 @@ def test_closing_on_a_full_disk_says_that_writes_are_lost(tmp_path, monkeypatch,
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(int(os.environ.get("CAUSALCAST_DEPLOYS", "2"))))
-def test_replicas_agree_after_overlapping_kills_deploys_and_lost_disks(
-    tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.dynamic.bootstrap.WELCOME_S", 0.1)
+def test_replicas_agree_after_overlapping_kills_deploys_and_lost_disks(tmp_path: Path, seed: int, limits) -> None:
+    limits(WELCOME_S=0.1)
     draw = random.Random(seed)
     groups: dict[str, Group] = {}
 

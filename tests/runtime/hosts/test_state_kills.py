@@ -139,5 +139,5 @@ def test_kills_lose_and_repeat_nothing(tmp_path: Path) -> None:
                     assert zlib.crc32(b"".join(row for (row,) in rows)) == int(a.state[f"payloads of {origin}"])
                 print(f"{KILLS} kills, {db.execute('select count(*) from log').fetchone()[0]:,} messages")
 
-    run(main(), 200 + 10 * KILLS)
+    run(main(), 200 + 10 * KILLS, real_time=True)
     assert_causal(tmp_path / "trace")

@@ -123,8 +123,8 @@ def test_a_member_that_is_cut_off_misses_nothing_and_nobody_waits_for_it() -> No
 
 
 @pytest.mark.usefixtures("quick_suspicion")
-def test_a_silent_member_for_which_too_much_waits_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.links.link.RESEND_FRAMES", 100)
+def test_a_silent_member_for_which_too_much_waits_is_given_up(limits) -> None:
+    limits(RESEND_FRAMES=100)
 
     async def main() -> None:
         async with (
@@ -148,10 +148,10 @@ def test_a_silent_member_for_which_too_much_waits_is_given_up(monkeypatch: pytes
 
 @pytest.mark.usefixtures("quick_suspicion")
 def test_a_subscriber_of_a_single_tree_that_is_gone_stops_nobody_and_its_root_is_missed(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    limits, caplog: pytest.LogCaptureFixture
 ) -> None:
     """In the tree of topic `t` among four, a is the root, and d a leaf."""
-    monkeypatch.setattr("causalcast.runtime.links.link.RESEND_FRAMES", 100)
+    limits(RESEND_FRAMES=100)
     assert root_of("t", 4) == 0
 
     async def main() -> None:

@@ -9,8 +9,7 @@ import pytest
 
 import causalcast
 from causalcast.audit import assert_causal
-from causalcast.runtime.hosts import tree as tree_host
-from causalcast.runtime.transport import joining
+from tests import clock
 
 
 class Tree(contextlib.AsyncExitStack):
@@ -35,7 +34,7 @@ def play(tmp_path):
         async with asyncio.timeout(120), Tree(tmp_path) as tree:
             await scene(tree)
 
-    return lambda scene: asyncio.run(run(scene))
+    return lambda scene: clock.run(run(scene))
 
 
 async def heard(node, count):
@@ -146,10 +145,10 @@ def test_a_new_identity_is_recovered_from_a_journal_without_a_snapshot(play, tmp
     assert_causal(tmp_path / "trace")
 
 
-def test_neither_a_running_leaf_nor_an_inner_node_is_replaced(play, monkeypatch):
+def test_neither_a_running_leaf_nor_an_inner_node_is_replaced(play, limits):
     async def scene(tree):
         _, inner, _ = await tree.start("r", "r.a", "r.a.b")
-        monkeypatch.setattr(joining, "JOIN_S", 3)
+        limits(JOIN_S=3)
         with pytest.raises(causalcast.JoinError, match="is running"):
             await tree.start("r.a.b", journal=None)
         await inner.close()
@@ -159,8 +158,8 @@ def test_neither_a_running_leaf_nor_an_inner_node_is_replaced(play, monkeypatch)
     play(scene)
 
 
-def test_a_publisher_that_is_cut_off_keeps_a_bounded_amount_and_says_what_it_abandons(play, monkeypatch, caplog):
-    monkeypatch.setattr(tree_host, "OWN_BYTES", 3000)
+def test_a_publisher_that_is_cut_off_keeps_a_bounded_amount_and_says_what_it_abandons(play, limits, caplog):
+    limits(OWN_BYTES=3000)
 
     async def scene(tree):
         top, leaf = *await tree.start("r"), *await tree.start("r.a", journal=None)

@@ -18,6 +18,7 @@ import msgspec
 import causalcast
 from causalcast import Delivered
 from causalcast.runtime.journal import journal
+from tests.limits import set_limits
 
 
 class Lifecycle(msgspec.Struct, frozen=True):
@@ -80,5 +81,5 @@ async def main(life: Lifecycle) -> None:
 
 if __name__ == "__main__":
     given = msgspec.json.decode(sys.argv[1], type=Lifecycle)
-    vars(journal)["JOURNAL_INPUTS"] = given.inputs  # small, so that there are many snapshots
+    set_limits(JOURNAL_INPUTS=given.inputs)  # small, so that there are many snapshots
     asyncio.run(main(given))

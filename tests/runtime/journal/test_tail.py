@@ -42,9 +42,9 @@ SMALL = 512
 
 
 @pytest.fixture
-def _small(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tail_module, "TAIL_BYTES", SMALL)
-    monkeypatch.setattr(journal_writer, "KEPT_BYTES", 5 * SMALL)
+def _small(limits) -> None:
+    limits(TAIL_BYTES=SMALL)
+    limits(journal_writer, KEPT_BYTES=5 * SMALL)
 
 
 class Stepped:
@@ -349,9 +349,11 @@ def test_a_kill_after_an_exception_at_any_instruction_leaves_all_that_was_writte
 
 
 @pytest.mark.usefixtures("_quick", "_stepped")
-def test_a_machine_that_stops_loses_nothing_that_was_secured(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_machine_that_stops_loses_nothing_that_was_secured(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limits
+) -> None:
     """Of what was stored later any part may be on the disk."""
-    monkeypatch.setattr(tail_module, "TAIL_BYTES", 2**11)
+    limits(TAIL_BYTES=2**11)
     path = tmp_path / "lives" / "j"
     path.parent.mkdir()
     draw = random.Random(2)

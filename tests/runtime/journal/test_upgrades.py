@@ -19,6 +19,7 @@ from causalcast.runtime.transport import endpoint
 from causalcast.runtime.transport.address import Address
 from causalcast.trace import read_jsonl
 from harness.ports import free_ports
+from tests import clock
 
 STORED = Path(__file__).parents[2] / "compat" / "stored" / "0.1.0" / "journals"
 STORED_PORTS = {"paris": 27401, "london": 27402, "tokyo": 27403}
@@ -93,7 +94,7 @@ class Members:
                         await group.broadcast(b"in flight")
                     self.folder = shutil.copytree(self.folder, self.folder.with_name(f"{self.folder.name}+"))
 
-        asyncio.run(main())
+        clock.run(main())
 
     def check(self, messages):
         rows = [row for name in self.addresses for row in read_jsonl(self.folder / f"{name}.jsonl")]
@@ -123,7 +124,7 @@ def test_journals_of_the_first_release_go_on_under_altered_code(members, monkeyp
             await group.broadcast(b"alone")
 
     if alone_first:
-        asyncio.run(alone())
+        clock.run(alone())
     members.live(b"upgraded")
     members.live(b"restarted")
     members.check(35 + 6 + alone_first)

@@ -14,10 +14,8 @@ import pytest
 
 import causalcast
 from causalcast import Delivered
-from causalcast.runtime import limits
-from causalcast.runtime.links import mesh
+from causalcast.runtime.limits import FRAME_LIMIT, WRITE_CHUNK
 from causalcast.runtime.links.link import Link, roster_digest
-from causalcast.runtime.transport import endpoint
 from causalcast.runtime.transport.frames import DATA, HEADER, close_frame, data_frame, hello_frame, read_hello
 from causalcast.runtime.transport.identity import Identity
 from tests.runtime.cluster import DIALS_US, Application, applications, members, proxies, run
@@ -30,9 +28,8 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture(autouse=True)
-def _dial_again_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mesh, "REDIAL_FIRST_S", 0.005)
-    monkeypatch.setattr(mesh, "REDIAL_MOST_S", 0.05)
+def _dial_again_at_once(limits) -> None:
+    limits(REDIAL_FIRST_S=0.005, REDIAL_MOST_S=0.05)
 
 
 def connected(group: causalcast.Group) -> bool:
@@ -145,7 +142,7 @@ def hello_of(name: str, addressee: str = "b", **changes: object) -> bytes:
         "name": name,
         "roster": roster_digest(causalcast.runtime.api.group.Roster("ab")),
         "stack": "tcb",
-        "frame_limit": limits.FRAME_LIMIT,
+        "frame_limit": FRAME_LIMIT,
         "incarnation": 7,
         **changes,
     }
@@ -207,7 +204,7 @@ def test_who_does_not_belong_is_told_why_and_the_group_goes_on(
         pytest.param(data_frame(1, b"\x91" * 100_000), "sent what no correct member sends", id="nesting without end"),
         pytest.param(data_frame(1, b"\x95\x01\xa1z\x01\x90\xc4\x00"), "in the name of 'z'", id="a false origin"),
         pytest.param(data_frame(1, b"\x95\x01\xa1a\x00\x90\xc4\x00"), "is no dot", id="an impossible dot"),
-        pytest.param(HEADER.pack(limits.FRAME_LIMIT + 1, DATA, 1), "exceeds the limit", id="an oversize header"),
+        pytest.param(HEADER.pack(FRAME_LIMIT + 1, DATA, 1), "exceeds the limit", id="an oversize header"),
         pytest.param(data_frame(5, b""), "data frame 5 came where 1 was due", id="a number out of order"),
         pytest.param(bytes(range(64)), "cannot come here", id="garbage"),
     ],
@@ -244,9 +241,8 @@ def test_a_member_that_misbehaves_loses_its_connection_with_the_reason_and_nothi
     assert "Traceback" not in caplog.text
 
 
-def test_strangers_that_say_nothing_are_few_and_soon_gone(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(endpoint, "STRANGERS", 5)
-    monkeypatch.setattr("causalcast.runtime.transport.connection.HANDSHAKE_S", 0.3)
+def test_strangers_that_say_nothing_are_few_and_soon_gone(limits) -> None:
+    limits(STRANGERS=5, HANDSHAKE_S=0.3)
 
     async def main() -> None:
         async with causalcast.open("b", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US}) as b:
@@ -263,9 +259,9 @@ def test_strangers_that_say_nothing_are_few_and_soon_gone(monkeypatch: pytest.Mo
 
 
 def test_a_member_that_was_started_again_under_its_name_is_refused_and_the_others_go_on(
-    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    caplog: pytest.LogCaptureFixture, limits
 ) -> None:
-    monkeypatch.setattr("causalcast.runtime.api.group.LINGER_S", 0.1)
+    limits(LINGER_S=0.1)
 
     async def main() -> None:
         async with (
@@ -291,9 +287,8 @@ def test_a_member_that_was_started_again_under_its_name_is_refused_and_the_other
     run(main())
 
 
-def test_a_silent_connection_is_closed_and_dialled_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(endpoint, "HEARTBEAT_S", 0.1)
-    monkeypatch.setattr(endpoint, "SILENCE_S", 0.4)
+def test_a_silent_connection_is_closed_and_dialled_again(limits) -> None:
+    limits(HEARTBEAT_S=0.1, SILENCE_S=0.4)
 
     async def main() -> None:
         async with proxies() as (made, through), members("ab", through) as groups, applications(groups) as (_, b):
@@ -315,10 +310,9 @@ def test_a_silent_connection_is_closed_and_dialled_again(monkeypatch: pytest.Mon
 
 
 def test_a_burst_of_a_hundred_thousand_against_a_slow_consumer_is_bounded_and_drops_nothing(
-    monkeypatch: pytest.MonkeyPatch,
+    limits,
 ) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.base.QUEUED_EVENTS", 1_000)
-    monkeypatch.setattr("causalcast.runtime.links.link.RESEND_FRAMES", 5_000)
+    limits(QUEUED_EVENTS=1_000, RESEND_FRAMES=5_000)
 
     async def main() -> None:
         total = 100_000
@@ -349,8 +343,8 @@ async def _broadcast_many(group: causalcast.Group, count: int, payload: bytes = 
         await group.broadcast(payload)
 
 
-def test_a_peer_that_stops_reading_costs_a_bounded_buffer_and_no_copy_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.links.link.RESEND_BYTES", 20 * 2**20)
+def test_a_peer_that_stops_reading_costs_a_bounded_buffer_and_no_copy_of_it(limits) -> None:
+    limits(RESEND_BYTES=20 * 2**20)
 
     async def main() -> None:
         async with causalcast.open("b", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US}) as b:
@@ -364,7 +358,7 @@ def test_a_peer_that_stops_reading_costs_a_bounded_buffer_and_no_copy_of_it(monk
             assert 20 * 2**20 <= state.resend_bytes <= 20 * 2**20 + 100_100
             (connection,) = b._running.mesh._connections.values()
             assert connection._transport is not None
-            assert connection._transport.get_write_buffer_size() <= 2 * limits.WRITE_CHUNK
+            assert connection._transport.get_write_buffer_size() <= 2 * WRITE_CHUNK
             assert not sending.done()
             sending.cancel()
             writer.write(close_frame(1, "a leaves"))
@@ -374,8 +368,8 @@ def test_a_peer_that_stops_reading_costs_a_bounded_buffer_and_no_copy_of_it(monk
     run(main())
 
 
-def test_a_member_that_takes_nothing_makes_the_others_wait_and_then_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.durable.UNSTABLE_MESSAGES", 2_000)
+def test_a_member_that_takes_nothing_makes_the_others_wait_and_then_go_on(limits) -> None:
+    limits(UNSTABLE_MESSAGES=2_000)
 
     async def main() -> None:
         async with members("abc") as (a, b, c):
@@ -396,11 +390,9 @@ def test_a_member_that_takes_nothing_makes_the_others_wait_and_then_go_on(monkey
 
 
 def test_applications_that_reply_from_the_loop_that_takes_do_not_block_each_other(
-    monkeypatch: pytest.MonkeyPatch,
+    limits,
 ) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.base.QUEUED_EVENTS", 50)
-    monkeypatch.setattr("causalcast.runtime.links.link.RESEND_FRAMES", 100)
-    monkeypatch.setattr("causalcast.runtime.links.link.ACK_FRAMES", 10)
+    limits(QUEUED_EVENTS=50, RESEND_FRAMES=100, ACK_FRAMES=10)
 
     async def reply_to_all(group: causalcast.Group, total: int) -> None:
         replies = 0
@@ -431,8 +423,8 @@ def test_applications_that_reply_from_the_loop_that_takes_do_not_block_each_othe
     run(main(), 60)
 
 
-def test_messages_that_wait_for_a_cause_stop_their_own_link_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.durable.PENDING_MESSAGES", 200)
+def test_messages_that_wait_for_a_cause_stop_their_own_link_only(limits) -> None:
+    limits(PENDING_MESSAGES=200)
 
     async def main() -> None:
         async with proxies() as (made, through), members("abc", through) as groups, applications(groups) as (_, b, c):
@@ -499,4 +491,4 @@ def test_a_stopped_process_does_not_slow_the_others_and_catches_up(tmp_path: Pat
             assert [line for line in lines if line[0] == "b"] == [f"b{number}" for number in range(10_000)]
             assert lines[-1] == "end"
 
-    run(main(), 60)
+    run(main(), 60, real_time=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
@@ -13,6 +12,7 @@ import trustme
 from cryptography import x509
 
 import causalcast
+from tests import clock
 from tests.clock import until
 from tests.runtime.cluster import DIALS_US
 
@@ -81,7 +81,7 @@ def test_a_new_authority_is_taken_up_and_half_written_files_are_not(tmp_path, ca
             issue(tmp_path, "b", new)
             await until(lambda: state().connected)
 
-    asyncio.run(main())
+    clock.run(main())
 
 
 @pytest.mark.parametrize(
@@ -98,7 +98,7 @@ def test_an_intermediate_authority_admits_its_own_certificates_only(tmp_path, tr
             await until(lambda: state().connected or state().reason)
             assert state().connected is works
 
-    asyncio.run(main())
+    clock.run(main())
 
 
 @pytest.mark.parametrize("name", "ab")
@@ -110,4 +110,4 @@ def test_a_member_without_tls_is_named(tmp_path, caplog, name):
             await until(lambda: "does not speak TLS" in f"{state().reason} {caplog.text}")
             assert not state().connected
 
-    asyncio.run(main())
+    clock.run(main())

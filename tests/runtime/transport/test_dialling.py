@@ -9,7 +9,7 @@ import socket
 import pytest
 
 import causalcast
-from causalcast.runtime.transport import dialling, endpoint
+from causalcast.runtime.transport import dialling
 from causalcast.runtime.transport.address import Address
 from harness.ports import free_ports
 from tests.clock import until
@@ -41,9 +41,9 @@ async def dialled(look_up):
 
 
 @pytest.mark.parametrize("kind", ["refuses", "drops", "is mute"])
-def test_a_dead_first_address_does_not_keep_a_link_down(run_on, monkeypatch, kind):
-    monkeypatch.setattr(endpoint, "HANDSHAKE_S", 1_000)
-    monkeypatch.setattr("causalcast.runtime.transport.connection.HANDSHAKE_S", 0.5 if kind == "is mute" else 30)
+def test_a_dead_first_address_does_not_keep_a_link_down(run_on, limits, kind):
+    limits(HANDSHAKE_S=1_000)
+    limits(HANDSHAKE_S=0.5 if kind == "is mute" else 30)
 
     async def main(dead):
         async with dialled(lambda live: asyncio.sleep(0, [dead, live])) as state:
@@ -54,9 +54,8 @@ def test_a_dead_first_address_does_not_keep_a_link_down(run_on, monkeypatch, kin
         run_on(main(dead))
 
 
-def test_a_look_up_may_take_longer_than_every_limit_of_a_link(run_on, monkeypatch):
-    for name, seconds in {"HANDSHAKE_S": 0.4, "SILENCE_S": 0.4, "HEARTBEAT_S": 0.1}.items():
-        monkeypatch.setattr(endpoint, name, seconds)
+def test_a_look_up_may_take_longer_than_every_limit_of_a_link(run_on, limits):
+    limits(HANDSHAKE_S=0.4, SILENCE_S=0.4, HEARTBEAT_S=0.1)
 
     async def main():
         async with dialled(lambda live: asyncio.sleep(0.8, [live])) as state:

@@ -31,7 +31,6 @@ from causalcast.simulation import (
     read_regions,
     simulate,
 )
-from causalcast.simulation.simulator import simulator
 from causalcast.simulation.simulator.failure import failure_text
 from tests.simulation.memory import Rows
 from tests.simulation.own_stacks import RUMOURS, SEQUENCER, OnArrival
@@ -70,12 +69,12 @@ def ticking(delay_ns: int, times: float) -> Any:
     return replace(RUMOURS, ordering=Ticking)
 
 
-def test_timers_end_a_run_only_if_they_never_stop(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_timers_end_a_run_only_if_they_never_stop(limits) -> None:
     assert simulate(ticking(100_000 * S, 2), nodes=1, messages=0).ended == "quiescent"
     assert simulate(ticking(S, 1e99), nodes=1, messages=0).ended == "idle"
     limited = simulate(ticking(S, 1e99), nodes=1, messages=0, until_ns=9000 * S)
     assert (limited.ended, limited.queue.now) == ("until", 9000 * S)
-    monkeypatch.setattr(simulator, "MOST_AT_ONCE", 100)
+    limits(MOST_AT_ONCE=100)
     with pytest.raises(InvalidModelError, match="stands still"):
         simulate(ticking(0, 1e99), nodes=1, messages=0, until_ns=S)
 

@@ -53,13 +53,12 @@ def course(seed: int) -> list[object]:
 
 
 @pytest.mark.parametrize("seed", range(RUNS))
-def test_sharing_changes_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tcb_sharing, "FEWEST_MEMBERS", 1)
-    monkeypatch.setattr(tcb_sharing, "TIDY_ROUNDS", seed % 2)
+def test_sharing_changes_nothing(seed: int, limits) -> None:
+    limits(FEWEST_MEMBERS=1, TIDY_ROUNDS=seed % 2)
     if seed % 3 == 0:
-        monkeypatch.setattr(tcb_sharing, "MOST_DOTS", 5 + seed % 40)
+        limits(tcb_sharing, MOST_DOTS=5 + seed % 40)
     together = course(seed)
-    monkeypatch.setattr(tcb_sharing, "FEWEST_MEMBERS", 100)
+    limits(FEWEST_MEMBERS=100)
     for shared, alone in zip(together, course(seed), strict=True):
         assert shared == alone
 

@@ -30,8 +30,8 @@ GROUPS = [
 
 
 @pytest.fixture(autouse=True)
-def close_checkpoints(monkeypatch):
-    monkeypatch.setattr("causalcast.datatypes.cell.CHECKPOINT_DISTANCES", (8, 2, 1))
+def close_checkpoints(limits):
+    limits(CHECKPOINT_DISTANCES=(8, 2, 1))
 
 
 def draw(rng, templates):
@@ -263,9 +263,8 @@ def test_patches_that_cross_while_a_site_is_away_replay_only_the_latest(replays)
     assert sum(replays) < 40 * 1000
 
 
-def test_after_a_long_replay_only_commands_that_would_repeat_it_wait(monkeypatch):
-    monkeypatch.setattr("causalcast.store.engine.engine.LONG_REPLAY_S", 0)
-    monkeypatch.setattr("causalcast.store.engine.engine.REST_FACTOR", 10**9)
+def test_after_a_long_replay_only_commands_that_would_repeat_it_wait(limits):
+    limits(LONG_REPLAY_S=0, REST_FACTOR=10**9)
     other, node = World(2).nodes
     node.client.id = 1
     for each in (other, other, node, node):

@@ -14,7 +14,6 @@ from hypothesis import strategies as st
 from causalcast import JournalError, NoRoomError
 from causalcast.audit import assert_causal
 from causalcast.protocols.tcb_dynamic import backlog
-from causalcast.runtime.hosts.dynamic import flow_control
 from causalcast.runtime.journal.page_file import PageFile
 from tests.clock import until
 from tests.runtime.cluster import Application, members, proxies, run
@@ -22,21 +21,20 @@ from tests.runtime.counters import counters
 from tests.runtime.crowd import host_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
     from pathlib import Path
 
     from causalcast import Group
 
 
-@pytest.fixture(autouse=True, scope="module")
-def small_bounds() -> Iterator[None]:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(backlog, "PAGE_WEIGHT", 10 * backlog.DOT_WEIGHT)
-        patch.setattr(backlog, "MARKS", 12)
-        patch.setattr(flow_control, "UNSTABLE_MESSAGES", 50)
-        patch.setattr("causalcast.protocols.tcb_dynamic.repair.SUPPLY_WEIGHT", 40 * backlog.DOT_WEIGHT)
-        patch.setattr("causalcast.runtime.hosts.dynamic.failure_detector.SILENCE_S", 3.0)
-        yield
+@pytest.fixture(autouse=True)
+def small_bounds(limits) -> None:
+    limits(
+        PAGE_WEIGHT=10 * backlog.DOT_WEIGHT,
+        SUPPLY_WEIGHT=40 * backlog.DOT_WEIGHT,
+        MARKS=12,
+        UNSTABLE_MESSAGES=50,
+        SILENCE_S=3.0,
+    )
 
 
 async def send(group: Group, count: int) -> None:
@@ -92,8 +90,8 @@ def test_a_member_catches_up_from_one_that_joined_in_its_absence(tmp_path: Path)
     run(main())
 
 
-def test_at_the_limit_a_majority_evicts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(flow_control, "VOTING_S", 20)
+def test_at_the_limit_a_majority_evicts(tmp_path: Path, limits) -> None:
+    limits(VOTING_S=20)
 
     async def main() -> None:
         async with counters(tmp_path) as crowd:
@@ -107,8 +105,8 @@ def test_at_the_limit_a_majority_evicts(tmp_path: Path, monkeypatch: pytest.Monk
     run(main())
 
 
-def test_without_a_majority_the_error_names_the_absent_member(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(flow_control, "VOTING_S", 0.1)
+def test_without_a_majority_the_error_names_the_absent_member(limits) -> None:
+    limits(VOTING_S=0.1)
 
     async def main() -> None:
         async with counters() as crowd:
@@ -155,11 +153,8 @@ def test_a_busy_member_does_not_wait_for_one_that_hangs() -> None:
 
 
 @pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
-def test_a_member_whose_queue_keeps_filling_notices_one_that_hangs(stack: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.base.QUEUED_EVENTS", 2)
-    monkeypatch.setattr("causalcast.runtime.links.mesh.ABSENT_S", 0.2)
-    monkeypatch.setattr("causalcast.runtime.transport.endpoint.HEARTBEAT_S", 0.3)
-    monkeypatch.setattr("causalcast.runtime.transport.endpoint.SILENCE_S", 1.0)
+def test_a_member_whose_queue_keeps_filling_notices_one_that_hangs(stack: str, limits) -> None:
+    limits(QUEUED_EVENTS=4, ABSENT_S=0.2, HEARTBEAT_S=0.3, SILENCE_S=1.0)
 
     async def main() -> None:
         async with proxies() as (made, through), members("abc", through, stack=stack) as (a, b, c):
@@ -168,9 +163,9 @@ def test_a_member_whose_queue_keeps_filling_notices_one_that_hangs(stack: str, m
             made["b", "c"].open.clear()
             async with asyncio.timeout(20):
                 while any(link.connected for link in a.links() if link.peer == "c"):
-                    await send(b, 4)
+                    await send(b, 8)
                     await asyncio.sleep(0.05)
-                    for _ in range(4):
+                    for _ in range(8):
                         await anext(a)
             await asyncio.gather(*(group.close(timeout=0.1) for group in (a, b, c)))
 
@@ -178,11 +173,8 @@ def test_a_member_whose_queue_keeps_filling_notices_one_that_hangs(stack: str, m
 
 
 @pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
-def test_an_overdue_member_that_speaks_again_is_not_read_into_a_full_queue(
-    stack: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.base.QUEUED_EVENTS", 4)
-    monkeypatch.setattr("causalcast.runtime.links.mesh.ABSENT_S", 0.3)
+def test_an_overdue_member_that_speaks_again_is_not_read_into_a_full_queue(stack: str, limits) -> None:
+    limits(QUEUED_EVENTS=4, ABSENT_S=0.3)
 
     async def main() -> None:
         async with proxies() as (made, through), members("abc", through, stack=stack) as (a, b, c):
@@ -220,8 +212,8 @@ def test_a_full_disk_stops_the_sender_and_loses_nothing(tmp_path: Path, monkeypa
 
 
 @pytest.mark.parametrize("stack", ["tcb", "cbcast", "unordered"])
-def test_fixed_members_relay_what_reached_only_one(stack: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.suspicion.SUSPECT_S", 0.5)
+def test_fixed_members_relay_what_reached_only_one(stack: str, limits) -> None:
+    limits(SUSPECT_S=0.5)
 
     async def main() -> None:
         async with proxies() as (made, through), members("abc", through, stack=stack) as (a, b, c):

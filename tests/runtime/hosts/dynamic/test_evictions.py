@@ -63,8 +63,8 @@ def test_one_that_is_evicted_and_alive_learns_it_and_is_out(tmp_path: Path) -> N
     assert (logs["c"][-1]["event"], logs["c"][-1]["peer"]) == ("evict", "c")
 
 
-def test_one_that_was_away_when_it_was_evicted_learns_it_when_it_comes_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.dynamic.host.LET_GO_S", 0.1)
+def test_one_that_was_away_when_it_was_evicted_learns_it_when_it_comes_back(limits) -> None:
+    limits(LET_GO_S=0.1)
 
     async def main() -> None:
         async with crowd("ab") as members:
@@ -93,9 +93,8 @@ def test_one_that_was_away_when_it_was_evicted_learns_it_when_it_comes_back(monk
     run(main())
 
 
-def test_a_failure_detector_evicts_who_is_silent(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.transport.endpoint.HEARTBEAT_S", 0.1)
-    monkeypatch.setattr("causalcast.runtime.hosts.options.EVICT_AFTER_LEAST_S", 0.2)
+def test_a_failure_detector_evicts_who_is_silent(limits) -> None:
+    limits(HEARTBEAT_S=0.1, EVICT_AFTER_LEAST_S=0.2)
 
     async def main() -> None:
         async with crowd("abcd", evict_after=0.8) as members:

@@ -36,10 +36,8 @@ def test_a_founder_that_closes_is_an_event_only_if_the_stack_is_named(tmp_path, 
     assert_causal(tmp_path)
 
 
-def test_a_silent_founder_is_only_in_the_status_and_a_newcomer_is_an_event(tmp_path, monkeypatch):
-    monkeypatch.setattr("causalcast.runtime.hosts.dynamic.failure_detector.SILENCE_S", 0.6)
-    monkeypatch.setattr("causalcast.runtime.transport.endpoint.HEARTBEAT_S", 0.05)
-    monkeypatch.setattr("causalcast.runtime.hosts.dynamic.bootstrap.WELCOME_S", 0.1)
+def test_a_silent_founder_is_only_in_the_status_and_a_newcomer_is_an_event(tmp_path, limits):
+    limits(SILENCE_S=0.6, HEARTBEAT_S=0.05, WELCOME_S=0.1)
 
     async def scene():
         settings = await configuration("peers", "ab")
@@ -48,7 +46,7 @@ def test_a_silent_founder_is_only_in_the_status_and_a_newcomer_is_an_event(tmp_p
                 await until(lambda: a.status().connected)
             await until(lambda: "b" in a.status().silent)
             assert a.untaken == 0
-        monkeypatch.setattr("causalcast.runtime.hosts.dynamic.failure_detector.SILENCE_S", 60)
+        limits(SILENCE_S=60)
         async with causalcast.open("a", **settings["a"], journal=tmp_path / "a") as a:
             assert a.untaken == 0
             async with causalcast.open("c", listen="127.0.0.1:0", join=a.address, journal=tmp_path / "c"):
@@ -57,8 +55,8 @@ def test_a_silent_founder_is_only_in_the_status_and_a_newcomer_is_an_event(tmp_p
     run(scene())
 
 
-def test_founders_that_restart_almost_together_found_anew(monkeypatch):
-    monkeypatch.setattr("causalcast.runtime.hosts.dynamic.bootstrap.RESTART_S", 60)
+def test_founders_that_restart_almost_together_found_anew(limits):
+    limits(RESTART_S=60)
 
     async def scene():
         settings, all_heard = await configuration("peers"), asyncio.Barrier(3)

@@ -108,8 +108,8 @@ def test_members_show_certificates(tmp_path: Path) -> None:
     run(main())
 
 
-def test_who_leaves_does_not_wait_for_ever_for_one_that_takes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.api.group.LINGER_S", 0.2)
+def test_who_leaves_does_not_wait_for_ever_for_one_that_takes_nothing(limits) -> None:
+    limits(LINGER_S=0.2)
 
     async def main() -> None:
         async with crowd("ab") as members:
@@ -230,8 +230,8 @@ def test_who_cannot_give_or_take_a_state_is_said_so_and_the_group_goes_on(caplog
     assert "d: cannot give its state to a new member, which is refused" in caplog.text
 
 
-def test_who_cannot_be_let_in(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.dynamic.bootstrap.JOIN_S", 0.4)
+def test_who_cannot_be_let_in(limits, caplog: pytest.LogCaptureFixture) -> None:
+    limits(JOIN_S=0.4)
     caplog.set_level(logging.ERROR)
 
     async def main() -> None:

@@ -25,15 +25,8 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in {
-        "transport.endpoint.HEARTBEAT_S": 0.05,
-        "hosts.options.EVICT_AFTER_LEAST_S": 0.1,
-        "hosts.dynamic.failure_detector.SILENCE_S": 0.6,
-        "hosts.dynamic.fork_detector.SEARCH_S": 0.1,
-        "hosts.dynamic.bootstrap.WELCOME_S": 0.1,
-    }.items():
-        monkeypatch.setattr(f"causalcast.runtime.{name}", value)
+def quick(limits) -> None:
+    limits(HEARTBEAT_S=0.05, EVICT_AFTER_LEAST_S=0.1, SILENCE_S=0.6, SEARCH_S=0.1, WELCOME_S=0.1)
 
 
 async def start(members: Crowd, settings: dict[str, dict[str, Any]], names: str) -> None:
@@ -299,8 +292,8 @@ def test_a_journal_of_the_former_default_goes_on_with_its_stack(tmp_path: Path) 
 
 
 @pytest.mark.usefixtures("quick")
-def test_a_founder_that_starts_while_another_closes_gets_its_messages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.api.group.LINGER_S", 20)
+def test_a_founder_that_starts_while_another_closes_gets_its_messages(limits) -> None:
+    limits(LINGER_S=20)
 
     async def main() -> None:
         settings = await configuration("peers", "ab")
@@ -392,8 +385,8 @@ def test_take_state_is_not_called_where_nobody_gives_one(caplog: pytest.LogCaptu
     assert "a has no give_state" in caplog.text
 
 
-def test_a_lone_founder_without_a_journal_waits_for_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.dynamic.flow_control.UNSTABLE_MESSAGES", 3)
+def test_a_lone_founder_without_a_journal_waits_for_the_others(limits) -> None:
+    limits(UNSTABLE_MESSAGES=3)
 
     async def main() -> None:
         settings = await configuration("peers", "ab")

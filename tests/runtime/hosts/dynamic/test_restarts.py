@@ -114,11 +114,9 @@ def test_a_peer_that_was_found_elsewhere_is_journaled_only_once_it_is_met(tmp_pa
 
 
 @pytest.mark.parametrize("seed", [0, 2])
-def test_the_journal_says_where_a_member_is_whatever_happens_to_others(
-    tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("causalcast.runtime.journal.journal.JOURNAL_INPUTS", 60)  # so that there are snapshots
-    monkeypatch.setattr("causalcast.runtime.hosts.dynamic.host.LET_GO_S", 0.2)
+def test_the_journal_says_where_a_member_is_whatever_happens_to_others(tmp_path: Path, seed: int, limits) -> None:
+    limits(JOURNAL_INPUTS=60)  # so that there are snapshots
+    limits(LET_GO_S=0.2)
     draw = random.Random(seed)
 
     async def check(members: Crowd) -> None:
@@ -143,15 +141,13 @@ def test_the_journal_says_where_a_member_is_whatever_happens_to_others(
     audited(tmp_path / "trace")
 
 
-def test_a_snapshot_that_is_due_when_it_comes_back_knows_how_far_the_trace_is(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_snapshot_that_is_due_when_it_comes_back_knows_how_far_the_trace_is(tmp_path: Path, limits) -> None:
     async def main() -> None:
         async with crowd("ab", journals=tmp_path, trace=tmp_path / "trace") as members:
             for _ in range(10):
                 await members.apps["a"].group.broadcast(bytes(1_000))
             await members.at_rest()
-            monkeypatch.setattr("causalcast.runtime.journal.journal.JOURNAL_INPUTS", 1)
+            limits(JOURNAL_INPUTS=1)
             for _ in range(2):
                 await members.restart("b")
                 await asyncio.sleep(0.05)
@@ -413,15 +409,13 @@ def test_one_that_let_another_in_when_its_application_was_done_comes_back_and_wa
     run(main())
 
 
-def test_a_join_that_failed_has_used_up_its_identity_unless_nobody_was_asked(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_join_that_failed_has_used_up_its_identity_unless_nobody_was_asked(tmp_path: Path, limits) -> None:
     def fails(_: bytes) -> None:
         raise ValueError("no such thing")
 
     async def main() -> None:
         async with crowd("ab", journals=tmp_path, give_state=lambda: b"x", take_state=lambda _: None) as members:
-            monkeypatch.setattr("causalcast.runtime.hosts.dynamic.bootstrap.JOIN_S", 0.3)
+            limits(JOIN_S=0.3)
             with pytest.raises(JoinError, match="Connection refused"):
                 await members.join("c", join=free_address())
             await members.join("c")

@@ -21,17 +21,8 @@ each_stack = pytest.mark.parametrize("stack", ["pc", "prc", "cptcast"])
 
 
 @pytest.fixture(autouse=True)
-def _quick(monkeypatch):
-    for name, seconds in {
-        "hosts.overlay.failure_detector.REVIEW_S": 0.05,
-        "hosts.overlay.failure_detector.SEEK_S": 0.1,
-        "hosts.overlay.bootstrap.FOUNDING_S": 0,
-        "transport.endpoint.HEARTBEAT_S": 0.05,
-        "hosts.overlay.health.HEARTBEAT_S": 0.05,
-        "hosts.overlay.health.LAG_S": 0.2,
-    }.items():
-        monkeypatch.setattr(f"causalcast.runtime.{name}", seconds)
-    monkeypatch.setattr("causalcast.protocols.dissemination.safelinks.GAP_NS", 200_000_000)
+def _quick(limits):
+    limits(REVIEW_S=0.05, SEEK_S=0.1, FOUNDING_S=0, HEARTBEAT_S=0.05, LAG_S=0.2, GAP_NS=200_000_000)
 
 
 async def assert_one_group(apps, word=b"all"):
@@ -73,7 +64,7 @@ def test_a_seed_says_what_it_waits_for_and_founds_when_told_to():
 
 
 @each_stack
-def test_members_outlive_both_contacts_and_take_them_in_again(stack, monkeypatch):
+def test_members_outlive_both_contacts_and_take_them_in_again(stack, limits):
     async def main():
         seeds = addresses(2)
         async with starter(stack) as start:
@@ -82,7 +73,7 @@ def test_members_outlive_both_contacts_and_take_them_in_again(stack, monkeypatch
             for contact in contacts:
                 await kill(contact.group)
             await assert_one_group(apps)
-            monkeypatch.setattr("causalcast.runtime.hosts.overlay.bootstrap.FOUNDING_S", 20)
+            limits(FOUNDING_S=20)
             apps += await asyncio.gather(*map(start, "ab", [seeds] * 2, seeds))
             await assert_one_group(apps, b"after")
 
@@ -103,7 +94,7 @@ def test_a_founder_that_restarts_without_a_join_list_is_a_conflict_at_both_sides
     run(main())
 
 
-def test_a_joiner_turns_to_the_next_contact_when_one_dies_before_it_answers(monkeypatch):
+def test_a_joiner_turns_to_the_next_contact_when_one_dies_before_it_answers(monkeypatch, limits):
     async def main():
         async with starter("prc") as start:
             a = await start("a")
@@ -113,7 +104,7 @@ def test_a_joiner_turns_to_the_next_contact_when_one_dies_before_it_answers(monk
             await until(lambda: all(link.peer != "c" for app in (a, b) for link in app.group.links()))
             asked = []
             monkeypatch.setattr(a.group._host, "received", lambda session, _: asked.append(session.peer))
-            monkeypatch.setattr("causalcast.runtime.hosts.overlay.bootstrap.NEXT_ADDRESS_S", 10)
+            limits(NEXT_ADDRESS_S=10)
             joining = asyncio.create_task(start("c", [a.group.address, b.group.address]))
             await until(lambda: any(name.startswith("c+") for name in asked))
             for entry in a.group._host.mesh.book.entries(asked):
@@ -169,10 +160,8 @@ def test_a_member_that_was_cut_off_is_told_so_and_what_it_missed(stack, monkeypa
 
 
 @each_stack
-def test_a_stuck_member_loses_its_place_and_catches_up_and_all_are_told(stack, monkeypatch, caplog):
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.session.SESSION_ROOM", 1 << 18)
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.health.LAGGING_S", 0.3)
-    monkeypatch.setattr("causalcast.runtime.hosts.base.QUEUED_EVENTS", 20)
+def test_a_stuck_member_loses_its_place_and_catches_up_and_all_are_told(stack, limits, caplog):
+    limits(SESSION_ROOM=1 << 18, LAGGING_S=0.3, QUEUED_EVENTS=20)
 
     async def main():
         async with starter(stack) as start:

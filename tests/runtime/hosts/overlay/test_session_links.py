@@ -133,8 +133,8 @@ def test_the_contact_may_be_gone_when_others_join_through_somebody_else() -> Non
     run(main())
 
 
-def test_an_unreachable_contact_is_one_clear_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.bootstrap.JOIN_S", 0.5)
+def test_an_unreachable_contact_is_one_clear_error(limits) -> None:
+    limits(JOIN_S=0.5)
 
     async def main() -> None:
         group = causalcast.open("a", listen="127.0.0.1:0", join="127.0.0.1:1", stack="cptcast")
@@ -161,8 +161,8 @@ def test_a_contact_that_starts_later_is_waited_for_and_of_several_one_is_enough(
     run(main())
 
 
-def test_who_is_not_a_member_yet_lets_nobody_in(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.bootstrap.JOIN_S", 0.8)
+def test_who_is_not_a_member_yet_lets_nobody_in(limits) -> None:
+    limits(JOIN_S=0.8)
 
     async def main() -> None:
         b = causalcast.open("b", listen="127.0.0.1:0", join="127.0.0.1:1", stack="cptcast")
@@ -214,8 +214,8 @@ def test_a_name_that_has_left_comes_back_as_a_new_identity_with_its_certificate(
     run(main())
 
 
-def test_more_joiners_than_a_contact_takes_at_once_all_get_in(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.transport.endpoint.STRANGERS", 2)
+def test_more_joiners_than_a_contact_takes_at_once_all_get_in(limits) -> None:
+    limits(STRANGERS=2)
 
     async def main() -> None:
         async with overlay("a", stack="pc") as (a,):
@@ -229,8 +229,8 @@ def test_more_joiners_than_a_contact_takes_at_once_all_get_in(monkeypatch: pytes
     run(main())
 
 
-def test_a_broadcast_is_in_the_trace_before_it_leaves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.api.group.TRACE_FLUSH_S", 1_000)
+def test_a_broadcast_is_in_the_trace_before_it_leaves(tmp_path: Path, limits) -> None:
+    limits(TRACE_FLUSH_S=1_000)
 
     async def main() -> None:
         async with overlay("ab", trace=tmp_path) as (a, b):
@@ -254,12 +254,8 @@ def test_one_whose_tables_are_never_empty_still_leaves(tmp_path: Path, monkeypat
     run(main())
 
 
-def test_a_stuck_neighbour_holds_nobody_up_and_catches_up(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.session.SESSION_ROOM", 1 << 18)
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.health.LAG_S", 0.2)
-    monkeypatch.setattr("causalcast.runtime.hosts.base.QUEUED_EVENTS", 20)
+def test_a_stuck_neighbour_holds_nobody_up_and_catches_up(limits, caplog: pytest.LogCaptureFixture) -> None:
+    limits(SESSION_ROOM=1 << 18, LAG_S=0.2, QUEUED_EVENTS=20)
 
     async def main() -> None:
         async with overlay("ab", stack="flood") as (a, b):
@@ -333,9 +329,8 @@ def stranger(name: str, group: Group) -> bytes:
     )
 
 
-def test_a_member_that_stops_reading_is_cut_off_and_the_others_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.session.SESSION_ROOM", 1 << 20)
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.sessions.SESSION_BYTES", 2 << 20)
+def test_a_member_that_stops_reading_is_cut_off_and_the_others_go_on(limits) -> None:
+    limits(SESSION_ROOM=1 << 20, SESSION_BYTES=2 << 20)
 
     async def main() -> None:
         async with overlay("abc", stack="flood") as (a, b, c):
@@ -356,9 +351,8 @@ def test_a_member_that_stops_reading_is_cut_off_and_the_others_go_on(monkeypatch
     run(main())
 
 
-def test_a_broadcast_waits_for_a_neighbour_that_does_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.session.SESSION_ROOM", 1 << 18)
-    monkeypatch.setattr("causalcast.runtime.hosts.base.QUEUED_EVENTS", 20)
+def test_a_broadcast_waits_for_a_neighbour_that_does_not_read(limits) -> None:
+    limits(SESSION_ROOM=1 << 18, QUEUED_EVENTS=20)
 
     async def main() -> None:
         async with AsyncExitStack() as stack:
@@ -390,8 +384,8 @@ def test_a_broadcast_waits_for_a_neighbour_that_does_not_read(monkeypatch: pytes
     run(main())
 
 
-def test_members_of_an_overlay_know_each_other_by_certificates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.bootstrap.JOIN_S", 5.0)
+def test_members_of_an_overlay_know_each_other_by_certificates(tmp_path: Path, limits) -> None:
+    limits(JOIN_S=5.0)
     files = Files(tmp_path / "one")
     other = Files(tmp_path / "other")
 
@@ -411,7 +405,7 @@ def test_members_of_an_overlay_know_each_other_by_certificates(tmp_path: Path, m
             contact = groups[0].address
             with pytest.raises(JoinError, match="who calls itself 'x' shows a certificate of e"):
                 await member("x", contact, files.tls("e")).__aenter__()
-            monkeypatch.setattr("causalcast.runtime.hosts.overlay.bootstrap.JOIN_S", 0.4)
+            limits(JOIN_S=0.4)
             for outsider in (other.tls("y"), None):
                 with pytest.raises(JoinError, match="y cannot join the group"):
                     await member("y", contact, outsider).__aenter__()

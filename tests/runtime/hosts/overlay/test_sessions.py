@@ -103,8 +103,8 @@ def test_what_cannot_be_right_ends_the_session(data: bytes, complaint: str) -> N
         b.receive(data)
 
 
-def test_a_full_session_says_when_it_has_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.session.SESSION_ROOM", 1000)
+def test_a_full_session_says_when_it_has_room(limits) -> None:
+    limits(SESSION_ROOM=1000)
     told: list[Session] = []
     a = Session(identity("a"), "b", 1, nothing, told.append)
     a.dial()
@@ -162,8 +162,8 @@ def test_a_name_is_one_life() -> None:
         book.meet("a", 8)
 
 
-def test_a_book_is_bounded_and_forgets_what_was_not_used(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.transport.address_book.BOOK_ENTRIES", 3)
+def test_a_book_is_bounded_and_forgets_what_was_not_used(limits) -> None:
+    limits(BOOK_ENTRIES=3)
     book = AddressBook("me")
     for name in "abc":
         book.write(Entry(name, "host", 1, 1))
@@ -365,11 +365,8 @@ def test_a_violation_ends_that_session_only() -> None:
 
 
 @pytest.mark.parametrize("idle", [False, True])
-def test_a_silent_peer_counts_as_gone(idle: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.transport.endpoint.HEARTBEAT_S", 0.05)
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.health.HEARTBEAT_S", 0.05)
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.health.SILENCE_S", 0.3)
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.health.PROBE_S", 0.2 if idle else 1_000)
+def test_a_silent_peer_counts_as_gone(idle: bool, limits) -> None:
+    limits(HEARTBEAT_S=0.05, SILENCE_S=0.3, PROBE_S=0.2 if idle else 1_000)
 
     async def main() -> None:
         async with nodes("ab") as (a, b):
@@ -389,8 +386,8 @@ def test_a_silent_peer_counts_as_gone(idle: bool, monkeypatch: pytest.MonkeyPatc
     run(main())
 
 
-def test_more_sessions_than_the_bound_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.sessions.SESSIONS", 2)
+def test_more_sessions_than_the_bound_are_refused(limits) -> None:
+    limits(SESSIONS=2)
 
     async def main() -> None:
         async with nodes("abcd") as (a, b, c, d):
@@ -405,9 +402,8 @@ def test_more_sessions_than_the_bound_are_refused(monkeypatch: pytest.MonkeyPatc
     run(main())
 
 
-def test_who_does_not_read_is_let_go_of(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.session.SESSION_ROOM", 1 << 19)
-    monkeypatch.setattr("causalcast.runtime.hosts.overlay.sessions.SESSION_BYTES", 1 << 20)
+def test_who_does_not_read_is_let_go_of(limits) -> None:
+    limits(SESSION_ROOM=1 << 19, SESSION_BYTES=1 << 20)
 
     async def main() -> None:
         async with nodes("ab") as (a, b):
