@@ -7,7 +7,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=2 PARALLEL=1
-.PHONY: help demo demo-gossip demo-pubsub demo-store conformance chaos fuzz test test-oldest test-spark pins lint bench bench-audit docs java browser clean
+.PHONY: help demo demo-gossip demo-pubsub demo-store conformance chaos fuzz test test-all test-quick test-beside test-oldest test-spark pins lint bench bench-audit docs java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -46,18 +46,29 @@ chaos: $(VENV)/.has-store $(VENV)/.has-audit $(VENV)/.has-java ## Members killed
 fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network, SECONDS=60 for each of four targets
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 
-# Three workers keep two cores busy, since many tests wait for time limits.
-test: $(VENV)/.has-python ## Lint, types, import contracts and all tests
-	@$(MAKE) --silent $(TOGETHER) $(VENV)/.has-dev $(VENV)/.has-programs
-	@$(MAKE) $(TOGETHER) lint test-oldest
+test: $(VENV)/.has-tools ## Lint, types, import contracts and all tests
+	@$(MAKE) --silent $(TOGETHER) $(VENV)/.has-dev $(VENV)/.has-oldest $(VENV)/.has-programs
+	@$(MAKE) --silent $(VENV)/.has-java
+	$(BIN)/ruff check
+	@$(MAKE) $(TOGETHER) test-all test-beside
+
+# Three workers keep two cores busy, since tests with child processes also wait.
+test-all: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-programs
 	$(BIN)/pytest -n 3 --dist worksteal --durations=20
+
+test-beside:
+	@$(MAKE) --no-print-directory lint
+	@$(MAKE) --no-print-directory test-oldest
+
+test-quick: $(VENV)/.has-dev ## The tests that start neither a child process nor Spark; TESTS=tests/runtime for a part
+	$(BIN)/pytest --quick -n auto --dist worksteal $(TESTS)
 
 # A few tests for each library that users install.
 OLDEST_TESTS := tests/trace/test_files.py tests/cli/test_commands.py \
 	tests/cli/test_status.py::test_prometheus_gets_counters_tables_and_links \
 	tests/audit/test_verdicts.py tests/lab/test_compare.py
-test-oldest: $(VENV)/.has-dev $(VENV)/.has-java ## A quick part of the tests on the oldest libraries that pyproject.toml allows
-	$(BIN)/python scripts/oldest.py -n 2 --dist worksteal $(OLDEST_TESTS)
+test-oldest: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-oldest ## A quick part of the tests on the oldest libraries that pyproject.toml allows
+	$(BIN)/python scripts/oldest.py -p no:cacheprovider $(OLDEST_TESTS)
 
 test-spark: $(VENV)/.has-dev $(VENV)/.has-java ## All tests that start Spark: on a Connect server, then on PySpark 3.5 (Java 17)
 	CAUSALCAST_TEST_SPARK=connect $(BIN)/pytest -m spark --deselect tests/audit/test_cluster.py tests/audit tests/lab
@@ -96,15 +107,23 @@ $(VENV)/.has-python:
 	@python=$$(scripts/find_python $(PYTHON)) && echo "Making $(VENV) with $$python ..." && "$$python" -m venv --clear $(VENV)
 	@touch $@
 
-$(VENV)/.has-audit: $(VENV)/.has-python pyproject.toml constraints.txt
+$(VENV)/.has-tools: $(VENV)/.has-python constraints.txt
+	@$(BIN)/python scripts/install.py
+	@touch $@
+
+$(VENV)/.has-oldest: $(VENV)/.has-tools constraints-oldest.txt
+	@$(BIN)/python scripts/oldest.py
+	@touch $@
+
+$(VENV)/.has-audit: $(VENV)/.has-tools pyproject.toml
 	@$(BIN)/python scripts/install.py audit,speed
 	@touch $@
 
-$(VENV)/.has-dev: $(VENV)/.has-python pyproject.toml constraints.txt
+$(VENV)/.has-dev: $(VENV)/.has-tools pyproject.toml
 	@$(BIN)/python scripts/install.py audit,speed,dev
 	@touch $@ $(VENV)/.has-audit
 
-$(VENV)/.has-docs: $(VENV)/.has-python pyproject.toml constraints.txt
+$(VENV)/.has-docs: $(VENV)/.has-tools pyproject.toml
 	@$(BIN)/python scripts/install.py docs
 	@touch $@
 
@@ -118,7 +137,7 @@ $(VENV)/.has-programs: $(VENV)/.has-python scripts/nats_server.py
 	@$(BIN)/python scripts/nats_server.py
 	@touch $@
 
-$(VENV)/.has-store: $(VENV)/.has-python pyproject.toml constraints.txt
+$(VENV)/.has-store: $(VENV)/.has-tools pyproject.toml
 	@$(BIN)/python scripts/install.py store,speed
 	@touch $@
 

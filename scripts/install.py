@@ -1,5 +1,6 @@
 """Install causalcast and some of its extras into the environment that runs this, on one line of progress.
 
+    .venv/bin/python scripts/install.py
     .venv/bin/python scripts/install.py audit,speed
 
 The installer's output goes to build/install.log; its last lines are shown when it fails. Standard library only.
@@ -54,7 +55,7 @@ class Progress:
         print(f"{start}{word}, {time.monotonic() - self.started:.0f} s", file=sys.stderr, flush=True)
 
 
-def pip_install(title: str, *arguments: str, pins: Path = PINS) -> bool:
+def pip_install(title: str, *arguments: str, pins: Path = PINS, log: Path = LOG) -> bool:
     """Install with these arguments of pip, held to `pins`; on failure show the end of the log and return false.
 
     uv does it where it is installed: it works in parallel, and keeps what it has built. It knows only a part of pip's
@@ -65,13 +66,13 @@ def pip_install(title: str, *arguments: str, pins: Path = PINS) -> bool:
     # Most modules are never imported; Python compiles the others at their first use.
     pip = [*PIP, "install", "--progress-bar=off", "--no-compile", *arguments]
     uv = [str(UV), "pip", "install", "--python", sys.executable, "--index-strategy=unsafe-best-match", *arguments]
-    LOG.parent.mkdir(exist_ok=True)
-    with LOG.open("w") as log:
-        done = (UV.exists() and _logged([*uv, *_sources()], log, progress)) or _logged(pip, log, progress)
+    log.parent.mkdir(exist_ok=True)
+    with log.open("w") as file:
+        done = (UV.exists() and _logged([*uv, *_sources()], file, progress)) or _logged(pip, file, progress)
     progress.end("done" if done else "failed")
     if not done:
-        tail = LOG.read_text().splitlines()[-8:]
-        print(*(f"  {line}" for line in tail), f"  (all of it: {LOG})", sep="\n", file=sys.stderr)
+        tail = log.read_text().splitlines()[-8:]
+        print(*(f"  {line}" for line in tail), f"  (all of it: {log})", sep="\n", file=sys.stderr)
     return done
 
 
@@ -125,16 +126,16 @@ def apt_install(*packages: str) -> bool:
 
 
 def main() -> int:
-    """Install the package, editable, with the extras named on the command line."""
-    extras = sys.argv[1]
+    """Install the package, editable, with the extras named on the command line; without any, the tools for that."""
     # An isolated build would fetch the newest build tools, whatever is pinned.
-    if not pip_install("Installing the build tools", *BUILD_TOOLS):
-        return 1
-    return (
-        0
-        if pip_install(f"Installing causalcast [{extras}]", "--no-build-isolation", "--editable", f".[{extras}]")
-        else 1
-    )
+    match sys.argv[1:]:
+        case [extras]:
+            done = pip_install(
+                f"Installing causalcast [{extras}]", "--no-build-isolation", "--editable", f".[{extras}]"
+            )
+        case _:
+            done = pip_install("Installing the build tools", *BUILD_TOOLS)
+    return 0 if done else 1
 
 
 if __name__ == "__main__":

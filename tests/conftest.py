@@ -1,4 +1,4 @@
-"""Settings of all tests: their order among workers, and less garbage collection."""
+"""Settings of all tests: limits, the quick run, their order among workers, and less garbage collection."""
 
 import functools
 import gc
@@ -6,6 +6,7 @@ import gc
 import pytest
 
 from tests.limits import set_limits
+from tests.quick import Quick
 
 GC_THRESHOLD = 20_000
 """Allocations between two collections; with Python's 700 the simulations spend much of their time in them."""
@@ -17,7 +18,13 @@ def limits(monkeypatch):
     return functools.partial(set_limits, assign=monkeypatch.setattr)
 
 
+def pytest_addoption(parser):
+    parser.addoption("--quick", action="store_true", help="skip the tests that start child processes or Spark")
+
+
 def pytest_configure(config):
+    if config.getoption("quick"):
+        config.pluginmanager.register(Quick())
     config.addinivalue_line("markers", "long: takes a quarter of a minute or more, so it is started early")
     config.addinivalue_line("markers", "spark: starts Spark; given to each test that uses the fixture of this name")
     gc.set_threshold(GC_THRESHOLD)
