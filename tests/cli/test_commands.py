@@ -11,6 +11,7 @@ import pytest
 
 from causalcast.protocols import PROPERTIES, STACKS
 from tests.cli.command import COMMAND, assert_one_line, main_in_process, run
+from tests.cli.in_process import invoke
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
 @pytest.mark.parametrize("command", [[], ["node"], ["simulate"], ["audit"], ["stacks"]])
 def test_help_teaches_with_examples(command: list[str]) -> None:
-    done = run(*command, "--help")
+    done = invoke(*command, "--help")
     assert (done.returncode, done.stderr) == (0, "")
     assert "Usage: causalcast" in done.stdout
     if command and command != ["stacks"]:
@@ -45,18 +46,18 @@ def test_no_arguments_show_the_help() -> None:
     ],
 )
 def test_what_cannot_work_is_one_line_and_status_2(arguments: list[str], words: list[str]) -> None:
-    assert_one_line(run(*arguments), 2, *words)
+    assert_one_line(invoke(*arguments), 2, *words)
 
 
 def test_stacks_as_a_table_names_every_stack_and_property() -> None:
-    done = run("stacks")
+    done = invoke("stacks")
     assert (done.returncode, done.stderr) == (0, "")
     for name in (*STACKS, *PROPERTIES):
         assert name in done.stdout
 
 
 def test_stacks_as_json() -> None:
-    listing = json.loads(run("stacks", "--json").stdout)
+    listing = json.loads(invoke("stacks", "--json").stdout)
     assert [entry["name"] for entry in listing["stacks"]] == list(STACKS)
     assert listing["stacks"][0]["promises"] == ["P1", "P2", "P3", "P4", "P5", "P6"]
     assert listing["properties"] == PROPERTIES

@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.cli.command import assert_one_line, run
+from tests.cli.in_process import invoke
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 
 def test_a_stack_that_keeps_its_promises() -> None:
-    done = run("explore", "--stack", "cbcast", "--broadcasts", "3", "--faults", "reorder,duplicate")
+    done = invoke("explore", "--stack", "cbcast", "--broadcasts", "3", "--faults", "reorder,duplicate")
     assert (done.returncode, done.stderr) == (0, "")
     assert "Every schedule of this case keeps what was checked." in done.stdout
     assert "P1 P2 P3 P4" in done.stdout
@@ -22,14 +23,14 @@ def test_a_stack_that_keeps_its_promises() -> None:
 
 def test_a_script_publishes_to_topics() -> None:
     script = "p1: broadcast a, subscribe a; p0: broadcast b"
-    done = run("explore", "--stack", "cbcast", "--nodes", "2", "--broadcasts", "0", "--script", script, "--json")
+    done = invoke("explore", "--stack", "cbcast", "--nodes", "2", "--broadcasts", "0", "--script", script, "--json")
     report = json.loads(done.stdout)
     assert (done.returncode, report["verdict"]) == (0, "pass")
     assert report["script"] == {"p1": ["broadcast p1 % a", "subscribe p1 a"], "p0": ["broadcast p0 % b"]}
 
 
 def test_p7_is_checked_where_a_stack_tells_its_tables() -> None:
-    done = run("explore", "--stack", "causal-aggregation", "--broadcasts", "1", "--properties", "P7", "--json")
+    done = invoke("explore", "--stack", "causal-aggregation", "--broadcasts", "1", "--properties", "P7", "--json")
     assert (done.returncode, json.loads(done.stdout)["properties"]) == (0, ["P7", "error"])
 
 
@@ -47,7 +48,7 @@ def test_a_violation_is_shown_saved_and_replayed(tmp_path: Path) -> None:
 
 
 def test_json_is_one_object() -> None:
-    done = run("explore", "--stack", "unordered", "--properties", "P3,P4", "--json")
+    done = invoke("explore", "--stack", "unordered", "--properties", "P3,P4", "--json")
     assert done.returncode == 1
     report = json.loads(done.stdout)
     assert (report["verdict"], report["property"], report["exhausted"]) == ("violated", "P4", False)
@@ -55,10 +56,10 @@ def test_json_is_one_object() -> None:
 
 
 def test_a_limit_is_admitted() -> None:
-    done = run("explore", "--stack", "tcb", "--limit", "100", "--json")
+    done = invoke("explore", "--stack", "tcb", "--limit", "100", "--json")
     report = json.loads(done.stdout)
     assert (done.returncode, report["verdict"], report["exhausted"]) == (0, "not exhausted", False)
-    assert "Not exhausted" in run("explore", "--stack", "tcb", "--limit", "100").stdout
+    assert "Not exhausted" in invoke("explore", "--stack", "tcb", "--limit", "100").stdout
 
 
 @pytest.mark.parametrize(
@@ -86,7 +87,7 @@ def test_a_limit_is_admitted() -> None:
     ],
 )
 def test_what_cannot_work_is_one_line_and_status_2(arguments: list[str], words: list[str]) -> None:
-    assert_one_line(run("explore", *arguments), 2, *words)
+    assert_one_line(invoke("explore", *arguments), 2, *words)
 
 
 @pytest.mark.parametrize(
@@ -100,16 +101,16 @@ def test_what_cannot_work_is_one_line_and_status_2(arguments: list[str], words: 
 def test_a_file_that_cannot_be_replayed_is_status_2(tmp_path: Path, text: str, words: list[str]) -> None:
     file = tmp_path / "a.schedule"
     file.write_text(text)
-    assert_one_line(run("simulate", "--replay", str(file)), 2, *words)
+    assert_one_line(invoke("simulate", "--replay", str(file)), 2, *words)
 
 
 def test_a_missing_file_is_status_2() -> None:
-    assert_one_line(run("simulate", "--replay", "/nowhere/a.schedule"), 2, "/nowhere/a.schedule")
+    assert_one_line(invoke("simulate", "--replay", "/nowhere/a.schedule"), 2, "/nowhere/a.schedule")
 
 
 def test_a_schedule_that_breaks_nothing_is_status_0(tmp_path: Path) -> None:
     file = tmp_path / "a.schedule"
     file.write_text("causalcast schedule 1\nstack tcb\nmembers a b\nbroadcast a hello\nreceive a b\ntake b\n")
-    done = run("simulate", "--replay", str(file))
+    done = invoke("simulate", "--replay", str(file))
     assert (done.returncode, done.stderr) == (0, "")
     assert "Nothing of" in done.stdout

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.cli.command import assert_one_line, run
+from tests.cli.in_process import invoke
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -23,7 +24,7 @@ def test_a_run_as_json_from_files(tmp_path: Path) -> None:
         (tmp_path / name).write_text(json.dumps(content))
         arguments += [f"--{name}", str(tmp_path / name)]
     (tmp_path / "matrix").write_text("0,1000,2000\n3000,0,4000\n5000,6000,0\n")
-    done = run("simulate", "--nodes", "3", "--json", "--matrix", str(tmp_path / "matrix"), *arguments)
+    done = invoke("simulate", "--nodes", "3", "--json", "--matrix", str(tmp_path / "matrix"), *arguments)
     assert (done.returncode, done.stderr) == (0, "")
     result = json.loads(done.stdout)
     assert (result["processes"], result["broadcasts"], result["deliveries"], result["stables"]) == (3, 3, 6, 9)
@@ -31,7 +32,7 @@ def test_a_run_as_json_from_files(tmp_path: Path) -> None:
 
 def test_a_run_by_options() -> None:
     options = "--delay normal:10:2 --interval exponential:5 --senders 2 --messages 9 --reorder --faults random:6:50"
-    done = run("simulate", "--nodes", "4", *options.split())
+    done = invoke("simulate", "--nodes", "4", *options.split())
     assert done.returncode == 0
     assert "broadcasts    18" in done.stdout
     assert "held" in done.stdout
@@ -49,7 +50,7 @@ def test_a_run_by_options() -> None:
     ],
 )
 def test_options_that_mean_nothing(options: str, words: list[str]) -> None:
-    assert_one_line(run("simulate", *options.split()), 2, *words)
+    assert_one_line(invoke("simulate", *options.split()), 2, *words)
 
 
 @pytest.mark.parametrize(
@@ -65,19 +66,21 @@ def test_options_that_mean_nothing(options: str, words: list[str]) -> None:
 )
 def test_files_that_mean_nothing(tmp_path: Path, option: str, text: str, words: list[str]) -> None:
     (tmp_path / "file").write_text(text)
-    assert_one_line(run("simulate", option, str(tmp_path / "file")), 2, *words)
+    assert_one_line(invoke("simulate", option, str(tmp_path / "file")), 2, *words)
 
 
 def test_a_workload_is_said_once(tmp_path: Path) -> None:
     (tmp_path / "file").write_text(json.dumps(WORKLOAD))
-    assert_one_line(run("simulate", "--workload", str(tmp_path / "file"), "--senders", "1"), 2, "leave out --senders")
+    assert_one_line(
+        invoke("simulate", "--workload", str(tmp_path / "file"), "--senders", "1"), 2, "leave out --senders"
+    )
 
 
 UNEVEN = ("--messages", "5", "--delay", "uniform:1:100")
 
 
 def test_a_check_that_finds_nothing(tmp_path: Path) -> None:
-    done = run("simulate", "--stack", "tcb", *UNEVEN, "--check", str(tmp_path / "file"))
+    done = invoke("simulate", "--stack", "tcb", *UNEVEN, "--check", str(tmp_path / "file"))
     assert (done.returncode, done.stderr) == (0, "")
     assert "checked       P1 P2 P3 P4 P5 P6 error" in done.stdout
     assert "Nothing that was checked is broken." in done.stdout
@@ -106,10 +109,10 @@ def test_a_check_that_finds_something_saves_what_replays(tmp_path: Path) -> None
 def test_a_check_says_what_it_leaves_open(tmp_path: Path) -> None:
     (tmp_path / "network").write_text('{"loss": 0.3}')
     options = ("--network", str(tmp_path / "network"), "--check", str(tmp_path / "file"), "--stack", "unordered")
-    done = run("simulate", "--messages", "5", *options)
+    done = invoke("simulate", "--messages", "5", *options)
     assert done.returncode == 0
     assert "left open     P2: not all that was sent arrived" in done.stdout
-    result = json.loads(run("simulate", "--messages", "5", *options, "--json").stdout)
+    result = json.loads(invoke("simulate", "--messages", "5", *options, "--json").stdout)
     assert (result["verdict"], result["left_open"], result["schedule"]) == ("pass", ["P2"], None)
 
 
@@ -124,12 +127,12 @@ def test_a_check_says_what_it_leaves_open(tmp_path: Path) -> None:
     ],
 )
 def test_checks_that_cannot_be_made(options: str, words: list[str]) -> None:
-    assert_one_line(run("simulate", *options.split()), 2, *words)
+    assert_one_line(invoke("simulate", *options.split()), 2, *words)
 
 
 def test_f_widens_the_neighbourhood_of_a_tree_and_is_refused_elsewhere() -> None:
     line = ("simulate", "--stack", "locamu(children=1)", "--messages", "2", "--json")
-    narrow, wide = (json.loads(run(*line, "--f", f).stdout) for f in "12")
+    narrow, wide = (json.loads(invoke(*line, "--f", f).stdout) for f in "12")
     assert narrow["deliveries"] == wide["deliveries"] == 40
     assert narrow["sends"] < wide["sends"]
-    assert_one_line(run("simulate", "--f", "2"), 2, "no parameter 'f'")
+    assert_one_line(invoke("simulate", "--f", "2"), 2, "no parameter 'f'")

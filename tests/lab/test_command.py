@@ -12,7 +12,7 @@ import pytest
 from causalcast.lab.experiment import names
 from causalcast.lab.references import references
 from tests.cli.command import assert_one_line
-from tests.lab.command import run
+from tests.cli.in_process import invoke
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 def test_run_repeat_and_compare(tmp_path: Path) -> None:
     path, out, kept = write_tiny(tmp_path), str(tmp_path / "out"), str(tmp_path / "kept")
     options = ("--out", out, "--results", kept, "--json")
-    done = run("lab", "run", path, *options, "--save", kept, "--master", "local[1]")
+    done = invoke("lab", "run", path, *options, "--save", kept, "--master", "local[1]")
     assert done.returncode == 0, done.stderr
     said = json.loads(done.stdout)
     assert (said["ran"], said["skipped"], said["failures"]) == (8, 0, [])
@@ -31,7 +31,7 @@ def test_run_repeat_and_compare(tmp_path: Path) -> None:
     assert summary["command"] == f"causalcast lab run {path}"
     assert (summary["seeds"], len(summary["cells"])) == ([1, 2], 4)
 
-    quick = json.loads(run("lab", "run", path, *options, "--quick").stdout)
+    quick = json.loads(invoke("lab", "run", path, *options, "--quick").stdout)
     assert quick["ran"] + quick["skipped"] == 2
     assert quick["repetition"]["same"] > 0
     assert quick["repetition"]["different"] == []
@@ -39,21 +39,21 @@ def test_run_repeat_and_compare(tmp_path: Path) -> None:
     (tmp_path / "kept" / "tiny.json").write_text(
         json.dumps(summary | {"version": "0.0.1"}).replace('"max": [3, 3]', '"max": [2, 3]')
     )
-    changed = run("lab", "run", path, *options[:-1], "--quick")
+    changed = invoke("lab", "run", path, *options[:-1], "--quick")
     assert changed.returncode == 1
     assert "The kept summary is from 0.0.1, not " in changed.stderr
     assert re.search(r"nodes 3, seed 1: max of entries is 3, was 2", changed.stdout)
     (tmp_path / "kept" / "tiny.json").write_text(json.dumps(summary))
 
-    shown = run("lab", "show", path, "--results", kept)
+    shown = invoke("lab", "show", path, "--results", kept)
     assert shown.returncode == 0
     assert re.search(r"entries +│ max +│ entries +│ 4 ", shown.stdout), shown.stdout
     assert re.findall(r"entries +│ (\w+) +│ entries", shown.stdout)[:2] == ["median", "max"]
     assert "seeds 1, 2;" in shown.stdout
-    assert_one_line(run("lab", "show", path, "--results", str(tmp_path)), 2, "has no results of tiny")
+    assert_one_line(invoke("lab", "show", path, "--results", str(tmp_path)), 2, "has no results of tiny")
 
     pages = tmp_path / "pages"
-    compared = run("lab", "compare", path, "--results", kept, "--out", str(pages), "--json")
+    compared = invoke("lab", "compare", path, "--results", kept, "--out", str(pages), "--json")
     rows = {row["id"]: row for row in json.loads(compared.stdout)["rows"]}
     assert {name: row["verdict"] for name, row in rows.items()} == {
         "TCB-16": "met",
@@ -68,13 +68,13 @@ def test_run_repeat_and_compare(tmp_path: Path) -> None:
     assert page.count("data:image/svg+xml;base64,") == 1
     assert "not &lt;0.5" in page
     assert not re.search(r'(src|href)="?https?:', page)
-    terminal = run("lab", "compare", path, "--results", kept)
+    terminal = invoke("lab", "compare", path, "--results", kept)
     assert terminal.returncode == 0
     assert "1 agree, 1 differ, 1 not comparable, 0 not tried" in terminal.stdout
 
 
 def test_all_reference_values_as_one_object(tmp_path: Path) -> None:
-    done = run("lab", "compare", "--all", "--results", str(tmp_path), "--json")
+    done = invoke("lab", "compare", "--all", "--results", str(tmp_path), "--json")
     assert done.returncode == 0
     said = json.loads(done.stdout)
     assert [row["id"] for row in said["rows"]] == list(references())
@@ -83,7 +83,7 @@ def test_all_reference_values_as_one_object(tmp_path: Path) -> None:
 
 
 def test_list_names_every_experiment() -> None:
-    listed = json.loads(run("lab", "list", "--json").stdout)["experiments"]
+    listed = json.loads(invoke("lab", "list", "--json").stdout)["experiments"]
     assert [each["name"] for each in listed] == list(names())
     assert all(0 < each["quick"] <= each["runs"] for each in listed)
 
@@ -102,10 +102,10 @@ def test_list_names_every_experiment() -> None:
     ],
 )
 def test_mistakes_are_one_line(arguments: tuple[str, ...], words: tuple[str, ...]) -> None:
-    assert_one_line(run("lab", *arguments), 2, *words)
+    assert_one_line(invoke("lab", *arguments), 2, *words)
 
 
 def test_a_broken_summary_is_one_line(tmp_path: Path) -> None:
     (tmp_path / "tcb-formulas.json").write_text('{"experiment": 5}')
-    done = run("lab", "compare", "tcb-formulas", "--results", str(tmp_path))
+    done = invoke("lab", "compare", "tcb-formulas", "--results", str(tmp_path))
     assert_one_line(done, 2, "tcb-formulas.json", "experiment")

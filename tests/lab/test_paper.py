@@ -15,7 +15,7 @@ import pytest
 import causalcast
 from causalcast.lab.export import load
 from harness.ports import free_ports
-from tests.lab.command import run
+from tests.cli.in_process import invoke
 from tests.simulation.own_stacks import HERE, SEQUENCER
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ def test_from_an_empty_folder_to_a_figure(tmp_path: Path) -> None:
     for file in re.findall(r"<!-- file: ([^ :]+) -->", text):
         shutil.copy(ROOT / file, tmp_path)
     for command, printed in re.findall(r"^\$ causalcast (.*)\n((?:[^$`].*\n)*)", text, re.MULTILINE):
-        done = run(*shlex.split(command, comments=True))
+        done = invoke(*shlex.split(command, comments=True))
         assert done.returncode == ("exits with 1" in command), done
         assert set(printed.splitlines()) <= set(done.stdout.splitlines()), done.stdout
     figure = Path("paper/figure-reach.pdf").read_bytes()

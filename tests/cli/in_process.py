@@ -11,8 +11,8 @@ from unittest import mock
 from causalcast.cli.app import _run
 
 
-def run(*arguments: str) -> CompletedProcess[str]:
-    """Like `tests.cli.command.run`."""
+def invoke(*arguments: str) -> CompletedProcess[str]:
+    """Like `tests.cli.command.run`, for what does not depend on a process of its own."""
     out, err = io.StringIO(), io.StringIO()
     with mock.patch.dict(os.environ, NO_COLOR="1", COLUMNS="120"), redirect_stdout(out), redirect_stderr(err):
         status = _run(list(arguments))
