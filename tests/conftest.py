@@ -4,12 +4,17 @@ import functools
 import gc
 
 import pytest
+from hypothesis import HealthCheck, settings
 
 from tests.limits import set_limits
 from tests.quick import Quick
 
 GC_THRESHOLD = 20_000
 """Allocations between two collections; with Python's 700 the simulations spend much of their time in them."""
+
+# By default Hypothesis fails a test for an example that was slow, which says more about the machine than the code.
+settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)
+settings.load_profile("untimed")
 
 
 @pytest.fixture

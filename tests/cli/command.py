@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import pytest
 
 from causalcast.cli import app
+from tests.waiting import PATIENCE_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -24,7 +25,7 @@ COMMAND = str(Path(sys.executable).with_name("causalcast"))
 ENVIRONMENT = os.environ | {"NO_COLOR": "1", "COLUMNS": "120"}
 
 
-def run(*arguments: str, timeout: float = 60) -> subprocess.CompletedProcess[str]:
+def run(*arguments: str, timeout: float = PATIENCE_S) -> subprocess.CompletedProcess[str]:
     """The command, run to its end."""
     return subprocess.run(
         [COMMAND, *arguments],
@@ -74,7 +75,7 @@ class Node:
         self.process.stdin.write(line + b"\n")
         self.process.stdin.flush()
 
-    def wait_for(self, condition: Callable[[list[dict[str, Any]]], bool], seconds: float = 20) -> None:
+    def wait_for(self, condition: Callable[[list[dict[str, Any]]], bool], seconds: float = PATIENCE_S) -> None:
         """Until the events so far satisfy the condition."""
         deadline = time.monotonic() + seconds
         while not condition(self.events):
@@ -88,8 +89,8 @@ class Node:
     def end(self, number: int) -> str:
         """Send a signal, wait; what it said on stderr."""
         self.process.send_signal(number)
-        assert self.process.wait(15) == 0
-        self._reader.join(5)
+        assert self.process.wait(PATIENCE_S) == 0
+        self._reader.join(PATIENCE_S)
         assert self.process.stderr is not None
         return self.process.stderr.read().decode()
 
@@ -107,7 +108,7 @@ def main_in_process(monkeypatch: pytest.MonkeyPatch, *arguments: str) -> int:
 
 
 def get(port, path):
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S)) as connection:
         connection.request("GET", path)
         answer = connection.getresponse()
         return answer.status, answer.read().decode().strip()

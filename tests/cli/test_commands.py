@@ -12,6 +12,7 @@ import pytest
 from causalcast.protocols import PROPERTIES, STACKS
 from tests.cli.command import COMMAND, assert_one_line, main_in_process, run
 from tests.cli.in_process import invoke
+from tests.waiting import PATIENCE_S
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -88,7 +89,7 @@ def test_a_reader_that_goes_away_changes_no_exit_status(monkeypatch, command, st
         assert process.stdout is not None
         assert process.stderr is not None
         process.stdout.close()
-        assert process.wait(20) == status
+        assert process.wait(PATIENCE_S) == status
         assert process.stderr.read() == b""
 
 

@@ -18,6 +18,7 @@ from causalcast.cli.app import app
 from causalcast.protocols import STACKS
 from causalcast.trace import EVENTS, TraceEvent
 from harness.ports import free_ports
+from tests.waiting import PATIENCE_S
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*(ROOT / "docs").glob("*.md"), *ROOT.glob("*.md")])
@@ -88,7 +89,9 @@ def test_the_program_in_the_readme_prints_what_it_says() -> None:
     (program,) = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"))
     ports = dict(zip(("7411", "7412"), free_ports(2), strict=True))
     program = re.sub("741[12]", lambda port: str(ports[port[0]]), program)
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
+    done = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=PATIENCE_S
+    )
     assert done.stdout == "b'Shall we meet?' True\n"
 
 

@@ -15,6 +15,7 @@ import pytest
 from causalcast.trace import read_jsonl
 from harness.ports import free_ports
 from tests.cli.command import COMMAND, Node, assert_one_line, run
+from tests.waiting import PATIENCE_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -109,7 +110,7 @@ def test_a_reader_that_goes_away_ends_the_node_quietly() -> None:
         process.stdin.flush()
         assert b'"one"' in process.stdout.readline()
         process.stdout.close()
-        assert process.wait(20) == 0
+        assert process.wait(PATIENCE_S) == 0
         assert process.stderr.read() == b""
 
 
@@ -124,7 +125,7 @@ def test_a_reader_that_stops_does_not_keep_the_node_from_ending() -> None:
         process.stdin.flush()
         os.read(reading, 1)
         process.send_signal(signal.SIGTERM)
-        assert process.wait(20) == 0
+        assert process.wait(PATIENCE_S) == 0
     os.close(reading)
 
 
@@ -194,7 +195,7 @@ def test_pipes_that_somebody_made_non_blocking_are_read_and_written_all_the_same
             for _ in range(4_000):
                 assert events.readline().endswith(b"}\n")
             process.send_signal(signal.SIGTERM)
-            assert process.wait(20) == 0
+            assert process.wait(PATIENCE_S) == 0
 
 
 def test_output_on_a_full_disk_ends_the_node_with_a_reason() -> None:
@@ -204,7 +205,7 @@ def test_output_on_a_full_disk_ends_the_node_with_a_reason() -> None:
             input=b"x\n",
             stdout=full,
             stderr=subprocess.PIPE,
-            timeout=20,
+            timeout=PATIENCE_S,
             check=False,
         )
     assert (done.returncode, done.stderr) == (
@@ -216,7 +217,7 @@ def test_output_on_a_full_disk_ends_the_node_with_a_reason() -> None:
 def test_closed_standard_streams_are_no_defect() -> None:
     for arguments in ("node a --listen localhost", "stacks", "--help"):
         done = subprocess.run(
-            ["sh", "-c", f'"$0" {arguments} <&- >&-', COMMAND], capture_output=True, timeout=20, check=False
+            ["sh", "-c", f'"$0" {arguments} <&- >&-', COMMAND], capture_output=True, timeout=PATIENCE_S, check=False
         )
         assert done.returncode == (2 if arguments.startswith("node") else 0)
         assert b"Traceback" not in done.stderr

@@ -15,6 +15,7 @@ from causalcast.daemon.errors import ControlError
 from harness.ports import free_ports
 from tests.audit.local import judge
 from tests.cli.command import Node, assert_one_line, run
+from tests.waiting import PATIENCE_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -59,7 +60,7 @@ class Group:
 
     def at_rest(self) -> None:
         """All know who is there, all is stable, and nobody keeps anything."""
-        deadline = time.monotonic() + 20
+        deadline = time.monotonic() + PATIENCE_S
         while True:
             found = [self.ask(name) for name in self.nodes]
             left = [each["unstable"] + each["untaken"] + sum(each["tables"].values()) for each in found]
@@ -98,7 +99,7 @@ def test_one_of_four_is_killed_and_evicted_one_leaves_and_another_joins(tmp_path
         nodes.nodes["d"].wait_for(lambda events: len(events) > 60)
         nodes.nodes.pop("d").kill()
         nodes.say(20)
-        assert nodes.ask("a")["unstable"] > 0
+        wait_until(lambda: nodes.ask("a")["unstable"] > 0)
         done = run("evict", "d", "--control", nodes.control("a"))
         assert (done.returncode, done.stdout, done.stderr) == (0, "d is evicted\n", "")
         for node in nodes.nodes.values():
@@ -109,6 +110,7 @@ def test_one_of_four_is_killed_and_evicted_one_leaves_and_another_joins(tmp_path
         assert "leave" not in nodes.nodes["a"].end(signal.SIGTERM)
         del nodes.nodes["a"]
         nodes.say(20)
+        wait_until(lambda: sum(event["origin"] == "e" for event in nodes.nodes["b"].of("delivered")) == 40)
         nodes.at_rest()
         assert run("members", nodes.control("b")).stdout.splitlines() == ["b  this node", "c  up", "e  up"]
         nodes.end()
@@ -127,12 +129,12 @@ def test_one_that_is_evicted_while_it_is_stopped_says_so_and_ends_with_status_4(
         assert run("evict", "c", "--control", nodes.control("b")).stdout == "c is evicted\n"
         nodes.at_rest()
         stopped.process.send_signal(signal.SIGCONT)
-        assert stopped.process.wait(15) == 4
+        assert stopped.process.wait(PATIENCE_S) == 4
         assert stopped.process.stderr is not None
         assert stopped.process.stderr.read().decode().splitlines()[-1] == (
             "causalcast: c was evicted: the other members took it for crashed; start it again to have it join anew"
         )
-        stopped._reader.join(5)
+        stopped._reader.join(PATIENCE_S)
         assert stopped.of("membership")[-1]["evicted"] == ["c"]
         nodes.end()
     nodes.audit()
@@ -152,18 +154,18 @@ def test_nodes_with_journals_come_back_leave_and_learn_that_they_were_evicted(tm
         assert not nodes.nodes["a"].of("membership")
         left = run("leave", "--control", nodes.control("a"))
         assert (left.returncode, left.stdout, left.stderr) == (0, "it has left\n", "")
-        assert nodes.nodes.pop("a").process.wait(5) == 0
+        assert nodes.nodes.pop("a").process.wait(PATIENCE_S) == 0
         nodes.nodes.pop("c").end(signal.SIGTERM)  # which is no leave
         assert nodes.ask("b")["members"] == ["b", "c"]
         assert run("evict", "c", "--control", nodes.control("b")).stdout == "c is evicted\n"
         evicted = nodes.start_with_journal("c")
-        assert evicted.process.wait(15) == 4
+        assert evicted.process.wait(PATIENCE_S) == 4
         nodes.nodes.pop("c")
         again = nodes.start_with_journal("c")
         again.say(b"anew")
         nodes.nodes["b"].wait_for(lambda events: any(event.get("origin", "").startswith("c+") for event in events))
         assert run("evict", "c", "--control", nodes.control("b")).stdout == "c is evicted\n"
-        assert nodes.nodes.pop("c").process.wait(15) == 4
+        assert nodes.nodes.pop("c").process.wait(PATIENCE_S) == 4
         nodes.at_rest()
         nodes.end()
     logs = nodes.audit()
@@ -184,8 +186,7 @@ def test_a_node_that_is_starting_does_not_pretend_to_leave(tmp_path: Path) -> No
     with group(tmp_path, "") as nodes:
         replicas = ",".join(f"127.0.0.1:{nodes.ports[name]}" for name in "ab")
         node = nodes.start("a", "--join", replicas)
-        while not Path(nodes.control("a")).exists():
-            time.sleep(0.05)
+        wait_until(Path(nodes.control("a")).exists)
         assert_one_line(run("leave", "--control", nodes.control("a")), 2, "still starting")
         assert node.process.poll() is None
 

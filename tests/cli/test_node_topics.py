@@ -17,6 +17,7 @@ from causalcast.daemon.pipes import LongLine
 from causalcast.model import PayloadTooLargeError
 from harness.ports import free_ports
 from tests.cli.command import COMMAND, ENVIRONMENT, Node, assert_one_line, run
+from tests.waiting import PATIENCE_S
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -96,7 +97,7 @@ def test_nodes_subscribe_and_publish(options: tuple[str, ...]) -> None:
         if "vcube-ps" not in options:
             london.wait_for(lambda events: any(event["event"] == "delivered" for event in events))
         london.process.send_signal(signal.SIGTERM)
-        assert london.process.wait(20) == 0
+        assert london.process.wait(PATIENCE_S) == 0
         assert london.process.stderr is not None
         lines = london.process.stderr.read().decode().splitlines()
         # Who starts first may say besides that it cannot reach the other yet.
@@ -135,7 +136,7 @@ def test_nodes_join_through_a_contact_and_write_that_they_came_and_went(tmp_path
         assert (heard["origin"], heard["payload"]) == ("london", "hello")
         for process in (london, paris):
             process.send_signal(signal.SIGTERM)
-            assert process.wait(20) == 0
+            assert process.wait(PATIENCE_S) == 0
     rows = [json.loads(line)["event"] for line in (tmp_path / "london.jsonl").read_text().splitlines()]
     assert rows == ["join", "broadcast", "leave"]
 
@@ -144,7 +145,7 @@ def test_a_node_that_waits_for_its_contact_can_be_ended() -> None:
     (port,) = free_ports(1)
     arguments = ["node", "a", "--listen", f"127.0.0.1:{port}", "--join", "127.0.0.1:1", "--stack", "pc"]
     with subprocess.Popen([COMMAND, *arguments], stderr=subprocess.PIPE, env=ENVIRONMENT) as process:
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + PATIENCE_S
         while True:
             try:
                 socket.create_connection(("127.0.0.1", port)).close()
@@ -154,7 +155,7 @@ def test_a_node_that_waits_for_its_contact_can_be_ended() -> None:
             else:
                 break
         process.send_signal(signal.SIGTERM)
-        _, complaints = process.communicate(timeout=60)
+        _, complaints = process.communicate(timeout=PATIENCE_S)
     assert (process.returncode, complaints) == (0, b"")
 
 

@@ -14,6 +14,7 @@ import pytest
 
 from harness.ports import free_ports
 from tests.cli.command import Node, assert_one_line, run
+from tests.waiting import PATIENCE_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -34,7 +35,7 @@ class Pair:
             node.wait_for(lambda events: any(event["event"] == "stable" for event in events), 60)
 
     def scrape(self) -> str:
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.metrics}/metrics", timeout=10) as answer:
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.metrics}/metrics", timeout=PATIENCE_S) as answer:
             text: str = answer.read().decode()
             return text
 
@@ -79,7 +80,7 @@ def test_prometheus_gets_counters_tables_and_links(pair: Pair) -> None:
 def test_nonsense_at_the_control_socket_harms_nothing(pair: Pair) -> None:
     for question, answer in ((b"x" * 100_000, b""), (b"\xff\n", b'{"error"'), (b"", b"")):
         with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(10)
+            connection.settimeout(PATIENCE_S)
             connection.connect(str(pair.control))
             try:
                 connection.sendall(question)

@@ -7,7 +7,6 @@ import contextlib
 import json
 import signal
 import sys
-import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -19,6 +18,7 @@ from tests.audit.local import judge
 from tests.cli.command import Node
 from tests.runtime.cluster import applications, members, proxies, run
 from tests.runtime.suspicions import around
+from tests.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -42,18 +42,21 @@ def test_four_go_on_when_one_is_killed_and_one_is_stopped_for_a_while(stack: str
             ending.callback(node.kill)
 
         def until_delivered(name: str, number: int) -> None:
-            nodes[name].wait_for(lambda events: [each["event"] for each in events].count("delivered") >= number, 60)
+            nodes[name].wait_for(lambda events: [each["event"] for each in events].count("delivered") >= number)
 
         if topic:
             for node in nodes.values():
                 node.say(b"sub t")
             for node in nodes.values():
-                node.wait_for(lambda events: {"event": "subscribed", "topic": "t"} in events, 60)
+                node.wait_for(lambda events: {"event": "subscribed", "topic": "t"} in events)
         for name, node in nodes.items():
             node.say(topic + b"hello from " + name.encode())
         for name in nodes:
             until_delivered(name, 4)
-        time.sleep(0.5)  # so that the trace of the one that is killed is written
+        # The one that is killed has written its trace.
+        wait_until(
+            lambda: sum((tmp_path / "c.jsonl").read_text().count(f'"{kind}"') for kind in ("broadcast", "deliver")) == 5
+        )
 
         nodes["c"].kill()
         nodes["e"].process.send_signal(signal.SIGSTOP)

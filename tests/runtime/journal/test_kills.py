@@ -19,6 +19,7 @@ import pytest
 from causalcast.trace.reader import read_jsonl
 from harness.ports import free_ports
 from tests.runtime.journal.lives import Lifecycle
+from tests.waiting import PATIENCE_S
 
 if TYPE_CHECKING:
     from causalcast.trace import TraceEvent
@@ -78,7 +79,7 @@ class Members:
         for process in self.processes.values():
             process.send_signal(signal.SIGTERM)
         for process in self.processes.values():
-            _, errors = process.communicate(timeout=20)
+            _, errors = process.communicate(timeout=PATIENCE_S)
             assert process.returncode == 0, errors.decode()
 
     def trace(self, name: str) -> list[TraceEvent]:
@@ -146,7 +147,7 @@ def kill_often(folder: Path, number: int, messages: int, stack: str) -> None:
     kills: Counter[str] = Counter()
     try:
         kill_in_turn(members, number, kills, draw)
-        deadline = time.monotonic() + 90
+        deadline = time.monotonic() + PATIENCE_S
         while not members.complete(messages):
             assert time.monotonic() < deadline, "not everything has arrived"
             time.sleep(0.3)
