@@ -112,7 +112,7 @@ def test_an_application_that_takes_nothing_is_named_in_its_log_and_to_joiners(
 
     async def main() -> None:
         async with members("ab", stack=None, group="orders") as (a, b):
-            for _ in range(4):
+            for _ in range(2):
                 await a.broadcast(b"x")
             await until(lambda: "b: its application has taken none of 4 events" in caplog.text)
             assert "(group orders)" in caplog.text

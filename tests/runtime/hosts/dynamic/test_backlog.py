@@ -154,7 +154,7 @@ def test_a_busy_member_does_not_wait_for_one_that_hangs() -> None:
 
 @pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
 def test_a_member_whose_queue_keeps_filling_notices_one_that_hangs(stack: str, limits) -> None:
-    limits(QUEUED_EVENTS=4, ABSENT_S=0.2, HEARTBEAT_S=0.3, SILENCE_S=1.0)
+    limits(UNSTABLE_MESSAGES=1_000, QUEUED_EVENTS=4, ABSENT_S=0.2, HEARTBEAT_S=0.3, SILENCE_S=1.0)
 
     async def main() -> None:
         async with proxies() as (made, through), members("abc", through, stack=stack) as (a, b, c):
