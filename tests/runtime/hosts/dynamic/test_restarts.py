@@ -121,7 +121,7 @@ def test_the_journal_says_where_a_member_is_whatever_happens_to_others(tmp_path:
 
     async def check(members: Crowd) -> None:
         while True:
-            await asyncio.sleep(0.05)
+            await members.pause(0.05)
             check_replay(draw.choice(list(members.apps.values())), tmp_path)
 
     async def main() -> None:
