@@ -52,8 +52,10 @@ test: $(VENV)/.has-tools ## Lint, types, import contracts and all tests
 	$(BIN)/ruff check
 	@$(MAKE) $(TOGETHER) test-all test-beside
 
-# Three workers keep two cores busy, since tests with child processes also wait.
+# One process collects first, or each worker would compile the same modules. Three workers keep two cores busy, since
+# tests with child processes also wait.
 test-all: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-programs
+	@$(BIN)/pytest --collect-only >/dev/null || true
 	$(BIN)/pytest -n 3 --dist worksteal --durations=20
 
 test-beside:
