@@ -18,7 +18,6 @@ import causalcast
 from causalcast import JournalError
 from causalcast.runtime.journal import database as journal_file
 from causalcast.runtime.journal import tail
-from causalcast.runtime.journal import writer as journal_writer
 from causalcast.runtime.journal.inputs import Broadcast
 from causalcast.runtime.journal.journal import SYNC_BURST, Journal, Owner, owner_of
 from causalcast.runtime.limits import TAIL_BYTES
@@ -58,8 +57,8 @@ async def pair(path, **options):
 
 
 @pytest.mark.parametrize("durability", ["every-message", "interval"])
-def test_while_the_disk_hangs_the_loop_runs_and_nothing_leaves(tmp_path, disk, monkeypatch, durability):
-    monkeypatch.setattr("causalcast.runtime.journal.journal.JOURNAL_INPUTS", 20)
+def test_while_the_disk_hangs_the_loop_runs_and_nothing_leaves(tmp_path, disk, limits, durability):
+    limits(JOURNAL_INPUTS=20)
 
     async def main():
         async with pair(tmp_path / "j", durability=durability) as (a, b):
@@ -79,7 +78,7 @@ def test_while_the_disk_hangs_the_loop_runs_and_nothing_leaves(tmp_path, disk, m
     run(main())
 
 
-def test_with_interval_only_commit_does_not_wait_for_the_disk(tmp_path, disk, monkeypatch):
+def test_with_interval_only_commit_does_not_wait_for_the_disk(tmp_path, disk, monkeypatch, limits):
     async def main():
         async with causalcast.open(
             "a", listen="127.0.0.1:0", journal=tmp_path / "j", durability="interval", send_only=True
@@ -88,7 +87,7 @@ def test_with_interval_only_commit_does_not_wait_for_the_disk(tmp_path, disk, mo
             tag = await a.broadcast(b"1")
             await a.commit()
             waiting = [asyncio.create_task(a.replicated(tag, 1))]
-            monkeypatch.setattr(journal_writer, "BEHIND_BYTES", -1)
+            limits(BEHIND_BYTES=-1)
             waiting.append(asyncio.create_task(a.commit()))
             done, _ = await asyncio.wait(waiting, timeout=0.05)
             monkeypatch.undo()
@@ -99,8 +98,8 @@ def test_with_interval_only_commit_does_not_wait_for_the_disk(tmp_path, disk, mo
     run(main())
 
 
-def test_interval_syncs_by_itself_although_nothing_leaves(tmp_path, monkeypatch):
-    monkeypatch.setattr("causalcast.runtime.journal.journal.SYNC_INTERVAL_S", 0.01)
+def test_interval_syncs_by_itself_although_nothing_leaves(tmp_path, monkeypatch, limits):
+    limits(SYNC_INTERVAL_S=0.01)
     synced = []
     monkeypatch.setattr(tail, "sync_data", lambda file: synced.append(os.pread(file, TAIL_BYTES, 0)))
 
