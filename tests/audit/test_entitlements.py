@@ -228,6 +228,16 @@ def test_order_across_topics_is_judged_where_the_stack_promises_it(
     assert main_in_process(monkeypatch, "audit", trace, "--engine", "local", "--stack", *options.split()) == status
 
 
+def test_audit_and_watch_show_what_was_excused(command: Command) -> None:  # noqa: F811
+    rows = rows_of(**UNDECIDED["nothing"][0])
+
+    text, answer = command(rows)[1], json.loads(command(rows, "--json")[1])
+
+    assert "pass, loss not judged" in text
+    assert "50 none-delivered" in text
+    assert answer["entitlements"][0]["excused"] == {"none-delivered": 50}
+
+
 def test_an_answer_before_its_question_has_a_witness_and_is_shown_while_watching() -> None:
     (finding,) = run_audit(rows_of(**SHOP), across_topics=True).findings
 

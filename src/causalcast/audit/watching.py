@@ -43,6 +43,8 @@ class WatchResult:
     notes: list[str]
     findings: list[dict[str, Any]]
     """Those that were shown while watching, before a restart too."""
+    audit: AuditResult | None = None
+    """The audit of the whole trace, with what was owed and excused. Without one, nothing was missing or excused."""
 
 
 def watch(  # noqa: PLR0913 - the options of the command
@@ -152,7 +154,9 @@ def conclude(
         said.append("The findings are those shown while watching: rows that were read then are gone from the folder.")
     elif shown and not counts:
         said.append(f"Later rows, such as a crash or an eviction, excuse what was shown while watching ({len(shown)}).")
-    return WatchResult("fail" if counts else "pass", result.not_judged, result.events, counts, doubts, said, shown)
+    return WatchResult(
+        "fail" if counts else "pass", result.not_judged, result.events, counts, doubts, said, shown, result
+    )
 
 
 def _audited(watcher: Watcher, engine: EngineName, say: Callable[[str], None]) -> AuditResult:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import signal
 import time
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from rich.console import Console
 
     from causalcast.audit.live.watcher import Progress
+    from causalcast.audit.watching import WatchResult
 
 
 def watch(  # noqa: PLR0913, PLR0917 - the options of the command
@@ -104,17 +105,31 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
                     screen.show, lambda quiet: bool(stopped) or (until_quiet is not None and quiet > until_quiet)
                 )
             with showing_progress(console) as say:
-                answer = asdict(conclude(watcher, say))
+                result = conclude(watcher, say)
     except AuditError as error:
         raise CommandError(str(error), error.exit_code, error.offer) from error
+    _print(result, json=json)
+    raise typer.Exit(EXIT_PASS if result.verdict == "pass" else EXIT_VIOLATED)
+
+
+def _print(result: WatchResult, *, json: bool) -> None:
+    from causalcast.audit.findings.outputs import entitlements_json  # noqa: PLC0415 - see watch
+    from causalcast.audit.report import entitlement_table, words  # noqa: PLC0415
+
+    audit, console = result.audit, stdout_console()
     if json:
+        answer = asdict(replace(result, audit=None)) | ({} if audit is None else entitlements_json(audit))
+        del answer["audit"]
         print(msgspec.json.encode(answer | {"version": __version__}).decode(), flush=True)
-    else:
-        counts = ", ".join(f"{number} {kind}" for kind, number in answer["counts"].items())
-        text = f"{answer['verdict']}: {answer['events']} events{', findings: ' + counts if counts else ''}"
-        for line in (text, *(f"Note: {note}" for note in answer["notes"])):
-            stdout_console().print(line, markup=False, highlight=False, soft_wrap=True)
-    raise typer.Exit(EXIT_PASS if answer["verdict"] == "pass" else EXIT_VIOLATED)
+        return
+    verdict = words.verdict(audit) if audit is not None and result.verdict == "pass" else result.verdict
+    counts = ", ".join(f"{number} {kind}" for kind, number in result.counts.items())
+    text = f"{verdict}: {result.events} events{', findings: ' + counts if counts else ''}"
+    console.print(text, markup=False, highlight=False, soft_wrap=True)
+    if audit is not None and (audit.entitlement_total.missing or audit.entitlement_total.excused):
+        console.print(entitlement_table(audit))
+    for note in result.notes:
+        console.print(f"Note: {note}", markup=False, highlight=False, soft_wrap=True)
 
 
 @contextlib.contextmanager
