@@ -74,7 +74,12 @@ class Member(SharedMap):
     def deliver(self, sent: Sent) -> None:
         self.delivered |= sent.bit
         self.counts[sent.tag.origin] = sent.tag.counter
-        self.document.receive(sent.tag, sent.payload)
+        if note := self.document.receive(sent.tag, sent.payload):
+            self.document.comparison.hear(sent.tag, note)
+            self.document.comparison.check()
+
+    def compare(self) -> bool:
+        return self.document.comparison.step(0, [other.name for other in self.network.members if other is not self])
 
     def catch_up(self) -> None:
         for sent in self.missing():

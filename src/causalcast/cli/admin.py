@@ -74,6 +74,8 @@ def _show(state: Status) -> None:
         say("conflict", state.conflict)
     if state.isolation:
         say("isolated", f"{state.isolation}; see `causalcast moved --help`")
+    if state.difference:
+        say("difference", state.difference)
     if state.alone:
         say("alone", "it has no neighbour, and looks for others")
     if state.lagging:

@@ -22,7 +22,7 @@ _BODY_AT = len(_PREFIX) + 4
 _header = struct.Struct(f">{len(_PREFIX)}sI").pack
 
 
-class Batch(msgspec.Struct, array_like=True, gc=False):
+class Batch(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     """The operations of one message, grouped by the value that they change."""
 
     clock: Annotated[int, msgspec.Meta(ge=0, le=MAX_CLOCK // 2)]
@@ -30,6 +30,8 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     serial: int
     """The next number that the author gives to an element of a sequence."""
     steps: list[tuple[Annotated[tuple[str, ...], msgspec.Meta(max_length=MAX_DEPTH)], list[Any]]]
+    note: bytes = b""
+    """For the `Comparison`. A reader ignores elements after those it knows, so older replicas see an empty batch."""
 
     def payload(self) -> bytes:
         """The message."""

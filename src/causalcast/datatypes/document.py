@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from causalcast.datatypes.batch import Batch, parse
 from causalcast.datatypes.changes import ChangeRecorder
+from causalcast.datatypes.comparison import Comparison
+from causalcast.datatypes.digests import Digests
 from causalcast.datatypes.errors import BatchError, FormatError, VersionError
 from causalcast.datatypes.map import Map
 from causalcast.datatypes.storage import Storage, top_keys
@@ -71,6 +73,7 @@ class Document:
         self.root = self.storage.root
         self.timeline = self.storage.timeline
         self.on_change: Callable[[Change], None] | None = None
+        self.comparison = Comparison(origin, Digests(self.root), self.timeline, self.send_empty)
         self._host = host
         self._draft: _Draft | None = None
         self._callers_draft: ContextVar[_Draft | None] = ContextVar("batch", default=None)
@@ -156,8 +159,8 @@ class Document:
             draft, self._draft = self._draft, None
             self._undo(top_keys(draft.batch))
 
-    def receive(self, tag: Tag, payload: bytes) -> None:
-        """Apply another member's batch.
+    def receive(self, tag: Tag, payload: bytes) -> bytes:
+        """Apply another member's batch, and return its note for the comparison.
 
         Raises `FormatError` with no value changed. A malformed message counts as an empty batch, as it does at every
         member. After a `VersionError` the document must not go on, since other members may have applied the batch.
@@ -183,8 +186,10 @@ class Document:
             self.storage.append(self.timeline.context(tag, empty.clock, empty.epoch), empty, empty.payload())
             raise
         self.storage.append(context, batch, payload)
+        self.comparison.record(context.origin, context.counter, payload)
         if recorder and batch.steps:
             self._publish(context, recorder)
+        return batch.note
 
     def stable(self, dot: RawDot) -> bool:
         """Note that a batch is stable, and return whether `tidy` may have new work."""
@@ -212,10 +217,12 @@ class Document:
             self.send_empty()
         return False
 
-    def send_empty(self) -> None:
+    def send_empty(self, note: bytes = b"") -> None:
         """Send a batch without operations."""
         self.interrupt()
-        self._commit(self._begin())
+        draft = self._begin()
+        draft.batch.note = note
+        self._commit(draft)
 
     def _current(self) -> _Draft | None:
         """The caller's open batch. That of anybody else is undone, so that no part of it is seen."""
@@ -267,6 +274,7 @@ class Document:
             self._undo(top_keys(batch))
             raise
         self.storage.append(context, batch, payload)
+        self.comparison.record(context.origin, context.counter, payload)
         if recorder and batch.steps:
             self._publish(context, recorder)
 

@@ -9,9 +9,12 @@ from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
 from causalcast import runtime
+from causalcast.datatypes.comparer import Comparer
+from causalcast.datatypes.digests import path_of
 from causalcast.datatypes.document import Document
 from causalcast.datatypes.errors import FormatError, VersionError
 from causalcast.datatypes.feed import Feed
+from causalcast.datatypes.shared import names
 from causalcast.model import ApplyError, CausalcastError, GroupClosedError, Lost, NoRoomError, Stable
 
 if TYPE_CHECKING:
@@ -23,6 +26,8 @@ if TYPE_CHECKING:
 TIDY_DELAY_S = 0.1
 """Values are settled this long after something has happened, which bounds the rate of scans and of empty batches."""
 
+_REMEDY = "Call resync() at the replica that is wrong, or write these values again"
+
 _log = logging.getLogger("causalcast.datatypes")
 
 
@@ -31,8 +36,11 @@ class GroupHost:
 
     document: Document
     loop: asyncio.AbstractEventLoop
+    _comparer: Comparer
 
-    def __init__(self, name: str, history: int, observe: Callable[[Event], object] | None, **options: Any) -> None:
+    def __init__(
+        self, name: str, history: int, observe: Callable[[Event], object] | None, compare_every: float, **options: Any
+    ) -> None:
         self.group = runtime.open(name, apply=self._apply, observe=self._observe, load=self._load, **options)
         self.feed = Feed()
         self.progress = asyncio.Event()
@@ -40,12 +48,13 @@ class GroupHost:
         self.last_write: Tag | None = None
         self.failure: CausalcastError | None = None
         self.ended = False
-        self._history = history
+        self._history, self._compare_every = history, compare_every
         self._observer = observe
         self._warned_of_loss = False
         self._thread = 0
         self._timer: asyncio.Handle | None = None
         self._watcher: asyncio.Task[None] | None = None
+        self._comparing: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
         """Enter the group."""
@@ -54,6 +63,7 @@ class GroupHost:
         except ApplyError as error:
             raise _unwrapped(error) from None
         self._watcher = asyncio.create_task(self._watch())
+        self._comparing = asyncio.create_task(self._comparer.run())
         self._tidy_later()
 
     async def stop(self, timeout: float | None, *, leave: bool) -> None:
@@ -102,10 +112,17 @@ class GroupHost:
     def _load(self) -> None:
         self.loop, self._thread = asyncio.get_running_loop(), get_ident()
         self.document = Document(self.group.identity, self.group.state, self, self._history)
+        self._comparer = Comparer(self.group, self.document.comparison, self._end_batch, _shown, _REMEDY)
+        self._comparer.interval = self._compare_every
+
+    def _end_batch(self) -> bool:
+        self.document.interrupt()
+        return True
 
     def _apply(self, message: Message) -> None:
         try:
-            self.document.receive(message.tag, message.payload)
+            if note := self.document.receive(message.tag, message.payload):
+                self._comparer.hear(message.tag, note)
         except VersionError:
             raise  # the member stops, and gets the batch again after its upgrade
         except FormatError as error:
@@ -152,8 +169,14 @@ class GroupHost:
     def _end(self, failure: CausalcastError | None) -> None:
         self.ended, self.failure = True, self.failure or failure
         self.progress.set()
+        if self._comparing is not None:
+            self._comparing.cancel()
         for iterator in self.feed.iterators:
             iterator.end(failure or StopAsyncIteration())
+
+
+def _shown(name: str) -> str:
+    return f"{'/'.join(names(path_of(name)))!r:.100}"
 
 
 def _unwrapped(error: CausalcastError) -> CausalcastError:

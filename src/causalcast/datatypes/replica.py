@@ -7,12 +7,15 @@ import inspect
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, cast
 
+from causalcast.datatypes.comparer import COMPARE_S
+from causalcast.datatypes.digests import path_of
 from causalcast.datatypes.errors import BatchError, HistoryError
 from causalcast.datatypes.feed import Changes
 from causalcast.datatypes.host import GroupHost
 from causalcast.datatypes.map import SharedMap
+from causalcast.datatypes.shared import names
 from causalcast.datatypes.timeline import Token
-from causalcast.datatypes.values import checked_integer, refusal
+from causalcast.datatypes.values import checked_integer, checked_number, refusal
 from causalcast.model import NotAMemberError
 from causalcast.runtime import member_name
 
@@ -30,7 +33,13 @@ _OWN_OPTIONS = {"apply", "load", "flush", "give_state", "take_state", "redeliver
 
 
 def open(
-    name: str, *, listen: str, history: int = 0, observe: Callable[[Event], object] | None = None, **options: Any
+    name: str,
+    *,
+    listen: str,
+    history: int = 0,
+    observe: Callable[[Event], object] | None = None,
+    compare_every: float = COMPARE_S,
+    **options: Any,
 ) -> Replica:
     """The replica at the member `name`. Use it with `async with`, which founds its group, joins it or comes back.
 
@@ -39,6 +48,7 @@ def open(
         listen: `host:port`.
         history: `Replica.clone` can go back at least so many batches.
         observe: A plain function, called with each `MembershipChanged` and `Lost` event of the group.
+        compare_every: Seconds between two comparisons of the values with the other members'; 0 turns them off here.
         **options: Those of `causalcast.open`, such as `join`, `peers`, `journal`, `durability`, `group` and `tls`.
 
     Raises:
@@ -49,9 +59,11 @@ def open(
         raise TypeError(f"a replica keeps its own state and takes its own events; leave out {', '.join(taken)}")
     if checked_integer(history, "a number of batches") < 0:
         raise refusal(history, "a number of batches", "0 or more")
+    if checked_number(compare_every, "a number of seconds") < 0:
+        raise refusal(compare_every, "a number of seconds", "0 or more")
     if observe is not None:
         _require_plain(observe)
-    return Replica(GroupHost(name, history, observe, listen=listen, **options))
+    return Replica(GroupHost(name, history, observe, compare_every, listen=listen, **options))
 
 
 class _NotEntered:
@@ -88,6 +100,16 @@ class Replica(SharedMap):
     def group(self) -> Group:
         """The member beneath, for `address`, `members`, `status` and `evict`. Do not send through it or iterate it."""
         return self._host.group
+
+    @property
+    def differences(self) -> dict[str, list[tuple[str, ...]]]:
+        """By other member, the paths of up to 32 values that differ there although both have had the same writes.
+
+        It is empty unless memory was damaged or causalcast has a defect. A path has one name, or two within a map.
+        """
+        self._host.check_thread()
+        found = self._document.comparison.differences
+        return {member_name(peer): sorted(names(path_of(name)) for name in found[peer]) for peer in found}
 
     @contextmanager
     def batch(self) -> Iterator[None]:

@@ -91,6 +91,8 @@ class Storage:
         self._large: dict[str, int] = {}
         """The sizes of the stored values above `LARGE_ROW_BYTES`."""
         self._log_rows: list[str] = []
+        self._empty_rows: dict[str, str] = {}
+        """By origin, its record after the last write. The next empty batch replaces it: an idle log does not grow."""
         self._log_bytes = 0
         self._writes = 0
         self._operations = 0
@@ -109,6 +111,16 @@ class Storage:
     def append(self, context: Context, batch: Batch, payload: bytes) -> None:
         """Record a batch that has been applied."""
         row = f"{_LOG}{self._end}"
+        if batch.steps:
+            self._empty_rows.clear()
+        else:
+            payload = msgspec.structs.replace(batch, note=b"").payload()
+            if earlier := self._empty_rows.get(context.origin):
+                self._rows[earlier] = encode((context.origin, context.counter, context.missed, payload))
+                self.timeline.record(context)
+                return
+            if context.counter > 1:  # the first tells when its origin began
+                self._empty_rows[context.origin] = row
         self._rows[row] = encode((context.origin, context.counter, context.missed, payload))
         self._log_rows.append(row)
         self._end = end = self._end + 1
@@ -175,6 +187,7 @@ class Storage:
         self._epoch_began -= self._log_bytes
         self._write_head()
         self._dirty = set()
+        self._empty_rows.clear()
         self._log_bytes = self._writes = 0
         self._due_at = MIN_LOG_BYTES
 

@@ -19,10 +19,11 @@ MANUAL = Path(__file__).parents[3] / "docs/store.md"
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory):
     options = "--home=home:*=paris", "--home=far:*=lima", "--set=home-timeout=60000", "--durability=interval"
-    with Cluster(tmp_path_factory.mktemp("sites"), *options) as made:
+    with Cluster(tmp_path_factory.mktemp("sites"), *options, "--set=compare-interval=1") as made:
         made.add("paris")
         made.add("tokyo")
         yield made
+    assert not any("after the same writes" in site.log.read_text() for site in made.sites)
 
 
 @pytest.fixture

@@ -59,6 +59,8 @@ class Status(msgspec.Struct, frozen=True):
     """Stable messages that it has given up in a `resync`; its journal `FILE.previous` has their effects."""
     isolation: str = ""
     """Not empty while it keeps away from its group, because its pinned journal is at a new address."""
+    difference: str = ""
+    """Not empty while its data is known to differ from another member's after the same messages."""
 
     @property
     def isolated(self) -> bool:

@@ -128,9 +128,9 @@ class Answer(_Operation, tag=7):
     """Keys, kind and timeout of a blocking command that found nothing."""
 
 
-Signal: TypeAlias = Publish | Probe | Echo | Forward | Answer
-"""An operation that changes no data."""
-Operation: TypeAlias = Put | Write | Flush | Signal
+Operation: TypeAlias = Put | Write | Flush | Publish | Probe | Echo | Forward | Answer
+Signal: TypeAlias = Publish | Probe | Echo | Forward | Answer | bytes
+"""An operation that changes no data, or the note of a batch."""
 
 
 class Batch(msgspec.Struct, array_like=True, gc=False):
@@ -140,16 +140,18 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     epoch: int
     wall_ms: int
     operations: list[Operation]
+    note: bytes = b""
+    """For the `Comparison`."""
 
 
 _decode: Final = msgspec.msgpack.Decoder(Batch).decode
 _ARRAY_32: Final = b"\xdd"
 
 
-def pack(clock: int, epoch: int, wall_ms: int, count: int, operations: bytearray) -> bytes:
-    """The message for `count` operations that are encoded already."""
+def pack(clock: int, epoch: int, wall_ms: int, count: int, operations: bytearray, *more: object) -> bytes:
+    """The message for `count` operations that are encoded already, and the optional fields of a `Batch`."""
     array = msgspec.Raw(_ARRAY_32 + count.to_bytes(4) + operations)
-    return FORMAT.to_bytes() + msgspec.msgpack.encode((clock, epoch, wall_ms, array))
+    return FORMAT.to_bytes() + msgspec.msgpack.encode((clock, epoch, wall_ms, array, *more))
 
 
 def unpack(payload: bytes, origin: str) -> Batch:

@@ -56,6 +56,8 @@ class Replica:
         self.batch = bytearray()
         self.context: Context | None = None
         """That of the open batch, if there is one."""
+        self.note = b""
+        """That of the open batch."""
         self.repairs: list[Repair] = []
         self.replayed: Name | None = None
         """The key whose late patches a read has last replayed."""
@@ -123,12 +125,13 @@ class Replica:
     def payload(self) -> bytes:
         """The open batch as a message. Call `sent` once it has its tag."""
         context = self.begin()
-        return pack(context.clock, context.epoch, self.now, self._count, self.batch)
+        return pack(context.clock, context.epoch, self.now, self._count, self.batch, *filter(None, [self.note]))
 
     def sent(self) -> None:
         """Close the batch."""
         self.timeline.record(self.begin())
         self.batch.clear()
+        self.note = b""
         self.context, self._count, self._serial, self._timeline_changed = None, 0, 0, True
 
     def receive(self, tag: Tag, payload: bytes) -> tuple[int, list[Signal]]:
@@ -136,7 +139,7 @@ class Replica:
         assert self.context is None
         batch, keyspace = unpack(payload, tag.origin), self.keyspace
         context = self.timeline.context(tag, batch.clock, batch.epoch)
-        signals = []
+        signals: list[Signal] = [batch.note] if batch.note else []
         for operation in batch.operations:
             if type(operation) is Put:
                 keyspace.put(operation, context)

@@ -94,6 +94,7 @@ _PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "slowlog-max-len": partial(_number, 0, 2**31),
     "script-time-limit": partial(_number, 1, 2**31),
     "home-timeout": partial(_number, 1, 2**31),
+    "compare-interval": partial(_number, 0, 2**31),
 }
 
 
@@ -117,6 +118,8 @@ class Config:
         """Milliseconds of processor time, after which a script is ended and rolled back."""
         self.home_timeout = 5000
         """Milliseconds that a forwarded command waits for its home."""
+        self.compare_interval = 15_000
+        """Milliseconds between two comparisons of the data with the other sites'; 0 is never."""
         self.fixed: dict[str, str] = {"databases": str(DATABASES), "cluster-enabled": "no"}
         """What the command line has decided."""
         self._remembered = dict(_WITHOUT_EFFECT)

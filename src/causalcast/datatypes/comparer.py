@@ -1,0 +1,106 @@
+"""This module runs a `Comparison` on a group, in short slices, and raises its alarm."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from typing import TYPE_CHECKING, Final
+
+from causalcast.model import CausalcastError
+from causalcast.runtime import member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.datatypes.comparison import Comparison
+    from causalcast.model import Tag
+    from causalcast.runtime import Group
+
+COMPARE_S: Final = 15.0
+"""The default rest between two rounds. It is never shorter than the last round was."""
+SLICE_S: Final = 0.002
+REST_FACTOR: Final = 9
+"""A slice of work is followed by a rest so many times as long as the CPU time that it took."""
+POLL_S: Final = 0.1
+SHOWN_NAMES: Final = 5
+"""For each member in the text of the alarm."""
+
+_log = logging.getLogger("causalcast")
+
+
+class Comparer:
+    """The comparer drives one member's comparison.
+
+    `prepare` ends any open batch, and returns whether it could. `show` turns a value's name into text for people, and
+    `remedy` tells them what to do about a difference.
+    """
+
+    def __init__(
+        self, group: Group, comparison: Comparison, prepare: Callable[[], bool], show: Callable[[str], str], remedy: str
+    ) -> None:
+        self.comparison = comparison
+        self.interval = 0.0
+        """Seconds between rounds. With 0 this member takes no part."""
+        self._group, self._prepare, self._show, self._remedy = group, prepare, show, remedy
+        self._reported: dict[str, set[str]] = {}
+
+    def hear(self, tag: Tag, note: bytes) -> None:
+        """Take the note of a batch that has just been applied and recorded."""
+        if self.interval:
+            self.comparison.hear(tag, note)
+            if self._prepare():
+                self.comparison.check()
+
+    async def run(self) -> None:
+        """Take part in rounds, and begin one when it is due, until cancelled."""
+        comparison, clock = self.comparison, asyncio.get_running_loop().time
+        ended, took = clock(), 0.0
+        while True:
+            await asyncio.sleep(POLL_S)
+            if self.interval and not comparison.active and clock() >= ended + max(self.interval, took):
+                ended = clock()
+                if self._present():
+                    comparison.begin()
+            if comparison.active:
+                began = clock()
+                while comparison.active and self.interval:
+                    await asyncio.sleep(self._slice(clock()))
+                    self._report()
+                comparison.abandon()
+                ended, took = clock(), clock() - began
+            self._report()
+
+    def _present(self) -> list[str]:
+        status = self._group.status()
+        return [link.peer for link in status.links if link.connected and link.peer not in status.silent]
+
+    def _slice(self, now: float) -> float:
+        """Work for a moment, and return how long to rest."""
+        used, end = time.thread_time(), time.perf_counter() + SLICE_S
+        with contextlib.suppress(CausalcastError):  # a note could not be sent, and the round has ended
+            if self._prepare():
+                present = self._present()
+                while self._group.has_room and self.comparison.step(now, present):
+                    if time.perf_counter() > end:
+                        return REST_FACTOR * (time.thread_time() - used)
+        return POLL_S
+
+    def _report(self) -> None:
+        differences, group = self.comparison.differences, self._group
+        for gone in differences.keys() - set(group.members) if differences else ():
+            del differences[gone]
+        if differences == self._reported:
+            return
+        grown = any(names - self._reported.get(peer, set()) for peer, names in differences.items())
+        self._reported = {peer: set(names) for peer, names in differences.items()}
+        group.difference = "; ".join(self._describe(peer, sorted(names)) for peer, names in sorted(differences.items()))
+        if grown:
+            _log.error("%s: after the same writes, %s. %s", group.name, group.difference, self._remedy)
+        elif not differences:
+            _log.warning("%s knows of no difference from the others any more", group.name)
+
+    def _describe(self, peer: str, names: list[str]) -> str:
+        more = " and more" if len(names) > SHOWN_NAMES else ""
+        return f"{member_name(peer)} differs in {', '.join(map(self._show, names[:SHOWN_NAMES]))}{more}"

@@ -1,0 +1,108 @@
+"""This module gives a replica's values to a `Comparison`.
+
+What is compared as one is a top-level value, or a field of a top-level map. So a map that is written all the time is
+still compared. The name of either is the length of the top-level key, a colon, that key, and the field's key if any.
+"""
+
+from __future__ import annotations
+
+from itertools import repeat
+from typing import TYPE_CHECKING, Any
+from zlib import crc32
+
+from causalcast.datatypes import comparison
+from causalcast.datatypes.base import encode
+from causalcast.datatypes.batch import parse
+from causalcast.datatypes.cell import Cell
+from causalcast.datatypes.comparison import Written, terms_of_bytes
+from causalcast.datatypes.container import Container
+from causalcast.datatypes.map import Map
+from causalcast.datatypes.register import MultiValueRegister
+from causalcast.datatypes.sequence import Sequence, Text
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from causalcast.datatypes.shared import Path
+
+
+def _name(top: str, field: str = "") -> str:
+    return f"{len(top)}:{top}{field}"
+
+
+def path_of(name: str) -> Path:
+    """Return the path of the value that is compared under `name`."""
+    length, _, keys = name.partition(":")
+    top, field = keys[: int(length)], keys[int(length) :]
+    return (top, field) if field else (top,)
+
+
+class Digests:
+    """The `Data` of a document's root. A digest depends on what a value reads as, never on its stamps."""
+
+    def __init__(self, root: Map) -> None:
+        self._root = root
+
+    def names(self) -> Iterator[list[str]]:
+        root, names = self._root, []
+        for count, top in enumerate([*root.plain, *root.tagged], 1):
+            inner = root.peek(top) if top[0] == Map.code else None
+            for field in [""] if inner is None else [*inner.plain, *inner.tagged]:
+                names.append(_name(top, field))
+                if len(names) == comparison.AT_ONCE:
+                    yield names
+                    names = []
+            if not count % comparison.AT_ONCE:
+                yield []
+        yield names
+
+    def digest(self, name: str, seed: int) -> Iterator[int]:
+        path = path_of(name)
+        waiting = [(self._root.peek(path[0]) if path[1:] else self._root, [path[-1]], seed)]
+        total = steps = 0
+        while waiting:
+            parent, keys, seed = waiting[-1]
+            if not keys:
+                waiting.pop()
+                continue
+            key = keys.pop()
+            value, seed = parent.peek(key), crc32(key.encode(), seed)
+            if isinstance(value, Container):
+                waiting.append((value, [*value.plain, *value.tagged], seed))
+            elif value.exists():
+                terms = _terms(value, seed)
+                total += next(terms, 0)
+                yield from terms
+            if not (steps := steps + 1) % comparison.AT_ONCE:
+                yield 0
+        yield total
+
+    def written(self, payload: bytes) -> Written:
+        names, owners = [], []
+        for path, operations in parse(payload).steps:
+            # The only operation of a map removes a field.
+            top, *rest = path if path and path[-1][0] != Map.code else (*path, operations[0][0])
+            if top[0] == Map.code and not rest:
+                owners.append(top)
+            else:
+                names.append(_name(top, *rest[:1]))
+        return Written(names, owners)
+
+    def owner(self, name: str) -> str:
+        return path_of(name)[0]
+
+
+def _terms(value: Any, seed: int) -> Iterator[int]:
+    if isinstance(value, Cell):
+        content = value.value  # a sum may outgrow the integers of MessagePack
+        return terms_of_bytes(encode(content if isinstance(content, str | bytes) else [repr(content)]), seed)
+    if isinstance(value, Text):
+        return terms_of_bytes(value.read().encode(), seed)
+    if isinstance(value, Sequence):
+        return terms_of_bytes(b"".join([b"".join(run.content) for run in value.runs if run.size]), seed)
+    if isinstance(value, MultiValueRegister):
+        return terms_of_bytes(b"".join(value.plain or [each for _, each in value.tagged]), seed)
+    elements, step = list(found) if isinstance(found := value.read(), set) else [found], comparison.AT_ONCE
+    return (
+        sum(map(crc32, map(encode, elements[at : at + step]), repeat(seed))) for at in range(0, len(elements), step)
+    )

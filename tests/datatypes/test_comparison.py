@@ -1,0 +1,90 @@
+"""The comparison of replicas: it finds what was planted, and nothing else."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+
+from causalcast.datatypes import comparer, comparison
+from causalcast.datatypes.digests import path_of
+from tests.datatypes.network import Network
+from tests.datatypes.test_replica import on_a_loop, replica
+from tests.datatypes.test_schedules import SCHEDULES, WRITES, schedule
+
+
+@pytest.fixture(autouse=True)
+def small_bounds(monkeypatch):
+    monkeypatch.setattr(comparison, "AT_ONCE", 2)
+    monkeypatch.setattr(comparison, "PART_BYTES", 4)
+    monkeypatch.setattr(comparison, "MARKS", 4096)
+
+
+def one_round(network):
+    network.exchange()
+    comparisons = [member.document.comparison for member in network.members]
+    comparisons[0].begin()
+    while any(each.active for each in comparisons):
+        for member in network.members:
+            member.compare()
+            network.exchange()
+    return [{path_of(name) for names in each.differences.values() for name in names} for each in comparisons]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("kind", WRITES)
+def test_no_schedule_raises_a_false_alarm(kind):
+    for seed in range(SCHEDULES // 10):
+        network, draw = Network(2 + seed % 2), random.Random(seed)
+        for member in schedule(network, kind, draw):
+            if not member.document.comparison.active:
+                member.document.comparison.begin()
+            while member.compare() and draw.random() < 0.9:
+                pass
+            if draw.random() < 0.5:
+                network.exchange()
+            assert not any(each.document.comparison.differences for each in network.members), f"seed {seed}"
+        network.members[0].restart()
+        assert not any(one_round(network)), f"seed {seed}"
+
+
+@pytest.mark.parametrize("kind", WRITES)
+def test_a_write_that_one_replica_has_dropped_is_found(kind):
+    network = Network(2)
+    first, second = network.members
+    WRITES[kind][0](first, 1)
+    first.map("users")["ann"] = 1
+    network.rest()
+    assert not any(one_round(network))
+    key = next(key for key in second.document.root.plain if key[1:] == "x")
+    second.document.root.drop(key)
+    assert [{path[0] for path in paths} for paths in one_round(network)] == [{key}] * 2
+
+
+def test_notes_do_not_pile_up_in_the_history_of_an_idle_replica():
+    network = Network(2, history=10)
+    first = network.members[0]
+    first["x"] = 1
+    sizes = [(one_round(network), len(first.rows)) for _ in range(4)]
+    assert sizes[1] == sizes[-1]
+    token = first.document.timeline.token("")
+    first.restart()
+    assert (first.value, first.document.timeline.token("")) == ({"x": 1}, token)
+
+
+@on_a_loop
+async def test_a_difference_is_logged_and_shown_until_it_is_mended(caplog, monkeypatch):
+    monkeypatch.setattr(comparer, "POLL_S", 0.005)
+    monkeypatch.setattr(comparison, "GATHER_S", 0.2)
+    async with replica("a", compare_every=0.01) as a, replica("b", a) as b:
+        a.map("users").update({"ann": 1, "bob": 2})
+        await a.replicated(2)
+        b._document.root.open("musers").drop("rbob")
+        while not (a.group.status().difference and b.group.status().difference):
+            await asyncio.sleep(0.01)
+        assert (a.differences, b.differences) == ({"b": [("users", "bob")]}, {"a": [("users", "bob")]})
+        assert "a: after the same writes, b differs in 'users/bob'" in caplog.text
+        a.map("users")["bob"] = 2
+        while a.group.status().difference or b.group.status().difference:
+            await asyncio.sleep(0.01)
