@@ -257,7 +257,7 @@ def test_beyond_loopback_every_user_needs_a_password(tmp_path):
 
 
 def test_a_message_may_grow_within_its_format_and_another_format_is_refused():
-    grown = msgspec.msgpack.encode([1, 0, 1, [[0, "Ak", b"v", NEVER, "later"]], "later"])
+    grown = msgspec.msgpack.encode([1, 0, 1, [[0, "Ak", b"v", NEVER, "later"]], b"", [], "later"])
     assert unpack(b"\1" + grown, "tokyo").operations == [Put("Ak", b"v")]
     with pytest.raises(StoreError, match="tokyo writes store format 2, and this site reads format 1"):
         unpack(b"\2" + grown, "tokyo")
@@ -282,7 +282,7 @@ def test_no_arguments_make_a_command_fail_with_anything_but_a_reply():
     rng, world = random.Random(1), World(2, payload_limit=2**20)
     pool = b"s h u z l x 0 1 2 -1 * ( inf 1e400 1e4000 \xff count limit rank by get ex left streams i64 set".split()
     pool += [b"", b"%d" % INT_MAX, b"%d" % INT_MIN, b"9" * 5000]
-    needing_a_site = re.compile("info|wait|shutdown|causal.(evict|leave)|client.pause")
+    needing_a_site = re.compile("info|wait|shutdown|causal.(evict|leave|differences|resync|lost)|client.pause")
     node = world.nodes[0]
     for name, entry in every_command().items():
         for line in (
