@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -28,6 +29,12 @@ PATIENCE_S: Final = 90.0
 _SKEWED: Final = (
     "import sys, time\n"
     "ahead, real = int(sys.argv.pop(1)), time.time_ns; time.time_ns = lambda: real() + ahead * 10**9\n"
+    "import gc, signal\n"
+    "def damage(*_):\n"
+    "    name = 'A' + open(sys.argv[2] + '.damage').read()\n"
+    "    for keyspace in [each for each in gc.get_objects() if type(each).__name__ == 'Keyspace']:\n"
+    "        if name in (rows := keyspace.values['A'].of(name)): rows[name] += b'!'\n"
+    "signal.signal(signal.SIGUSR1, damage)\n"
     "from causalcast.cli import main; main()"
 )
 
@@ -112,6 +119,11 @@ class SiteProcess:
         if self.process.wait(PATIENCE_S):
             raise RunError(f"{self.name} ended with status {self.process.returncode}: {self.log.read_text()}")
         self.client.connection_pool.disconnect()
+
+    def damage(self, key: str) -> None:
+        """Change a string of database 0 in this site's memory alone. It must come from SET, and have an ASCII name."""
+        (self.folder / f"{self.name}.damage").write_text(key)
+        self.process.send_signal(signal.SIGUSR1)
 
     def causal(self, *words: Any) -> Any:
         """The reply to a subcommand of CAUSAL."""

@@ -9,6 +9,7 @@ import pytest
 
 from causalcast.datatypes import comparer, comparison
 from causalcast.datatypes.digests import path_of
+from causalcast.model import EvictedError, NotAMemberError
 from tests.datatypes.network import Network
 from tests.datatypes.test_replica import on_a_loop, replica
 from tests.datatypes.test_schedules import SCHEDULES, WRITES, schedule
@@ -74,10 +75,10 @@ def test_notes_do_not_pile_up_in_the_history_of_an_idle_replica():
 
 
 @on_a_loop
-async def test_a_difference_is_logged_and_shown_until_it_is_mended(caplog, monkeypatch):
+async def test_a_difference_is_logged_and_shown_until_it_is_mended(caplog, monkeypatch, tmp_path):
     monkeypatch.setattr(comparer, "POLL_S", 0.005)
     monkeypatch.setattr(comparison, "GATHER_S", 0.2)
-    async with replica("a", compare_every=0.01) as a, replica("b", a) as b:
+    async with replica("a", compare_every=0.01) as a, replica("b", a, journal=tmp_path / "b") as b:
         a.map("users").update({"ann": 1, "bob": 2})
         await a.replicated(2)
         b._document.root.open("musers").drop("rbob")
@@ -85,6 +86,13 @@ async def test_a_difference_is_logged_and_shown_until_it_is_mended(caplog, monke
             await asyncio.sleep(0.01)
         assert (a.differences, b.differences) == ({"b": [("users", "bob")]}, {"a": [("users", "bob")]})
         assert "a: after the same writes, b differs in 'users/bob'" in caplog.text
-        a.map("users")["bob"] = 2
-        while a.group.status().difference or b.group.status().difference:
-            await asyncio.sleep(0.01)
+        with pytest.raises(NotAMemberError):
+            await b.resync("typo")
+        await b.resync("a")
+        with pytest.raises(EvictedError):
+            await anext(b.changes())
+        await b.close()
+        async with replica("b", a, journal=tmp_path / "b") as again:
+            assert again.value == a.value
+            while a.group.status().difference:
+                await asyncio.sleep(0.01)

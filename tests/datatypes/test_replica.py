@@ -203,7 +203,12 @@ async def test_an_evicted_replica_says_so_and_comes_back_with_the_groups_values(
             await b.replicated(2)
             assert a.value == b.value == {"meanwhile": 1, "t": "first second"}
             assert a.clone(without=["b"]) == {"meanwhile": 1}
-            assert caplog.text.count("group default may lack its batches") == 1
+            while not b.lost:
+                await asyncio.sleep(0.01)
+            assert [(each.certain, *each.writes) for each in b.lost] == [
+                (True, (("lost",), "register", "set", (number,))) for number in (1, 2)
+            ]
+            assert caplog.text.count("its group lacks 2 batches that b wrote to 'lost'") == 1
             await b.leave()
 
 

@@ -12,7 +12,7 @@ from rich.text import Text
 
 from causalcast.cli.console import stdout_console
 from causalcast.cli.errors import CommandError
-from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_found, ask_to_leave, confirm_move
+from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_found, ask_to_leave, ask_to_resync, confirm_move
 from causalcast.daemon.health import why_not_ready
 from causalcast.runtime import Status
 from causalcast.runtime.journal.database import forget_address
@@ -76,6 +76,8 @@ def _show(state: Status) -> None:
         say("isolated", f"{state.isolation}; see `causalcast moved --help`")
     if state.difference:
         say("difference", state.difference)
+    for gap in state.given_up:
+        say("given up", f"{gap.origin}:{gap.first} to {gap.last}")
     if state.alone:
         say("alone", "it has no neighbour, and looks for others")
     if state.lagging:
@@ -181,6 +183,24 @@ def moved(
         print(f"{journal} will take the address of its next start")
     else:
         raise CommandError("give either --control of a running node, or --journal of a stopped one", 2)
+
+def resync(
+    name: Annotated[str, typer.Argument(metavar="NAME", help="The member whose history is to count.")],
+    control: Annotated[Path, typer.Option(metavar="PATH", help="The control socket of the node that gives way.")],
+) -> None:
+    """Have a node give way to another member, on the stack `tcb-dynamic`. This settles a conflict that `status` shows.
+
+    The node ends with status 4, as an evicted one does. Started again, it joins through that member, and prints the
+    messages that it has given up as `lost`.
+
+    Exits with 2 if no node answers there, or it cannot reach that member.
+
+    Examples:
+
+    - `causalcast resync paris --control /run/london.sock`
+    """
+    ask_to_resync(control, name)
+    print(f"it gives way to {name}")
 
 
 def leave(

@@ -34,6 +34,7 @@ _COMMANDS: Final = {
     "members": "admin:members",
     "found": "admin:found",
     "evict": "admin:evict",
+    "resync": "admin:resync",
     "leave": "admin:leave",
     "moved": "admin:moved",
     "simulate": "simulate:simulate",

@@ -30,6 +30,8 @@ AGREEMENT_SECONDS: Final = 4.0
 """How long an answer about an eviction or a founding waits for the members to agree."""
 LEAVE_SECONDS: Final = 10.0
 """How long `ask_to_leave` waits for the end of the node."""
+RESYNC_SECONDS: Final = 30.0
+"""How long `ask_to_resync` waits: the node first asks other members, of which some may hang."""
 POLL_SECONDS: Final = 0.02
 
 
@@ -129,6 +131,9 @@ async def _answer(group: Group, leave: asyncio.Event, question: str) -> Answer:
         identity = lives[0] if len(lives) == 1 else name
         group.evict(identity)
         return Answer(evicted=await _soon(lambda: identity not in group.members))
+    if word == "resync" and name:
+        await group.resync(name)
+        return Answer()
     if question == "leave":
         kind = group.status().stack
         if not stack(kind).dynamic:
@@ -137,7 +142,7 @@ async def _answer(group: Group, leave: asyncio.Event, question: str) -> Answer:
             return Answer(error=f"{group.name} is still starting: ask again when `status --check` says ready")
         leave.set()
         return Answer(leaves=True)
-    return Answer(error=f"{question[:80]!r} is no question; ask for status, to found, to evict NAME, or to leave")
+    return Answer(error=f"{question[:80]!r} is no question; ask status, found, evict NAME, resync NAME or leave")
 
 
 async def _soon(condition: Callable[[], bool]) -> bool:
@@ -171,6 +176,11 @@ def ask_to_evict(path: Path, name: str) -> bool:
     return bool(_ask(path, f"evict {name}").evicted)
 
 
+def ask_to_resync(path: Path, name: str) -> None:
+    """Have the node whose control socket is `path` give way to the member `name`. Raises `ControlError`."""
+    _ask(path, f"resync {name}", RESYNC_SECONDS)
+
+
 def ask_to_leave(path: Path) -> bool:
     """Have the node whose control socket is `path` leave its group and end; whether it has within `LEAVE_SECONDS`.
 
@@ -185,10 +195,10 @@ def ask_to_leave(path: Path) -> bool:
     return True
 
 
-def _ask(path: Path, question: str) -> Answer:
+def _ask(path: Path, question: str, seconds: float = ANSWER_SECONDS) -> Answer:
     try:
         with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(ANSWER_SECONDS)
+            connection.settimeout(seconds)
             connection.connect(str(path))
             connection.sendall(question.encode() + b"\n")
             answer = b""

@@ -4,7 +4,8 @@
         replica.counter("visits").increment()
 
 The names below are public. From the bottom: `timeline` (order and stability of batches), `base` (the contract of a
-type), one module for each type, `storage` and `document` (one member's copy). Only `feed`, `host` and `replica` do I/O.
+type), one module for each type, `storage` and `document` (one member's copy). Only `feed`, `comparer`, `host` and
+`replica` do I/O.
 """
 
 from causalcast.datatypes.cell import SharedCell
@@ -20,6 +21,7 @@ from causalcast.datatypes.errors import (
     WrongTypeError,
 )
 from causalcast.datatypes.flag import SharedFlag
+from causalcast.datatypes.lost import LostBatch, LostWrite
 from causalcast.datatypes.map import SharedMap
 from causalcast.datatypes.register import SharedMultiValueRegister, SharedRegister
 from causalcast.datatypes.replica import Replica, open
@@ -34,6 +36,8 @@ __all__ = [
     "FormatError",
     "HistoryError",
     "InvalidValueError",
+    "LostBatch",
+    "LostWrite",
     "Replica",
     "SharedCell",
     "SharedCounter",

@@ -14,8 +14,9 @@ from causalcast.datatypes.digests import path_of
 from causalcast.datatypes.document import Document
 from causalcast.datatypes.errors import FormatError, VersionError
 from causalcast.datatypes.feed import Feed
+from causalcast.datatypes.lost import LostBatch, lost_batch
 from causalcast.datatypes.shared import names
-from causalcast.model import ApplyError, CausalcastError, GroupClosedError, Lost, NoRoomError, Stable
+from causalcast.model import ApplyError, CausalcastError, EvictedError, GroupClosedError, Lost, NoRoomError, Stable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -50,7 +51,9 @@ class GroupHost:
         self.ended = False
         self._history, self._compare_every = history, compare_every
         self._observer = observe
-        self._warned_of_loss = False
+        self.lost: list[LostBatch] = []
+        self._unreported: list[LostBatch] = []
+        self._journaled = options.get("journal") is not None and options.get("durability") != "none"
         self._thread = 0
         self._timer: asyncio.Handle | None = None
         self._watcher: asyncio.Task[None] | None = None
@@ -134,12 +137,32 @@ class GroupHost:
         if type(event) is Stable:
             if self.document.stable((event.tag.origin, event.tag.counter)):
                 self._tidy_later()
-        elif self._observer is not None:
+            return
+        if type(event) is Lost:
+            self._note_loss(event)
+        if self._observer is not None:
             self.loop.call_soon(self._observer, event)  # the first events come before the replica is entered
-        elif type(event) is Lost and not self._warned_of_loss:
-            self._warned_of_loss = True
-            name, group = self.group.name, self.group.status().group
-            _log.warning("%s was evicted, and group %s may lack its batches from %s on", name, group, event.dot)
+
+    def _note_loss(self, event: Lost) -> None:
+        if batch := lost_batch(event):
+            if not self._unreported:
+                self.loop.call_soon(self._report_losses)
+            self._unreported.append(batch)
+            self.lost.append(batch)
+
+    def _report_losses(self) -> None:
+        for certain, verb in ((True, "lacks"), (False, "may lack")):
+            if batches := [each for each in self._unreported if each.certain == certain]:
+                paths = sorted({"/".join(write.path) for each in batches for write in each.writes})
+                _log.warning(
+                    "%s: its group %s %d batches that %s wrote to %.200s; Replica.lost has their writes",
+                    self.group.name,
+                    verb,
+                    len(batches),
+                    ", ".join(sorted({each.dot.origin for each in batches})),
+                    ", ".join(map(repr, paths[:10])),
+                )
+        self._unreported = []
 
     def _tidy_later(self) -> None:
         if self._timer is None:
@@ -162,6 +185,9 @@ class GroupHost:
             async for _ in self.group:
                 pass
         except CausalcastError as error:
+            if isinstance(error, EvictedError) and not self._journaled:  # a journal tells more at the next start
+                for event in error.unconfirmed:
+                    self._note_loss(event)
             self._end(_unwrapped(error))
         else:
             self._end(None)

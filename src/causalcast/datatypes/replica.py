@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
     from causalcast.datatypes.changes import Change
     from causalcast.datatypes.document import Document
+    from causalcast.datatypes.lost import LostBatch
     from causalcast.model import Event
     from causalcast.runtime import Group
 
@@ -110,6 +111,23 @@ class Replica(SharedMap):
         self._host.check_thread()
         found = self._document.comparison.differences
         return {member_name(peer): sorted(names(path_of(name)) for name in found[peer]) for peer in found}
+
+    @property
+    def lost(self) -> list[LostBatch]:
+        """The batches that were given up in an eviction or a `resync`, oldest first. Remove those that are handled.
+
+        With a journal they come once, shortly after the next `open` has entered; `observe` gets a `Lost` event then.
+        Without one they are in the replica that has ended, as unproven.
+        """
+        return self._host.lost
+
+    async def resync(self, name: str) -> None:
+        """Give way to the member `name`: this replica ends with `EvictedError`, and the next `open` copies from there.
+
+        It settles `group.status().conflict` and mends `differences`. It may be called while entering waits because of a
+        conflict. Raises `NotAMemberError` if that member cannot be reached.
+        """
+        await self.group.resync(name)
 
     @contextmanager
     def batch(self) -> Iterator[None]:

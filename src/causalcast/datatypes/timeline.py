@@ -44,6 +44,11 @@ _COUNTER_AT, _EPOCH_AT, _ORIGIN_AT = 7, 13, 18
 _LABEL_MARK = b" "  # no member's name has one
 
 
+def clock_of(stamp: Stamp) -> int:
+    """The hybrid clock reading of a stamp, in microseconds."""
+    return int.from_bytes(stamp[:_COUNTER_AT])
+
+
 def epoch_of(stamp: Stamp) -> int:
     """The epoch of a stamp."""
     return int.from_bytes(stamp[_EPOCH_AT:_ORIGIN_AT])

@@ -23,7 +23,7 @@ import causalcast
 from causalcast.cli.app import _run
 from chaos.store import suffering
 from harness.ports import free_port
-from harness.store_sites import connect, redis_server, until
+from harness.store_sites import SiteProcess, connect, redis_server, until
 from tests.cli.command import get
 
 EVERY_TYPE = r"""
@@ -91,8 +91,60 @@ def test_an_evicted_founder_comes_back_and_its_writes_can_be_replayed(cluster):
         until(lambda: tokyo.client.info("causal")["sites"] == 1)
     until(lambda: paris.client.info("causal")["identity"] != "paris" and paris.client.info("causal")["lost_commands"])
     assert int(cluster.converge(), 16) == 0
-    feed(paris.port, (paris.folder / "paris.journal.lost").read_text())
-    assert cluster.converge() == digest
+    for site in (paris, tokyo):
+        feed(site.port, (paris.folder / "paris.journal.lost").read_text())
+        assert cluster.converge() == digest
+
+
+def test_a_site_that_differs_is_named_and_resyncs_and_its_lost_writes_count_once(cluster):
+    def lost(*words):
+        reply = tokyo.causal("LOST", *words)
+        return dict(zip(reply[::2], reply[1::2], strict=True)) if isinstance(reply, list) else reply
+
+    paris, tokyo = cluster.add("paris", "--set=compare-interval=50"), cluster.add("tokyo")
+    paris.client.mset({"damaged": 1, "sold": 1})
+    cluster.converge()
+    tokyo.damage("damaged")
+    until(lambda: paris.causal("DIFFERENCES") == [[b"tokyo", 0, b"damaged"]])
+    until(lambda: 'paris differs in "damaged" (db 0)' in tokyo.client.info("causal")["causal_difference"])
+    with pytest.raises(redis.ResponseError, match="lima"):
+        tokyo.causal("RESYNC", "lima")
+    assert tokyo.causal("RESYNC", "paris") == b"OK"
+    until(lambda: tokyo.log.read_text().count("is ready") == 2 and not paris.client.info("causal")["differing_keys"])
+    assert tokyo.client.get("damaged") == b"1"
+    with cluster.apart(tokyo):
+        tokyo.client.incr("sold", 10)
+        tokyo.client.set("k", "old")
+        paris.client.set("k", "new")
+        paris.causal("EVICT", "tokyo")
+    until(lambda: tokyo.client.info("causal")["lost_commands"])
+    assert (lost("LIST")[b"certain"], lost("LIST")[b"unproven"]) == (2, 0)
+    first, second = lost("REPLAY"), lost("REPLAY")
+    assert (first[b"replayed"], first[b"withheld-newer"], second[b"replayed-before"]) == (2, 1, 2)
+    assert paris.client.mget("sold", "k") == [b"11", b"new"]
+    assert (tokyo.folder / "tokyo.journal.lost.withheld").read_text() == 'SELECT 0\n"SET" "k" "old"\n'
+
+
+def test_a_site_that_waits_to_join_answers_info_and_resync_to_those_who_may_ask(tmp_path):
+    (tmp_path / "password").touch(0o600)
+    (tmp_path / "password").write_text("secret")
+    site = SiteProcess("paris", tmp_path, ["--password-file=password"])
+    line = [*site.line, f"--join={site.address},127.0.0.1:{free_port()}"]
+    with subprocess.Popen(line, cwd=tmp_path, stderr=subprocess.DEVNULL) as process:
+        try:
+            clients = [connect(site.port, password="secret", protocol=protocol) for protocol in (2, 3)]
+            until(lambda: clients[0].info()["waiting"])
+            for client in clients:
+                assert (client.info()["loading"], client.info()["causal_conflict"]) == (1, "")
+                with pytest.raises(redis.ResponseError, match="no state to replace"):
+                    client.execute_command("CAUSAL", "RESYNC", "tokyo")
+                with pytest.raises(redis.BusyLoadingError):
+                    client.get("k")
+            for words in (["INFO"], ["CAUSAL", "RESYNC", "tokyo"]):
+                with pytest.raises(redis.AuthenticationError):
+                    connect(site.port, protocol=2).execute_command(*words)
+        finally:
+            process.kill()
 
 
 def test_a_site_that_is_evicted_with_requests_unanswered_comes_back(cluster):

@@ -53,7 +53,7 @@ class Keyspace:
         self.interest: set[Name] = set()
         """Names that clients watch or wait for. A write to one is noted in `touched`."""
         self.touched: list[Name] = []
-        self.undo: list[Callable[[], None]] | None = None
+        self.undo: list[Callable[[], object]] | None = None
         """While this is a list, each change adds the step that takes it back."""
         self.storage = Storage(state, self.keys)
         self._header = self._header_stamp = b""

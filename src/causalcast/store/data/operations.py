@@ -22,6 +22,8 @@ Name: TypeAlias = str
 """A key with its database: one letter, then the key's bytes as Latin-1. It also names the key's row."""
 Observed: TypeAlias = dict[str, dict[bytes, Any]]
 """By kind and field, the running sums that a removal has seen."""
+LostId: TypeAlias = tuple[str, int, int]
+"""The origin and counter of a lost batch, and the CRC-32 of its payload."""
 
 
 def name_of(database: int, key: bytes) -> Name:
@@ -142,6 +144,8 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     operations: list[Operation]
     note: bytes = b""
     """For the `Comparison`."""
+    replays: list[LostId] = []
+    """The lost batches whose writes these operations make again."""
 
 
 _decode: Final = msgspec.msgpack.Decoder(Batch).decode

@@ -12,6 +12,7 @@ from causalcast.store.data import places, rows
 from causalcast.store.data.keyspace import Keyspace
 from causalcast.store.data.operations import FORMAT, Flush, Put, Write, pack, unpack
 from causalcast.store.data.repair import Repair
+from causalcast.store.data.replayed import Replayed
 from causalcast.store.data.values import String
 from causalcast.store.errors import StoreError, TooLargeError
 
@@ -20,11 +21,13 @@ if TYPE_CHECKING:
 
     from causalcast import State, Tag
     from causalcast.datatypes.timeline import Context
-    from causalcast.store.data.operations import Name, Operation, Signal
+    from causalcast.store.data.operations import LostId, Name, Operation, Signal
 
 BATCH_BYTES: Final = 256 * 1024
 """A batch of this size is sent before the next command."""
 _HEADER_BYTES: Final = 64
+_REPLAY_BYTES: Final = 800
+"""The most that a `LostId` takes in a message."""
 _encode_into: Final = msgspec.msgpack.Encoder().encode_into
 
 
@@ -47,7 +50,7 @@ class Replica:
         self.store_id = state[rows.STORE_ROW].decode()
         self.timeline = Timeline.load(state[rows.TIMELINE_ROW])
         self.keyspace = Keyspace(state, self.timeline.horizon)
-        own = {name: state[name] for name in (rows.FORMAT_ROW, rows.STORE_ROW, rows.TIMELINE_ROW)}
+        own = {name: state[name] for name in state if name[0] == rows.FORMAT_ROW[0]}
         state.delegate(self.keyspace.all_rows)
         state.update(own)
         self.now = 0
@@ -62,6 +65,9 @@ class Replica:
         self.replayed: Name | None = None
         """The key whose late patches a read has last replayed."""
         self._state = state
+        self._replayed = Replayed(state)
+        self._replays: list[LostId] = []
+        """Those of the open batch."""
         self._batch_limit = payload_limit - _HEADER_BYTES
         self._count = self._serial = 0
         self._timeline_changed = False
@@ -100,6 +106,24 @@ class Replica:
             write.observed = key.observed(write)
         self.keyspace.write(write, self.emit(write))
 
+    def has_replayed(self, lost: LostId) -> bool:
+        """Whether some site is known to have replayed a lost batch."""
+        return lost in self._replays or lost in self._replayed
+
+    def mark_replayed(self, lost: LostId) -> None:
+        """Record with the open batch that it replays a lost one. Call it within `atomic`. Raises `TooLargeError`."""
+        assert self.keyspace.undo is not None
+        if len(self.batch) + _REPLAY_BYTES > self._batch_limit:
+            raise TooLargeError(self.value_limit)
+        self.begin()
+        self._replays.append(lost)
+        self._batch_limit -= _REPLAY_BYTES
+        self.keyspace.undo.append(self._unmark)
+
+    def _unmark(self) -> LostId:
+        self._batch_limit += _REPLAY_BYTES
+        return self._replays.pop()
+
     def places(self, left: bytes | None, right: bytes | None, count: int) -> list[bytes]:
         """New places in a list between two neighbours."""
         self._serial += count
@@ -125,13 +149,16 @@ class Replica:
     def payload(self) -> bytes:
         """The open batch as a message. Call `sent` once it has its tag."""
         context = self.begin()
-        return pack(context.clock, context.epoch, self.now, self._count, self.batch, *filter(None, [self.note]))
+        more = (self.note, self._replays) if self.note or self._replays else ()
+        return pack(context.clock, context.epoch, self.now, self._count, self.batch, *more)
 
     def sent(self) -> None:
         """Close the batch."""
         self.timeline.record(self.begin())
         self.batch.clear()
         self.note = b""
+        while self._replays:
+            self._replayed.add(self._unmark())
         self.context, self._count, self._serial, self._timeline_changed = None, 0, 0, True
 
     def receive(self, tag: Tag, payload: bytes) -> tuple[int, list[Signal]]:
@@ -151,6 +178,8 @@ class Replica:
                 keyspace.flush(operation, context)
             else:
                 signals.append(operation)
+        for lost in batch.replays:
+            self._replayed.add(lost)
         self.timeline.record(context)
         self._timeline_changed = True
         return batch.wall_ms, signals

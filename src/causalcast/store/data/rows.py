@@ -3,6 +3,7 @@
 | name | content |
 |---|---|
 | `!format`, `!store`, `!timeline` | the format, the random ID of the store, its `Timeline` |
+| `!replayed:`, a number, `:`, an origin | lost batches that were replayed: see `Replayed`. Earlier releases ignore it |
 | a key's `Name` | a compact string: offset of the value (1 byte), deadline flag (1), deadline (8 or 0), stamp, value |
 | `#` name | `Key.row` |
 | kind, length of the name, `:`, name, field | `Value.row` |
@@ -20,6 +21,7 @@ from causalcast.store.data.operations import NEVER, Name
 FORMAT_ROW: Final = "!format"
 STORE_ROW: Final = "!store"
 TIMELINE_ROW: Final = "!timeline"
+REPLAYED_ROW: Final = "!replayed:"
 KEY_MARK: Final = "#"
 PATCH_MARK: Final = "+"
 MAX_SITE_NAME_BYTES: Final = 128

@@ -1,11 +1,19 @@
-"""Writes that only an evicted site had, as a file for `redis-cli`."""
+"""This module keeps the file of lost writes: batches that a site had, and its group has not.
+
+Each batch is an entry (see `engine.replay`), in lines that `redis-cli` reads. So it can be read, edited and piped.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import logging
+import mmap
 import os
+import zlib
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
@@ -14,40 +22,56 @@ from causalcast.store.data.keyspace import LIBRARIES
 from causalcast.store.data.operations import NEVER, Flush, Put, Write, database_of, key_of, unpack
 from causalcast.store.data.places import FIRST
 from causalcast.store.data.values import Hash, List, Set, SortedSet, Stream, String
-from causalcast.store.resp import Arguments, quoted
+from causalcast.store.engine.replay import Header
+from causalcast.store.errors import ReplyError
+from causalcast.store.resp import Arguments, quoted, words
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
+    from collections.abc import AsyncIterator, Iterable, Iterator
 
-    from causalcast import Lost
+    from causalcast import Gap, Lost
+
+    Entries = list[tuple[Header, list[Arguments]]]
 
 logger = logging.getLogger("causalcast")
+
+LINES_AT_ONCE: Final = 500
+BYTES_AT_ONCE: Final = 256 * 1024
+"""Entries are read and replayed in groups of about so many lines or bytes."""
+_INTRODUCTION: Final = b"lost writes: CAUSAL LOST LIST counts them, and CAUSAL LOST REPLAY or redis-cli replays them"
 
 
 class LostWrites:
     """A file to which lost batches are appended. Only its owner can read it."""
 
     def __init__(self, path: Path) -> None:
-        self._path = path
+        self.path, self.withheld_path = path, Path(f"{path}.withheld")
         self.count = self._synced = 0
+        """Commands that this process has listed."""
+        self.batches = {"certain": 0, "unproven": 0}
+        self.given_up: list[str] = []
+        """The ranges of stable batches that this site has given up."""
+        self.other_lines = 0
+        """Commands outside entries, as earlier releases wrote them, that the last reading has found."""
+        self._unreported = dict(self.batches)
 
     def sync(self) -> None:
         """Bring the file to the disk, before the journal forgets these writes. Raises `OSError`."""
         if self._synced < self.count:
-            for path in (self._path, self._path.parent):
-                file = os.open(path, os.O_RDONLY)
-                try:
-                    os.fsync(file)
-                finally:
-                    os.close(file)
+            _sync(self.path)
             self._synced = self.count
+            logger.warning(
+                "%d batches of writes that the other sites lack, and %d that they may lack, were added to %s; "
+                "see CAUSAL LOST LIST, and replay them with CAUSAL LOST REPLAY",
+                *self._unreported.values(),
+                self.path,
+            )
+            self._unreported = dict.fromkeys(self.batches, 0)
 
     def add(self, lost: Lost) -> None:
         """Append a batch's writes. Raises `OSError`."""
-        lines: list[Arguments] = []
-        selected = None
-        for operation in unpack(lost.payload, lost.dot[0]).operations:
+        batch, lines, selected = unpack(lost.payload, lost.dot[0]), [], None
+        for operation in batch.operations:
             if isinstance(operation, Put | Write | Flush) and (commands := list(_commands(operation))):
                 database = operation.database if isinstance(operation, Flush) else database_of(operation.name)
                 if database not in {selected, LIBRARIES}:
@@ -56,15 +80,108 @@ class LostWrites:
                 lines += map(_on_library, commands) if database == LIBRARIES else commands
         if not lines:
             return
-        if not self.count:
-            logger.warning(
-                "writes that the other sites never got are in %s; `redis-cli < FILE` replays them", self._path
-            )
-        if not lost.certain:
-            lines.insert(0, [b"ECHO", b"the other sites may have the following batch already"])
-        with open(self._path, "a", opener=partial(os.open, mode=0o600)) as file:
-            file.writelines(quoted(line) + "\n" for line in lines)
+        # The payload tells batches of one dot apart also where an earlier release has left no stamp.
+        header = Header(lost.certain, (*lost.dot, zlib.crc32(lost.payload)), batch.clock)
+        self._append([[b"MULTI"], header.words(), *lines, [b"EXEC"]])
         self.count += len(lines)
+        for counts in (self.batches, self._unreported):
+            counts["certain" if lost.certain else "unproven"] += 1
+
+    def note_given_up(self, gaps: Iterable[Gap]) -> None:
+        """Name stable batches that a resync has given up. Raises `OSError`."""
+        for text in (f"{gap.origin}:{gap.first}-{gap.last}" for gap in gaps):
+            if text not in self.given_up:
+                self.given_up.append(text)
+                line = [b"ECHO", b"given up, and only in the previous journal: the batches " + text.encode()]
+                with self._content() as content:
+                    known = content.find(quoted(line).encode()) >= 0
+                if not known:
+                    self._append([line])
+
+    async def entries(self) -> AsyncIterator[Entries]:
+        """Yield the whole entries in groups, which another thread reads. Raises `ReplyError`."""
+        groups, nothing = self._read(), cast("Entries", [])
+        try:
+            while group := await asyncio.to_thread(next, groups, nothing):
+                yield group
+        except OSError as error:
+            raise ReplyError(f"ERR cannot read {self.path}: {error.strerror}") from None
+
+    async def withhold(self, commands: list[bytes]) -> None:
+        """Keep commands that a replay has not run, each given after its database's number. Raises `ReplyError`."""
+
+        def write() -> None:
+            with open(self.withheld_path, "ab", opener=partial(os.open, mode=0o600)) as file:
+                file.writelines(b"SELECT %b\n%b\n" % tuple(each.split(b" ", 1)) for each in commands)
+            _sync(self.withheld_path)
+
+        try:
+            if commands:
+                await asyncio.to_thread(write)
+        except OSError as error:
+            raise ReplyError(f"ERR cannot write {self.withheld_path}: {error.strerror}; {self.path} has all") from None
+
+    def _read(self) -> Iterator[Entries]:
+        group: Entries = []
+        entry: list[Arguments] | None = None
+        lines = size = self.other_lines = 0
+        with contextlib.suppress(FileNotFoundError), self.path.open("rb") as file:
+            for number, line in enumerate(file, 1):
+                lines, size = lines + 1, size + len(line)
+                try:
+                    if not (args := words(line.removeprefix(b"\xef\xbb\xbf"))):
+                        continue
+                    if (word := args[0].upper()) == b"MULTI":
+                        entry = []
+                    elif entry is None:
+                        self.other_lines += word != b"ECHO"
+                    elif word != b"EXEC":
+                        entry.append(args)
+                    elif entry and (header := Header.parse(entry[0])):
+                        group.append((header, entry[1:]))
+                        entry = None
+                    else:
+                        self.other_lines, entry = self.other_lines + len(entry), None
+                except ReplyError as error:
+                    if line.endswith(b"\n"):  # else a crash has cut it short, and the journal lists it again
+                        raise ReplyError(f"ERR {self.path}, line {number}: {str(error)[4:]}") from None
+                if group and (lines >= LINES_AT_ONCE or size >= BYTES_AT_ONCE):
+                    yield group
+                    group, lines, size = [], 0, 0
+        yield group
+
+    @contextlib.contextmanager
+    def _content(self) -> Iterator[bytes | mmap.mmap]:
+        if not (self.path.exists() and self.path.stat().st_size):
+            yield b""
+            return
+        with self.path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+            yield content
+
+    def _append(self, lines: list[Arguments]) -> None:
+        with open(self.path, "a", opener=partial(os.open, mode=0o600)) as file:
+            if not file.tell():
+                lines = [[b"ECHO", _INTRODUCTION], *lines]
+            elif self.count == self._synced:
+                # An entry that a crash has cut short must not run as a part of the next one.
+                with self._content() as content:
+                    last = content.rfind(b'\n"MULTI"\n')
+                    cut = last >= 0 and content.find(b'\n"EXEC"', last) < 0
+                    ends_line = content[-1:] == b"\n"
+                if cut:
+                    file.truncate(last + 1)
+                elif not ends_line:
+                    file.write("\n")
+            file.writelines(quoted(line) + "\n" for line in lines)
+
+
+def _sync(path: Path) -> None:
+    for each in (path, path.parent):
+        file = os.open(each, os.O_RDONLY)
+        try:
+            os.fsync(file)
+        finally:
+            os.close(file)
 
 
 def _on_library(words: Arguments) -> Arguments:
@@ -83,6 +200,8 @@ def _commands(operation: Put | Write | Flush) -> Iterator[Arguments]:
     elif not operation.expired:
         if operation.ends:
             yield [b"DEL", key]
+        elif operation.lease:
+            yield [b"EXISTS", key]  # the write ends with its lease, or it would make a key that never expires
         yield from _assignments(key, operation)
         if edit := operation.add or operation.patch:
             yield _edit(key, operation.kind, *edit)

@@ -1,0 +1,102 @@
+"""This module tells an application what a lost batch had written."""
+
+from __future__ import annotations
+
+import zlib
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+
+from causalcast.datatypes.batch import parse
+from causalcast.datatypes.cell import ASSIGN, Cell
+from causalcast.datatypes.errors import FormatError
+from causalcast.datatypes.flag import DisableWinsFlag, EnableWinsFlag
+from causalcast.datatypes.map import TYPES, Map
+from causalcast.datatypes.register import MultiValueRegister, Register
+from causalcast.datatypes.sequence import Sequence
+from causalcast.datatypes.shared import names
+from causalcast.datatypes.sorted_set import SortedSet
+from causalcast.datatypes.values import unpack
+from causalcast.model import Dot
+
+if TYPE_CHECKING:
+    from causalcast.datatypes.base import DataType
+    from causalcast.datatypes.shared import Path
+    from causalcast.model import Lost
+
+
+class LostWrite(NamedTuple):
+    """One write of a lost batch, as the call that made it."""
+
+    path: tuple[str, ...]
+    """The names from the top down to the value."""
+    type: str
+    """That of the value, such as `counter` or `add-wins set`."""
+    method: str
+    """That of the value's handle. Any removal of the whole value is `clear`. Edits of a text or sequence are `insert`
+    with the content and `delete` with the number of elements; their positions cannot be told."""
+    arguments: tuple[Any, ...]
+
+
+class LostBatch(msgspec.Struct, frozen=True):
+    """A batch that this replica had, and that its group does not have or may not have."""
+
+    dot: Dot
+    """The member that wrote it, which may be another one, and its number there."""
+    id: str
+    """The same at every member that lists this batch, and at no other batch."""
+    certain: bool
+    """If false, the group may have the batch: nobody could prove either."""
+    time: float
+    """When it was written by the hybrid clock, in seconds since 1970."""
+    writes: tuple[LostWrite, ...]
+
+
+def lost_batch(event: Lost) -> LostBatch | None:
+    """Return what a message had written, or `None` if it is no batch or an empty one."""
+    try:
+        batch = parse(event.payload)
+        writes = tuple(_write(path, operation) for path, operations in batch.steps for operation in operations)
+    except (FormatError, LookupError, TypeError, ValueError, msgspec.DecodeError):
+        return None  # every replica has ignored it
+    origin, counter = event.dot
+    name = f"{origin}:{counter}:{zlib.crc32(event.payload):08x}"
+    return LostBatch(event.dot, name, event.certain, batch.clock / 1e6, writes) if writes else None
+
+
+def _write(path: Path, operation: Any) -> LostWrite:
+    if not path or path[-1][0] == Map.code:
+        return LostWrite(names((*path, operation[0])), TYPES[operation[0][0]].title, "clear", ())
+    kind = TYPES[path[-1][0]]
+    method, *arguments = _call(kind, operation)
+    return LostWrite(names(path), kind.title, method, tuple(arguments))
+
+
+def _call(kind: type[DataType], operation: Any) -> tuple[Any, ...]:
+    if kind in (Register, MultiValueRegister):
+        return "set", unpack(operation)
+    if issubclass(kind, Cell):
+        return _on_a_cell(operation)
+    if issubclass(kind, Sequence):
+        if len(operation) == 1:
+            return "delete", sum(end - first for _, first, end in operation[0])
+        return "insert", kind.joined([operation[1]])
+    if kind is SortedSet:
+        member, is_removal, argument = operation
+        method, *score = ("discard",) if is_removal else _on_a_cell(argument)
+        return "add" if method == "set" else method, member, *score
+    is_add, element = operation
+    if kind in (EnableWinsFlag, DisableWinsFlag):
+        return ("enable" if is_add else "disable",)
+    return "add" if is_add else "discard", tuple(element) if isinstance(element, list) else element
+
+
+def _on_a_cell(operation: Any) -> tuple[Any, ...]:
+    if isinstance(operation, int):
+        return "increment", operation
+    if operation[0] == ASSIGN:
+        return "set", operation[1]
+    if isinstance(operation[1], int | float):
+        return "increment", operation[1]
+    offset, part = operation[1]
+    return ("append", part) if offset is None else ("set_range", offset, part)

@@ -1,0 +1,220 @@
+"""This module replays lost writes: each batch once, and no old value over one that may be newer.
+
+An *entry* is a transaction whose first command, `CAUSAL LOST ENTRY`, names the lost batch. Several sites may list one
+batch and replay it at the same moment, so all entries run at one site, the first by name, as at a home. That site
+records them in the message that has their effects.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+import zlib
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from causalcast import member_name
+from causalcast.datatypes.timeline import clock_of
+from causalcast.store.data import rows
+from causalcast.store.data.keyspace import LIBRARIES
+from causalcast.store.data.operations import NEVER, LostId, Name
+from causalcast.store.data.values import Value
+from causalcast.store.engine.client import Client
+from causalcast.store.errors import AbortError, ReplyError, shown
+from causalcast.store.numbers import integer, natural
+from causalcast.store.resp import Arguments, Reply, quoted
+
+if TYPE_CHECKING:
+    from causalcast.store.data.database import Database
+    from causalcast.store.engine.engine import Engine
+    from causalcast.store.engine.table import Command
+
+logger = logging.getLogger("causalcast")
+
+REPLAYED, ALREADY, UNPROVEN = b"replayed", b"replayed-before", b"unproven"
+"""What became of an entry."""
+NEWER, MAYBE_NEWER, ENDED, FAILED = b"withheld-newer", b"withheld-maybe-newer", b"key-has-ended", b"failed"
+"""Why one of its commands had no effect."""
+MAX_REMEMBERED: Final = 500_000
+"""Values that replays have written, and that later entries may therefore overwrite."""
+MAX_TRACED_BYTES: Final = 64 * 1024
+"""A larger collection is not known as a whole to come from replays, but only field by field."""
+_ON_A_KEY: Final = frozenset(("set", "del", "setrange", "bitfield", "pexpireat", "persist"))
+_ON_A_LIBRARY: Final = frozenset(("function|load", "function|delete"))
+_ON_ALL: Final = frozenset(("flushdb", "function|flush"))
+_FIELD_AT: Final = {
+    "hset": 2,
+    "hdel": 2,
+    "srem": 2,
+    "zrem": 2,
+    "zadd": 3,
+    "hincrby": 2,
+    "hincrbyfloat": 2,
+    "zincrby": 3,
+}
+_MERGING: Final = frozenset(
+    ("incrby", "incrbyfloat", "hincrby", "hincrbyfloat", "zincrby", "append", "sadd", "lpush", "rpush", "xadd", "xdel")
+)
+"""These go together with any other write, as they would have if the batch had only been late."""
+_ALLOWED: Final = {*_ON_A_KEY, *_ON_A_LIBRARY, *_ON_ALL, *_FIELD_AT, *_MERGING, "exists"}
+
+
+class Header(NamedTuple):
+    """The first command of an entry."""
+
+    certain: bool
+    lost: LostId
+    clock: int
+    """The hybrid clock of the batch, in microseconds."""
+
+    def __str__(self) -> str:
+        return "{}:{}".format(*self.lost)
+
+    def words(self) -> Arguments:
+        """Return the command."""
+        origin, counter, checksum = self.lost
+        numbers = (b"%d" % each for each in (counter, checksum, self.clock))
+        return [b"CAUSAL", b"LOST", b"ENTRY", b"certain" if self.certain else b"unproven", origin.encode(), *numbers]
+
+    @classmethod
+    def parse(cls, args: Arguments) -> Header | None:
+        """Return the header that a command is, if any. Raises `ReplyError` for a damaged one."""
+        if [word.lower() for word in args[:3]] != [b"causal", b"lost", b"entry"]:
+            return None
+        if len(args) != 8 or args[3] not in {b"certain", b"unproven"} or natural(args[6]) >> 32 or len(args[4]) > 255:
+            raise ReplyError("ERR the entry is damaged; give it as it stands in the file of lost writes")
+        lost = args[4].decode(errors="replace"), natural(args[5]), natural(args[6])
+        return cls(args[3] == b"certain", lost, natural(args[7]))
+
+
+class Replayer:
+    """The replayer runs entries. Its reply has pairs of an outcome and the entry or command that it is about."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._written: dict[tuple[Name, bytes | None], tuple[int, object]] = {}
+        """By key, or field of a key: the clock of the last entry that wrote it, and what it then was."""
+
+    def outcome(self, header: Header) -> bytes:
+        """Return what a replay would make of an entry, as far as this site knows."""
+        if self._engine.replica.has_replayed(header.lost):
+            return ALREADY
+        return REPLAYED if header.certain or self._engine.sites.never_gets(*header.lost[:2]) else UNPROVEN
+
+    def submit(self, client: Client, steps: list[tuple[Command, Arguments]]) -> Reply:
+        """Take a client's transaction of entries, and return its reply or the wait for it. Raises `ReplyError`."""
+        engine = self._engine
+        engine.require_writable()
+        site = min([engine.name, *map(member_name, engine.sites.others())])
+        if client.id and site != engine.name:
+            if site not in map(member_name, engine.sites.connected()):
+                raise ReplyError(f"HOMEDOWN lost writes are replayed by {site}, which cannot be reached")
+            engine.end_transaction(client)
+            return engine.homes.forward(client, site, [args for _, args in steps], {})
+        report: Arguments = []
+        with engine.atomic():
+            self._run(client, steps, report)
+        engine.end_transaction(client)
+        client.wrote = True
+        if withheld := report[::2].count(NEWER) + report[::2].count(MAYBE_NEWER):
+            logger.warning("%d lost commands were withheld, since they would replace what may be newer", withheld)
+        return report
+
+    def _run(self, caller: Client, steps: list[tuple[Command, Arguments]], report: Arguments) -> None:
+        engine, client = self._engine, Client(self._engine, caller.user)
+        clock: int | None = None
+        stopped: dict[Name, bytes] = {}
+        """Keys whose further commands build on one that had no effect, and why it had none."""
+        for entry, args in steps:
+            engine.authorize(caller, entry, args)
+            if header := Header.parse(args):
+                report += (outcome := self.outcome(header)), str(header).encode()
+                clock, client.db, stopped = header.clock if outcome == REPLAYED else None, engine.databases[0], {}
+                if outcome == REPLAYED:
+                    engine.replica.mark_replayed(header.lost)
+            elif entry.name == "select":
+                client.db = engine.database(args[1])
+            elif entry.name not in _ALLOWED and entry.name != "echo":
+                raise AbortError(f"ERR '{shown(args[0])}' cannot be part of an entry of lost writes")
+            elif clock is not None and (reason := self._command(client, entry, args, clock, stopped)):
+                report += reason, b"%d %b" % (client.db.number, quoted(args).encode())
+
+    def _command(
+        self, client: Client, entry: Command, args: Arguments, clock: int, stopped: dict[Name, bytes]
+    ) -> bytes:
+        """Run a command of an entry, or return why not."""
+        engine, command = self._engine, entry.name
+        db = engine.databases[LIBRARIES] if command.startswith("function|") else client.db
+        if command == "echo":
+            return FAILED  # the file has these in place of what no command can say
+        if command in _ON_ALL:
+            return MAYBE_NEWER if db.values else b""
+        key = _library(args) if command in _ON_A_LIBRARY else args[1]
+        name = db.name(key)
+        if command in {"set", "del"}:
+            stopped.pop(name, None)
+        if command == "exists":  # the writes kept a deadline, and end with the key
+            if not db.live(name):
+                stopped.setdefault(name, ENDED)
+            return b""
+        field = args[_FIELD_AT[command]] if command in _FIELD_AT else None
+        of_key = self._age(db, key, None, clock)
+        of_field = of_key and self._age(db, key, field, clock)
+        reason = stopped.get(name) or (b"" if command in _MERGING or _keeps(db, key, command, args) else of_field)
+        if reason and field is None:
+            stopped[name] = reason
+        if reason or isinstance(engine.call(client, entry, args), ReplyError):
+            return reason or FAILED
+        if not of_key:
+            self._remember(db, key, None, clock)
+        if field is not None and not of_field:
+            self._remember(db, key, field, clock)
+        return b""
+
+    def _remember(self, db: Database, key: bytes, field: bytes | None, clock: int) -> None:
+        if len(self._written) >= MAX_REMEMBERED:
+            self._written.clear()
+        if (content := _content(db, key, field)) is not None:
+            self._written[db.name(key), field] = clock, content
+
+    def _age(self, db: Database, key: bytes, field: bytes | None, clock: int) -> bytes:
+        """Return nothing if a key or field is absent or provably older than `clock`, else why it may be newer."""
+        name = db.name(key)
+        found = db.values.get(name)
+        if not db.live(name) or (field is not None and isinstance(found, Value) and field not in found.items):
+            return b""
+        if (written := self._written.get((name, field))) and written[1] == _content(db, key, field):
+            return NEWER if written[0] > clock else b""
+        if isinstance(found, bytes) and (stamp := rows.compact_stamp(found)):
+            if clock_of(stamp) > clock:
+                return NEWER
+            if not found[1]:  # with a deadline the stamp is the lease, and outlasts later edits
+                return b""
+        return MAYBE_NEWER
+
+
+def _library(args: Arguments) -> bytes:
+    if args[1].lower() == b"delete":
+        return args[2]
+    found = re.search(rb"name=(\w+)", args[-1].partition(b"\n")[0], re.IGNORECASE)
+    return found[1] if found else b""
+
+
+def _content(db: Database, key: bytes, field: bytes | None) -> object:
+    """Return what stands for the present content of a key or field; `None` for a key that is too large to tell."""
+    found = db.values.get(name := db.name(key))
+    if field is not None and isinstance(found, Value):
+        found.refresh()
+        value = found.items.get(field)
+        return (len(value), zlib.crc32(value)) if isinstance(value, bytes) else value
+    size = found.size if isinstance(found, Value) else 0
+    return db.digest(name) if size <= MAX_TRACED_BYTES else None
+
+
+def _keeps(db: Database, key: bytes, command: str, args: Arguments) -> bool:
+    """Whether a command takes nothing away: it writes what is there, or prolongs a deadline."""
+    found: Any = db.get(key)
+    if command == "set":
+        return bool(found == args[2]) and db.deadline(key) == NEVER
+    if command == "hset":
+        return isinstance(found, Value) and found.items.get(args[2]) == args[3]
+    return command == "pexpireat" and db.deadline(key) <= integer(args[2])

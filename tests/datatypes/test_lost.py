@@ -1,0 +1,50 @@
+"""What a replica tells of a lost batch."""
+
+from __future__ import annotations
+
+import pytest
+
+from causalcast.datatypes.lost import lost_batch
+from causalcast.model import Dot, Lost
+from tests.datatypes.network import Network
+from tests.datatypes.test_schedules import WRITES, attempt
+
+HANDLES = {
+    "enable-wins flag": lambda values, name: values.flag(name),
+    "disable-wins flag": lambda values, name: values.flag(name, disable_wins=True),
+    "add-wins set": lambda values, name: values.set(name),
+    "remove-wins set": lambda values, name: values.set(name, remove_wins=True),
+}
+
+
+def batches(network):
+    return [lost_batch(Lost(Dot(*sent.tag.dot), sent.payload)) for sent in network.log]
+
+
+@pytest.mark.parametrize("kind", sorted(WRITES.keys() - {"text", "sequence", "map"}))
+def test_the_calls_that_it_names_make_the_same_values(kind):
+    (loser,), (other,) = (network := Network(1)).members, Network(1).members
+    handle = HANDLES.get(kind, lambda values, name: getattr(values, kind.replace(" ", "_").replace("-", "_"))(name))
+    for number in range(60):
+        attempt(WRITES[kind][number * 7 % 11 % len(WRITES[kind])], loser.map("outer"), number)
+        for write in (write for batch in batches(network) for write in batch.writes):
+            assert (write.path, write.type) == (("outer", "x"), kind)
+            if write.method == "clear":
+                other.map("outer").discard("x")
+            else:
+                getattr(handle(other.map("outer"), "x"), write.method)(*write.arguments)
+        network.log.clear()
+        assert other.value == loser.value
+
+
+def test_edits_of_a_text_are_told_and_empty_batches_are_not():
+    (member,) = (network := Network(1)).members
+    member.text("t").append("abc")
+    del member.text("t")[1:]
+    member.document.send_empty(b"note")
+    assert [batch and batch.writes[0][2:] for batch in batches(network)] == [
+        ("insert", ("abc",)),
+        ("delete", (2,)),
+        None,
+    ]
+    assert lost_batch(Lost(Dot("a", 1), b"no batch")) is None
