@@ -3,9 +3,9 @@
 Members send each other *notes*, which ride on empty batches and so have tags. A round finds suspects cheaply, and then
 checks them exactly:
 
-1. Each member says `START`. Once all have, it digests its values one by one, and says `SCANNED`. Once all have, it says
-   `END`. As with the markers of a distributed snapshot, all members agree on the batches that lie between their
-   origins' `START` and `END`. A value that none of these names was the same for the whole of every scan.
+1. Each member says `START`. Once all have, it digests its values one by one, and says `SCANNED`. The tags of these
+   notes tell every member alike which batches no `START` has seen and some `SCANNED` has. A value that none of these
+   names was the same for the whole of every scan.
 2. Each sends the sums of these values' digests, in `BUCKETS` buckets.
 3. Each sends *claims*: name and present digest of its values in buckets that differ, and of some written ones.
 4. Each says which names it knows to differ, and all claim those. So both sides learn of a difference, and of its end.
@@ -23,7 +23,7 @@ from __future__ import annotations
 import struct
 from array import array
 from collections import defaultdict, deque
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol
 from zlib import crc32
 
 import msgspec
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
     _Work = Generator[bool, None, None]  # yields whether it could go on at once
 
-START, SCANNED, END, SUMS, CLAIMED, SUSPECTS, DONE = range(7)
+START, SCANNED, SUMS, CLAIMED, SUSPECTS, DONE = range(6)
 BUCKETS: Final = 256
 MARKS: Final = 2**22
 """Bytes of the table in which written names are marked. A value whose name collides is left to the next round."""
@@ -150,11 +150,36 @@ class _Round:
         self.suspects: set[str] = set()
         self.trail: _Trail | None = None
         self.checks: deque[_Work] = deque()
+        self.phase: Literal["waiting", "scanning"] | None = None
+        """From its own `START` to the last `SCANNED`. While it waits, others' tags decide which batches to mark."""
+        self.tags: dict[int, dict[ProcessId, Tag]] = {START: {}, SCANNED: {}}
+        self._undecided: deque[tuple[RawDot, Written]] = deque()
+        self._undecided_names = 0
 
-    def marks_writes_of(self, origin: ProcessId) -> bool:
-        if self.peers is not None and origin not in self.peers and origin not in self.steps:
-            return True
-        return self.steps.get(origin, END) < END
+    def mark(self, written: Written) -> None:
+        if written.names and not self.marks:
+            self.marks = bytearray(MARKS)
+        marks, modulus = self.marks, self.modulus
+        for name in written.names:
+            marks[crc32(name.encode()) % modulus] = 1
+        self.marked_owners.update(written.owners)
+
+    def defer(self, dot: RawDot, written: Written) -> None:
+        self._undecided.append((dot, written))
+        self._undecided_names += sum(map(len, written))
+        while self._undecided_names > TRAIL_NAMES:  # a wrong guess only costs claims
+            _, oldest = self._undecided.popleft()
+            self._undecided_names -= sum(map(len, oldest))
+            self.mark(oldest)
+
+    def decide(self, step: int, *, seen: bool) -> _Work:
+        """Mark the deferred batches that some note of `step` has seen, or those that none has."""
+        undecided, self._undecided, self._undecided_names = self._undecided, deque(), 0
+        tags = list(self.tags[step].values())
+        for dot, written in undecided:
+            if any(tag.saw(dot) for tag in tags) == seen:
+                self.mark(written)
+            yield True
 
 
 class Comparison:
@@ -191,18 +216,17 @@ class Comparison:
 
     def record(self, origin: ProcessId, counter: int, payload: bytes) -> None:
         """Note a batch that has been applied, of this member too."""
-        if (now := self._round) is None or not (now.trail or now.marks_writes_of(origin)):
+        if (now := self._round) is None or not (now.trail or now.phase):
             return
         written = self._data.written(payload)
-        if now.trail is None:
-            if written.names and not now.marks:
-                now.marks = bytearray(MARKS)
-            marks, modulus = now.marks, now.modulus
-            for name in written.names:
-                marks[crc32(name.encode()) % modulus] = 1
-            now.marked_owners.update(written.owners)
-        elif any(written):
+        if not any(written):
+            return
+        if now.trail:
             now.trail.add(origin, counter, written)
+        elif now.phase == "scanning":
+            now.mark(written)
+        else:
+            now.defer((origin, counter), written)
 
     def hear(self, tag: Tag, content: bytes) -> None:
         """Take another member's note. One that cannot be read is ignored."""
@@ -216,6 +240,7 @@ class Comparison:
             return
         if now.peers is None or tag.origin in now.peers:
             now.steps[tag.origin] = note.step
+            now.tags.get(note.step, {})[tag.origin] = tag
         if len(note.sums) == _SUMS.size:
             now.sums[tag.origin] = note.sums
         now.suspects.update(note.suspects)
@@ -255,17 +280,21 @@ class Comparison:
 
     def _run(self, now: _Round) -> _Work:
         self._say(now, Note(now.number, START))
-        limit = self._now + GATHER_S
+        now.phase, limit = "waiting", self._now + GATHER_S
         while self._now < limit and not all(member in now.steps for member in self._present):
             yield False
         now.peers = peers = now.steps.keys() - {self._me}
         if not peers:
             return
+        now.phase = "scanning"
+        yield from now.decide(START, seen=False)
         yield from self._scan(now)
+        now.phase = "waiting"
         yield from self._meet(now, Note(now.number, SCANNED))
-        yield from self._meet(now, Note(now.number, END))
+        now.phase = None
         if not peers:
             return
+        yield from now.decide(SCANNED, seen=True)
         sums, hot = [0] * BUCKETS, dict[str, None]()
         yield from self._sum(now, sums, hot)
         now.trail = trail = _Trail(self._data, (self._me, self._timeline.seen[self._me] + 1))
@@ -304,7 +333,6 @@ class Comparison:
             for peer in late:
                 if peer not in self._present or self._now > limit:
                     now.peers.remove(peer)
-                    del now.steps[peer]
             yield False
 
     def _scan(self, now: _Round) -> _Work:

@@ -10,15 +10,14 @@ import pytest
 from causalcast.datatypes import comparison
 from causalcast.store.data.operations import Operation, unpack
 from tests.store.data.test_convergence import GROUPS, RUNS, draw, worlds
-from tests.store.world import World
+from tests.store.world import Node, World
 
 
 @pytest.fixture(autouse=True)
 def small_bounds(monkeypatch):
-    """Small values are digested with pauses, names collide, and the trail is cut."""
+    """Small values are digested with pauses, and names collide."""
     monkeypatch.setattr(comparison, "AT_ONCE", 2)
     monkeypatch.setattr(comparison, "MARKS", 4096)
-    monkeypatch.setattr(comparison, "TRAIL_NAMES", 6)
 
 
 def one_round(world, meanwhile=lambda: None):
@@ -33,7 +32,8 @@ def one_round(world, meanwhile=lambda: None):
 
 
 @pytest.mark.soak
-def test_no_schedule_raises_a_false_alarm():
+def test_no_schedule_raises_a_false_alarm(monkeypatch):
+    monkeypatch.setattr(comparison, "TRAIL_NAMES", 6)
     assert false_alarm() is None
 
 
@@ -72,6 +72,11 @@ def false_alarm():
         rounds += sum(node.comparison.rounds for node in world.nodes)
     assert rounds > RUNS // 2
     return None
+
+
+def hurried(node, compare=Node.compare):
+    while compare(node):
+        pass
 
 
 def spoil_string(keyspace):
@@ -118,10 +123,17 @@ def test_a_counter_that_one_site_never_stops_writing_is_compared():
     assert one_round(world, lambda: world.nodes[0]("incr k"))[1] == {"a": {"Ak"}}
 
 
-def test_equal_sites_under_load_claim_only_what_was_written():
-    world, rng = World(3), random.Random(0)
+@pytest.mark.parametrize("seed", range(3))
+def test_equal_sites_have_equal_sums_under_load_also_from_a_site_that_takes_no_part(seed, monkeypatch):
+    def load():
+        world.now += 500
+        world.nodes[2].comparison.abandon()
+        rng.choice(world.nodes)(f"incr k{rng.randrange(40)}")
+
+    world, rng = World(3), random.Random(seed)
     world.nodes[0]("mset " + " ".join(f"k{number} 1" for number in range(40)))
-    one_round(world, lambda: rng.choice(world.nodes)(f"incr k{rng.randrange(5)}"))
+    monkeypatch.setattr(type(world.nodes[0]), "compare", hurried)
+    one_round(world, load)
     notes = [unpack(payload, "").note for log in world.logs for _, payload in log]
     sums = {note.sums for note in map(comparison._decode, filter(None, notes))}
     assert len(sums - {b""}) == 1
