@@ -97,6 +97,7 @@ class LostWrites:
                     known = content.find(quoted(line).encode()) >= 0
                 if not known:
                     self._append([line])
+                    logger.warning("the batches %s were given up; only the previous journal has their writes", text)
 
     async def entries(self) -> AsyncIterator[Entries]:
         """Yield the whole entries in groups, which another thread reads. Raises `ReplyError`."""
