@@ -23,7 +23,7 @@ import causalcast
 from causalcast.cli.app import _run
 from chaos.store import suffering
 from harness.ports import free_port
-from harness.store_sites import SiteProcess, connect, redis_server, until
+from harness.store_sites import Cluster, SiteProcess, connect, redis_server, until
 from tests.cli.command import get
 
 EVERY_TYPE = r"""
@@ -97,9 +97,8 @@ def test_an_evicted_founder_comes_back_and_its_writes_can_be_replayed(cluster):
 
 
 def test_a_site_that_differs_is_named_and_resyncs_and_its_lost_writes_count_once(cluster):
-    def lost(*words):
-        reply = tokyo.causal("LOST", *words)
-        return dict(zip(reply[::2], reply[1::2], strict=True)) if isinstance(reply, list) else reply
+    def lost(word):
+        return tokyo.causal("LOST", word)
 
     paris, tokyo = cluster.add("paris", "--set=compare-interval=50"), cluster.add("tokyo")
     paris.client.mset({"damaged": 1, "sold": 1})
@@ -125,6 +124,17 @@ def test_a_site_that_differs_is_named_and_resyncs_and_its_lost_writes_count_once
     assert (tokyo.folder / "tokyo.journal.lost.withheld").read_text() == 'SELECT 0\n"SET" "k" "old"\n'
 
 
+def test_a_site_without_a_journal_proves_what_it_has_lost(tmp_path):
+    with Cluster(tmp_path, journaled=False) as cluster:
+        paris, tokyo = cluster.add("paris"), cluster.add("tokyo")
+        with cluster.apart(tokyo):
+            tokyo.client.incr("n")
+            paris.causal("EVICT", "tokyo")
+        until(lambda: tokyo.client.info("causal")["lost_commands"] and tokyo.causal("LOST", "LIST")[b"certain"])
+        feed(tokyo.port, (tmp_path / "tokyo.lost").read_text())
+        assert paris.client.get("n") == b"1"
+
+
 def test_a_site_that_waits_to_join_answers_info_and_resync_to_those_who_may_ask(tmp_path):
     (tmp_path / "password").touch(0o600)
     (tmp_path / "password").write_text("secret")
@@ -140,9 +150,11 @@ def test_a_site_that_waits_to_join_answers_info_and_resync_to_those_who_may_ask(
                     client.execute_command("CAUSAL", "RESYNC", "tokyo")
                 with pytest.raises(redis.BusyLoadingError):
                     client.get("k")
-            for words in (["INFO"], ["CAUSAL", "RESYNC", "tokyo"]):
+            for words in (["INFO"], ["CAUSAL", "FOUND"], ["CAUSAL", "RESYNC", "tokyo"]):
                 with pytest.raises(redis.AuthenticationError):
                     connect(site.port, protocol=2).execute_command(*words)
+            clients[0].execute_command("CAUSAL", "FOUND")
+            until(lambda: clients[0].set("k", 1))
         finally:
             process.kill()
 

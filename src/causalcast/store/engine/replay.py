@@ -109,7 +109,7 @@ class Replayer:
             if site not in map(member_name, engine.sites.connected()):
                 raise ReplyError(f"HOMEDOWN lost writes are replayed by {site}, which cannot be reached")
             engine.end_transaction(client)
-            return engine.homes.forward(client, site, [args for _, args in steps], {})
+            return engine.homes.forward(client, site, [self._proven(args) for _, args in steps], {})
         report: Arguments = []
         with engine.atomic():
             self._run(client, steps, report)
@@ -118,6 +118,11 @@ class Replayer:
         if withheld := report[::2].count(NEWER) + report[::2].count(MAYBE_NEWER):
             logger.warning("%d lost commands were withheld, since they would replace what may be newer", withheld)
         return report
+
+    def _proven(self, args: Arguments) -> Arguments:
+        """Return a command for the site that replays, with the verdict that this site's list shows."""
+        header = Header.parse(args)
+        return header._replace(certain=True).words() if header and self.outcome(header) == REPLAYED else args
 
     def _run(self, caller: Client, steps: list[tuple[Command, Arguments]], report: Arguments) -> None:
         engine, client = self._engine, Client(self._engine, caller.user)

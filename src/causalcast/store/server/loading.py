@@ -31,7 +31,7 @@ _ZERO: Final = (
 
 
 class Loading(asyncio.Protocol):
-    """One such client. It can log in and use INFO and CAUSAL RESYNC; any other command gets -LOADING and closes it.
+    """One such client. It can log in, and use INFO, CAUSAL RESYNC and FOUND. Anything else gets -LOADING and closes it.
 
     `group` gives the member that is entering; without it every command is refused. The connection is in `connections`
     while it is open.
@@ -91,6 +91,13 @@ class Loading(asyncio.Protocol):
         elif words == [b"causal", b"resync"]:
             self._authorize(args)
             self._serving = asyncio.create_task(self._resync(self._group(), args[2][:256].decode(errors="replace")))
+        elif words == [b"causal", b"found"]:
+            self._authorize(args)
+            try:
+                self._group().found()
+            except RuntimeError:
+                raise ReplyError(_LOADING) from None
+            self._reply("OK")
         else:
             self._refuse()
 
