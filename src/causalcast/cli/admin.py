@@ -184,6 +184,7 @@ def moved(
     else:
         raise CommandError("give either --control of a running node, or --journal of a stopped one", 2)
 
+
 def resync(
     name: Annotated[str, typer.Argument(metavar="NAME", help="The member whose history is to count.")],
     control: Annotated[Path, typer.Option(metavar="PATH", help="The control socket of the node that gives way.")],
