@@ -41,7 +41,7 @@ chaos: $(VENV)/.has-store $(VENV)/.has-audit $(VENV)/.has-java ## Members killed
 	@$(BIN)/python -m chaos.replicas --seconds $$(( ($(SECONDS) + 2) / 3 ))
 	@$(BIN)/python -m chaos.store --seconds $$(( ($(SECONDS) + 2) / 3 ))
 	@$(BIN)/python -m chaos.upgrade --seconds $$(( ($(SECONDS) + 9) / 10 ))
-	$(if $(ROLLBACKS),@$(BIN)/python -m chaos.rollbacks --seconds $(SECONDS))
+	@$(BIN)/python -m chaos.rollbacks --seconds $(SECONDS)
 
 fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network, SECONDS=60 for each of four targets
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
@@ -140,7 +140,7 @@ $(VENV)/.has-programs: $(VENV)/.has-python scripts/nats_server.py
 	@touch $@
 
 $(VENV)/.has-store: $(VENV)/.has-tools pyproject.toml
-	@$(BIN)/python scripts/install.py store,speed
+	@$(BIN)/python scripts/install.py store,speed,metrics
 	@touch $@
 
 $(VENV)/.has-clients: $(VENV)/.has-store conformance/requirements.txt
