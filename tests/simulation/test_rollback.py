@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from dataclasses import replace
 
 import pytest
@@ -117,6 +118,26 @@ def test_the_explorer_finds_a_fork_that_replays_and_shrinks(reduce):
     assert explore(replace(case, broadcasts=(1, 0)), reduce=reduce).exhausted
 
 
+LONG = pytest.mark.skipif("CAUSALCAST_SEEDS" not in os.environ, reason="takes 10 to 20 s")
+
+
+@pytest.mark.parametrize(
+    ("broadcasts", "restrictions"),
+    [
+        ((1, 0, 0), {"crashes": (0, 0, 1)}),
+        pytest.param((2, 0, 0), {"crashes": (0, 0, 1)}, marks=LONG),
+        pytest.param((2, 0, 0), {}, marks=LONG),
+        pytest.param((3, 0, 0), {"timers": 1}, marks=LONG),
+        pytest.param((1, 1, 0), {"timers": 1}, marks=LONG),
+    ],
+)
+def test_three_members_with_one_rollback_and_one_absence_never_fork_in_silence(broadcasts, restrictions):
+    # Every schedule includes those in which a member is away for any time. One that crashes never returns.
+    case = Case(stack("tcb-dynamic"), ("p0", "p1", "p2"), broadcasts, fifo=True, rollbacks=(1, 0, 0))
+    outcome = explore(replace(case, prompt=Promptness.ALL, **restrictions))
+    assert (outcome.found, outcome.exhausted) == (None, True)
+
+
 @pytest.mark.parametrize("thinking", [None, Constant(7 * MS)])
 def test_a_simulated_rollback_is_repeated_step_by_step_and_judged(thinking):
     faults = [Rollback("a", 34 * MS, 15 * MS), Rollback("b", 50 * MS, 40 * MS)]
@@ -139,7 +160,7 @@ def test_the_commands_take_rollbacks(tmp_path):
     saved, faults = tmp_path / "fork.schedule", tmp_path / "faults.json"
     case = ["--stack", "tcb", "--nodes", "2", "--broadcasts", "0", "--script", "p0: broadcast, broadcast"]
     assert run("explore", *case, "--faults", "rollback", "--prompt", "all", "--save", str(saved)).returncode == 1
-    assert "neither objects" in run("simulate", "--replay", str(saved)).stdout
+    assert replay(load(saved.read_text())).judge({"no-silent-fork"})
     assert run("explore", *case, "--faults", "rollback", "--properties", "P3").returncode == 2
     faults.write_text(json.dumps([{"fault": "rollback", "process": "p0", "at_ns": 60 * MS, "to_ns": 15 * MS}]))
     done = run("simulate", "--stack", "tcb", "--nodes", "3", "--messages", "8", "--faults", str(faults), "--json")

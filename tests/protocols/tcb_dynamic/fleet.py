@@ -396,8 +396,13 @@ class Fleet:
                     raise BrokenError(f"different in silence: {a.name} and {b.name}")
                 self.seen["runs in which only others' alarms explain a difference"] = 1
         for machine in () if self.alarms else self.at.values():
-            if machine.protocol.standstill() is not None:
+            ordering = machine.process.ordering
+            unstable = any(ordering.stable_count(column) < count for column, count in ordering.delivered.items())
+            if unstable or machine.protocol.evicts_anybody:
                 raise BrokenError(f"stability stands still in silence: {machine.name}")
+            if machine.protocol.standstill() is not None:
+                # They go when their origin has used their numbers again, or has gone.
+                self.seen["runs that keep waiting dots of another history"] = 1
 
     def look_around(self, pairs):
         """What hosts do when nothing moves; returns whether anything comes of it."""

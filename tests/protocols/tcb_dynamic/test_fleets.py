@@ -16,7 +16,7 @@ from causalcast.protocols.tcb_dynamic.snapshot import decode_state, encode_state
 from causalcast.protocols.tcb_dynamic.stamps import History, stamp_of
 from causalcast.simulation.world.steps import Join, Receive, Restart, Suspect
 from tests.protocols.tcb_dynamic.fleet import KINDS, BrokenError, Fleet, Machine
-from tests.protocols.tcb_dynamic.worlds import CHURN, SEEDS, Drawn, judged, state, through, world
+from tests.protocols.tcb_dynamic.worlds import CHURN, SEEDS, Drawn, crash_having_told, judged, state, through, world
 
 
 def set_pages(monkeypatch, seed):
@@ -202,6 +202,20 @@ def test_a_contact_admits_while_it_evicts_a_member_whose_join_it_lacks():
     assert state(run, "eve") == "installed"
     judged(run)
     assert state(run, "eve") == "member"
+
+
+def test_the_eviction_of_a_member_whose_join_is_lost_ends():
+    run = world("ann bob cat eve", "dan")
+    run.do(Join("dan", "cat"))
+    through(run, "dan", "cat")
+    through(run, "cat", "bob")
+    run.do(Suspect("bob", "dan"))
+    through(run, "bob", "ann")
+    for name in ("bob", "cat", "dan"):
+        crash_having_told(run, name, {})
+    for name in ("bob", "cat"):
+        run.do(Suspect("ann", name))
+    judged(run)
 
 
 def cloned(names):
