@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 PIPE_WIDTH: Final = 110
 FINDINGS_SHOWN: Final = 3
-GRACE_SECONDS: Final = 30.0
+GRACE_SECONDS: Final = 60.0
 """The audit's grace time: longer than faults that overlap keep a message from a member that then leaves."""
 HEAL_SECONDS: Final = 120.0
 """After the faults: until everything must be delivered and stable everywhere."""
