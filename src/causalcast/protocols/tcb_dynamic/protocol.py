@@ -269,12 +269,12 @@ class DynamicProtocol:
         """How many dots and phantoms have shown another history since this process started."""
         return self._ordering.history.objections
 
-    def standstill(self) -> tuple[int, ...] | None:
-        """What is stable, if anything is not, or waits; while nothing moves it stays the same."""
+    def standstill(self, *, all_heard: bool = True) -> tuple[int, ...] | None:
+        """What is stable, if a dot or phantom waits, or if a dot is not stable although all members are heard."""
         ordering = self._ordering
-        stable = tuple(map(ordering.stable_count, ordering.delivered))
+        stable = ordering.stable_counts
         waits = ordering.graph.pending or ordering.phantoms.waiting
-        return stable if waits or stable != tuple(ordering.delivered.values()) else None
+        return stable if waits or (all_heard and stable != tuple(ordering.delivered.values())) else None
 
     def summary(self, reader: ProcessId, also: Iterable[str] = ()) -> forks.Summary:
         """See `forks.summary`."""
