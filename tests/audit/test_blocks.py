@@ -15,9 +15,9 @@ from causalcast.audit.engine.base import LocalEngine
 from causalcast.audit.logs.bundles import bundle
 from causalcast.audit.reading.quarantine import NO_BAD_ROWS
 from causalcast.audit.stages import judge
+from tests.audit.agreement import Row, history, spoil
 from tests.audit.local import table
-from tests.audit.test_agreement import Row, history, spoil
-from tests.audit.test_together import trace
+from tests.audit.random_traces import trace
 
 if TYPE_CHECKING:
     from pathlib import Path

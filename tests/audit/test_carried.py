@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-import pyarrow as pa
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -16,50 +14,13 @@ from causalcast.audit.carried import stages
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.findings.outputs import to_json
 from causalcast.trace.importers import ClockedEvent, opentelemetry, write_import
+from tests.audit.carried import breaches, executions
 from tests.audit.local import run_audit
+from tests.trace.inputs import document, span
 from tests.trace.public_logs import LOGS, folders, items
-from tests.trace.test_importers import document, span
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
     from pathlib import Path
-
-
-_EVENTS = pa.schema(
-    [
-        ("process", pa.string()),
-        ("file", pa.string()),
-        ("line", pa.int64()),
-        ("clock", pa.map_(pa.string(), pa.int64())),
-        ("sends", pa.string()),
-        ("receives", pa.list_(pa.string())),
-        ("gaps", pa.bool_()),
-        ("exact", pa.bool_()),
-        ("execution", pa.string()),
-    ]
-)
-
-
-def breaches(events: Iterable[Any]) -> Counter[str]:
-    """The stages without Spark: what they count."""
-    fields = [
-        {name: getattr(event, name) for name in _EVENTS.names} | {"clock": list((event.clock or {}).items())}
-        for event in events
-        if isinstance(event, ClockedEvent)
-    ]
-    logs = list(stages.check_logs(iter(pa.Table.from_pylist(fields, schema=_EVENTS).to_batches())))
-    rows = pa.Table.from_batches(logs, schema=stages.ROWS)
-
-    def only(*kinds: str) -> Any:
-        chosen = [kind in kinds for kind in rows.column("row").to_pylist()]
-        return iter(rows.filter(pa.array(chosen, pa.bool_())).to_batches())
-
-    found = [*logs, *stages.answer(only("log", "ask")), *stages.pair(only("send", "receive"))]
-    counts: Counter[str] = Counter()
-    for row in pa.Table.from_batches(found, schema=stages.ROWS).to_pylist():
-        if row["row"] == "count" and row["kind"] not in (stages.MISSING, stages.REPEATED):
-            counts[row["kind"]] += row["number"]
-    return counts
 
 
 # ------------------------------------------------------------------------------------------- public logs
@@ -145,31 +106,6 @@ def test_spans_are_checked_for_their_causes(tmp_path: Path) -> None:
 
 
 # ---------------------------------------------------------------------------------------- random clocks
-
-
-@st.composite
-def executions(draw: st.DrawFn) -> list[ClockedEvent]:
-    """A few processes that send, receive and work, with the clocks that this gives them."""
-    names = ["p", "q", "r"]
-    clocks: dict[str, dict[str, int]] = {name: {} for name in names}
-    flying: list[tuple[str, dict[str, int]]] = []
-    events: list[ClockedEvent] = []
-    for step in range(draw(st.integers(1, 14))):
-        name = draw(st.sampled_from(names))
-        clock = clocks[name]
-        sends, receives = None, ()
-        kind = draw(st.sampled_from(["send", "receive", "work"]))
-        if kind == "receive" and flying:
-            message, carried = flying.pop(draw(st.integers(0, len(flying) - 1)))
-            receives = (message,)
-            for other, count in carried.items():
-                clock[other] = max(clock.get(other, 0), count)
-        clock[name] = clock.get(name, 0) + 1
-        if kind == "send":
-            sends = f"m{step}"
-            flying.append((sends, dict(clock)))
-        events.append(ClockedEvent(name, "log", step + 1, dict(clock), sends, receives, exact=True))
-    return events
 
 
 @settings(max_examples=60, deadline=None)

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from causalcast.trace.importers import ClockedEvent, write_import
+from tests.audit.carried import breaches, executions
 from tests.audit.local import run_audit
-from tests.audit.test_carried import breaches, executions
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -18,7 +18,7 @@ from causalcast.audit.live import watcher
 from causalcast.trace import TraceEvent
 from tests.audit.foreign_traces import write_jsonl
 from tests.audit.local import run_audit
-from tests.audit.test_trouble import PAIR, log
+from tests.audit.logs import PAIR, log
 from tests.cli.command import main_in_process
 
 Command = Callable[..., tuple[int, str]]

@@ -25,10 +25,10 @@ from causalcast.audit.engine import spark as engine
 from causalcast.audit.engine.base import LocalEngine
 from causalcast.audit.reading import spark_rows
 from causalcast.trace.importers import ClockedEvent, write_import
+from tests.audit.agreement import marked
 from tests.audit.foreign_traces import write_jsonl
-from tests.audit.test_agreement import marked
-from tests.audit.test_together import trace
-from tests.audit.test_trouble import PAIR
+from tests.audit.logs import PAIR
+from tests.audit.random_traces import trace
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

@@ -24,12 +24,12 @@ from causalcast.audit.rules import Rules
 from causalcast.model.properties import Entry, History, across_topics
 from causalcast.protocols import stack
 from causalcast.simulation import Constant, Exponential, Publications, Simulator, process_names
+from tests.audit.agreement import comparable, spoil
 from tests.audit.churn import Churn, Row
 from tests.audit.foreign_traces import write_jsonl
 from tests.audit.histories import mutate
 from tests.audit.local import run_audit, table
 from tests.audit.oracle import Contradiction, Oracle
-from tests.audit.test_agreement import comparable, spoil
 from tests.audit.test_coverage import command  # noqa: F401 - a fixture
 from tests.cli.command import main_in_process
 from tests.simulation.memory import Memory

@@ -2,32 +2,14 @@
 
 from __future__ import annotations
 
-import io
 import json
-from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
-from subprocess import CompletedProcess
-from unittest import mock
 
-import pytest
-
-from causalcast.cli import app
+from tests.audit.history_command import run
 from tests.cli.command import assert_one_line
 from tests.trace.public_logs import EXCERPTS
 
 DATA = Path(__file__).with_name("data")
-
-
-def run(*arguments: str) -> CompletedProcess[str]:
-    """Run the command in this process."""
-    with (
-        mock.patch("sys.argv", ["causalcast", *arguments]),
-        redirect_stdout(io.StringIO()) as out,
-        redirect_stderr(io.StringIO()) as err,
-        pytest.raises(SystemExit) as ended,
-    ):
-        app.main()
-    return CompletedProcess(arguments, int(ended.value.code or 0), out.getvalue(), err.getvalue())
 
 
 def test_the_exit_status_is_the_verdict(tmp_path: Path) -> None:

@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from causalcast.audit.histories.judge import check_history, judge_history
-from tests.audit.test_histories import CC, RYW, Txn, as_text, check, ops, oracle, passed_on, small, violated
-from tests.trace.test_importers_forms import SAVED
+from tests.audit.transactions import CC, RYW, Txn, as_text, check, ops, oracle, passed_on, small, violated
+from tests.trace.inputs import SAVED
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,8 +11,8 @@ import pytest
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.histories.judge import check_history, judge_history
-from tests.audit.test_histories import CC, MR, RYW, Txn, as_text, ops, violated
-from tests.audit.test_histories_command import run
+from tests.audit.history_command import run
+from tests.audit.transactions import CC, MR, RYW, Txn, as_text, ops, violated
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -21,7 +21,7 @@ from tests.audit import steady
 from tests.audit.churn import Churn
 from tests.audit.histories import mutate
 from tests.audit.local import run_audit
-from tests.audit.test_trouble import PAIR, lines, log
+from tests.audit.logs import PAIR, lines, log
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -9,11 +9,11 @@ import pytest
 from causalcast.audit import arrays as ranges
 from causalcast.audit.causality import clock as clocks
 from causalcast.audit.checks import tags
+from tests.audit.agreement import compare
 from tests.audit.churn import Churn, Row
 from tests.audit.histories import mutate
 from tests.audit.local import judge
 from tests.audit.oracle import Oracle
-from tests.audit.test_agreement import compare
 
 
 def churning(seed: int) -> tuple[random.Random, list[Row]]:

@@ -17,7 +17,7 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
 from causalcast.audit.report import render_report
-from tests.audit.test_report import FAIL, PASS, RESULTS
+from tests.audit.results import FAIL, PASS, RESULTS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -15,7 +15,7 @@ from causalcast.audit.live.watcher import Watcher
 from causalcast.cli import app
 from causalcast.trace import JsonLinesWriter, ParquetWriter, TraceEvent
 from tests.audit.local import run_audit
-from tests.audit.test_trouble import PAIR
+from tests.audit.logs import PAIR
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -16,8 +16,8 @@ import pytest
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading.sources import find_inputs
 from tests.audit.local import run_audit
-from tests.audit.test_trouble import PAIR, log
-from tests.audit.test_trouble import lines as lines_of
+from tests.audit.logs import PAIR, log
+from tests.audit.logs import lines as lines_of
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
@@ -15,38 +14,14 @@ from causalcast.audit.checks.replay import replay_logs
 from causalcast.audit.logs.bundles import bundle
 from causalcast.audit.logs.digesting import digest_logs
 from causalcast.audit.measures.sums import Measures
-from tests.audit.churn import Churn
-from tests.audit.histories import mutate
 from tests.audit.local import judge, table
+from tests.audit.random_traces import Row, trace
 
 if TYPE_CHECKING:
     import pytest
 
     from causalcast.audit.checks.violations import Replay
     from causalcast.audit.logs.digests import LogBody, LogIndex
-
-Row = dict[str, Any]
-
-
-def trace(seed: int) -> tuple[list[Row], tuple[str, ...]]:
-    """Return a run, correct or faulty, with times, sizes, sends and receptions, its rows shuffled."""
-    rng = random.Random(seed)
-    rows = Churn(rng).run(rng.randint(5, 60))
-    crashed: tuple[str, ...] = ()
-    if rng.random() < 0.6 and rows:
-        rows, crashed = mutate(rng, rows)
-    if rng.random() < 0.5:
-        rows = [row | {"seq": 3 * row["seq"]} for row in rows]
-        for row in [row for row in rows if row["event"] == "deliver"]:
-            rows.append(row | {"event": "receive", "seq": row["seq"] - 1})
-            rows.append(row | {"event": "send", "seq": row["seq"] - 2})
-    for row in rows:
-        if rng.random() < 0.8:
-            row["time_ns"] = row["seq"] * 1_000 + len(row["process"])
-        if row["event"] in ("broadcast", "deliver") and rng.random() < 0.5:
-            row["payload_bytes"] = 7 if rng.random() < 0.99 else 8
-    rng.shuffle(rows)
-    return rows, crashed
 
 
 def together(rows: list[Row]) -> list[tuple[LogIndex, LogBody]]:

@@ -19,7 +19,7 @@ from causalcast.audit.live import watcher as watching
 from causalcast.audit.reading.sources import WATCH_STATE, find_inputs
 from causalcast.audit.watching import conclude
 from tests.audit.local import run_audit
-from tests.audit.test_trouble import PAIR, lines, log
+from tests.audit.logs import PAIR, lines, log
 
 if TYPE_CHECKING:
     from pathlib import Path

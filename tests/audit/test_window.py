@@ -19,9 +19,9 @@ from causalcast.audit.rules import Rules
 from tests.audit.churn import Churn
 from tests.audit.histories import _FAULTS, mutate
 from tests.audit.local import judge, run_audit, table
+from tests.audit.logs import log
 from tests.audit.steady import Coming, Steady, Subscribing, Turning
 from tests.audit.test_entitlements import timed
-from tests.audit.test_trouble import log
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

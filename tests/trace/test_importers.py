@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import tracemalloc
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -24,28 +23,8 @@ from causalcast.trace.importers import (
     tla,
     write_import,
 )
+from tests.trace.inputs import AB, CHILD, LINKED, PARENT, clocked, document, rejections, rows, span, write
 from tests.trace.public_logs import AKKA, EVENTS, LOGS, folders, items
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-
-def clocked(found: Iterable[Any]) -> list[ClockedEvent]:
-    return [item for item in found if isinstance(item, ClockedEvent)]
-
-
-def rows(found: Iterable[Any]) -> list[TraceEvent]:
-    return [item for item in found if isinstance(item, TraceEvent)]
-
-
-def rejections(found: Iterable[Any]) -> list[tuple[int, str]]:
-    return [(item.line, item.reason) for item in found if isinstance(item, Rejected)]
-
-
-def write(path: Path, text: str | bytes) -> Path:
-    path.write_bytes(text if isinstance(text, bytes) else text.encode())
-    return path
-
 
 # ------------------------------------------------------------------------------------------- public logs
 
@@ -206,21 +185,6 @@ def test_an_endless_line_costs_no_memory(tmp_path: Path) -> None:
 
 
 # --------------------------------------------------------------------------------------------- telemetry
-
-
-def span(service: str, name: str, start: int, **more: Any) -> dict[str, Any]:
-    one = {"traceId": "AB" * 16, "spanId": name, "startTimeUnixNano": str(start), "endTimeUnixNano": str(start + 5)}
-    attributes = [{"key": "service.name", "value": {"stringValue": service}}]
-    return {"resource": {"attributes": attributes}, "scopeSpans": [{"spans": [one | {"name": "work"} | more]}]}
-
-
-def document(*spans: dict[str, Any]) -> str:
-    return json.dumps({"resourceSpans": list(spans)})
-
-
-PARENT, CHILD = span("web", "01", 100), span("store", "02", 7, parentSpanId="01")
-LINKED = span("mail", "03", 1, links=[{"traceId": "ab" * 16, "spanId": "02"}])
-AB = "ab" * 16
 
 
 @pytest.mark.parametrize("text", [document(PARENT, CHILD, LINKED), "\n".join(map(document, (PARENT, CHILD, LINKED)))])

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import bz2
-import gzip
 import json
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
-import pyarrow as pa
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -16,25 +13,12 @@ from hypothesis import strategies as st
 from causalcast.trace import JsonLinesWriter, TraceEvent, read_jsonl
 from causalcast.trace.importers import ImportUnusable, ShivizPatterns, opentelemetry, shiviz, tla
 from causalcast.trace.importers.shiviz import GOVECTOR
+from tests.trace.inputs import AB, CHILD, PARENT, SAVED, clocked, document, rejections, rows, span, write
 from tests.trace.public_logs import EVENT_FIRST, EXCERPTS, LOGS
-from tests.trace.test_importers import AB, CHILD, PARENT, clocked, document, rejections, rows, span, write
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from pathlib import Path
 
-SAVED: dict[str, Callable[[str], bytes]] = {
-    "mark": lambda text: text.encode("utf-8-sig"),
-    "crlf": lambda text: text.replace("\n", "\r\n").encode(),
-    "half crlf": lambda text: text.replace("\n", "\r\n", text.count("\n") // 2).encode(),
-    "cr": lambda text: text.replace("\n", "\r").encode(),
-    "utf-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
-    "utf-16 without mark": lambda text: text.encode("utf-16-be"),
-    "no last line end": lambda text: text.rstrip("\n").encode(),
-    "gzip": lambda text: gzip.compress(text.encode()),
-    "bzip2": lambda text: bz2.compress(text.encode("utf-16")),
-    "zstd": lambda text: pa.compress(text.encode(), "zstd", asbytes=True),
-}
 RUN = 'a {"a":1}\ncast 7\nb {"b":1, "a":1}\ngot 7\n'
 MEANINGS = {"broadcast": r"cast (?<message>\d+)$", "deliver": r"got (?<message>\d+)$"}
 

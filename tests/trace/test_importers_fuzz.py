@@ -24,9 +24,9 @@ from causalcast.trace.importers import (
     tla,
     zipkin,
 )
+from tests.trace.inputs import CHILD, LINKED, PARENT, document, mutations
 from tests.trace.public_logs import EXCERPTS
-from tests.trace.test_importers import CHILD, LINKED, PARENT, document
-from tests.trace.test_importers_spans import CALLS, FORMS
+from tests.trace.spans import CALLS, FORMS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -43,18 +43,6 @@ SEEDS: dict[Callable[[Path], Iterator[Item]], bytes] = {
 }
 
 PARTS = [b'"', b"{", b"}", b"\n", b"-1", b"\\ud800"]
-
-
-@st.composite
-def mutations(draw: st.DrawFn, seed: bytes) -> bytes:
-    text = bytearray(seed)
-    for _ in range(draw(st.integers(1, 6))):
-        at = draw(st.integers(0, len(text)))
-        cut = draw(st.integers(0, 20))
-        text[at : at + cut] = draw(
-            st.binary(max_size=8) | st.sampled_from([b'"', b"{", b"}", b"\n", b"-1", b"\\ud800"])
-        )
-    return bytes(text)
 
 
 @pytest.mark.parametrize("importer", SEEDS, ids=lambda importer: importer.__name__)

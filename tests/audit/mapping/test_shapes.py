@@ -17,7 +17,7 @@ from causalcast.audit.mapping import intake as mapped
 from causalcast.audit.reading import reader, storage
 from tests.audit.local import run_audit
 from tests.audit.mapping.logs import MAPPING, SHAPES, by_service, json_lines, logfmt, mapping, run, sheet, write
-from tests.audit.reading.test_table_formats import commit
+from tests.audit.reading.files import commit
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

@@ -16,15 +16,14 @@ from hypothesis import strategies as st
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.live import follow, watcher
 from tests.audit.local import run_audit
-from tests.audit.reading.test_rows import parquet, read
+from tests.audit.logs import PAIR, log
+from tests.audit.reading.files import THIRD, parquet, read
 from tests.audit.reading.writers import json_lines, outcome, sheet, trace
-from tests.audit.test_trouble import PAIR, log
-from tests.trace.test_importers import write
+from tests.trace.inputs import write
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-THIRD = log("c", "deliver b:1", "deliver a:1", "deliver a:2")
 SUSPECT: dict[str, str | bytes] = {
     "tokyo.log": json_lines(THIRD),
     "tokyo.out": "starting\n" + json_lines(THIRD),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import io
 import json
 import re
 from decimal import Decimal
@@ -17,31 +16,15 @@ from hypothesis import strategies as st
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading import parquet_rows, reader, text, values
-from causalcast.audit.reading.quarantine import bad_rows
 from causalcast.audit.reading.sources import find_inputs
 from tests.audit.local import run_audit
+from tests.audit.logs import PAIR
+from tests.audit.reading.files import parquet, read
 from tests.audit.reading.writers import TEXTS, flat, json_lines, sheet, trace
-from tests.audit.test_trouble import PAIR
-from tests.trace.test_importers import write
-from tests.trace.test_importers_forms import SAVED
-from tests.trace.test_importers_fuzz import mutations
+from tests.trace.inputs import SAVED, mutations, write
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-
-def read(path: Path) -> tuple[int, list[tuple[int | None, str]]]:
-    """Return the number of usable rows, and line and reason of the others."""
-    spans = [span for file in find_inputs([path]).files for span in reader.cut(file)]
-    facts = [each for batch in reader.read(spans) for each in batch.facts]
-    bad = bad_rows((str(path), each) for each in facts)
-    return sum(each.rows for each in facts), [(row.line, row.reason) for row in bad.rows]
-
-
-def parquet(rows: list[dict[str, Any]], **options: Any) -> bytes:
-    out = io.BytesIO()
-    pq.write_table(pa.Table.from_struct_array(pa.array(rows)), out, **options)
-    return out.getvalue()
 
 
 @pytest.mark.parametrize(

@@ -18,10 +18,9 @@ from causalcast.audit.reading import spark_rows, storage
 from harness.ports import free_address
 from tests.audit.conftest import classic_only
 from tests.audit.local import run_audit
-from tests.audit.reading.test_folders import THIRD
-from tests.audit.reading.test_rows import parquet
+from tests.audit.logs import PAIR, log
+from tests.audit.reading.files import THIRD, parquet
 from tests.audit.reading.writers import json_lines, outcome, sheet
-from tests.audit.test_trouble import PAIR, log
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import TYPE_CHECKING
 
 import pyarrow as pa
@@ -11,7 +10,8 @@ import pytest
 
 from causalcast.audit.errors import InputUnusable
 from tests.audit.local import run_audit
-from tests.audit.test_trouble import log
+from tests.audit.logs import log
+from tests.audit.reading.files import commit
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -37,13 +37,6 @@ def added(table: Path, name: str, rows: list[dict], **more: object) -> dict:
     pq.write_table(pa.Table.from_pylist(rows).drop_columns("process"), folder / f"{name}.parquet")
     path = f"{folder.name.replace('%', '%25')}/{name}.parquet"
     return {"add": {"path": path, "partitionValues": {"process": process}, **more}}
-
-
-def commit(table: Path, version: int, *actions: dict) -> Path:
-    path = table / "_delta_log" / f"{version:020}.json"
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text("".join(json.dumps(action) + "\n" for action in actions))
-    return path
 
 
 def overwritten(table: Path, before: list[dict], after: list[dict]) -> list[dict]:

@@ -11,7 +11,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from tests.audit.reading.writers import NAMES, TEXTS, WRITERS, flat, json_lines, outcome, structs, trace
-from tests.trace.test_importers_forms import SAVED
+from tests.trace.inputs import SAVED
 
 if TYPE_CHECKING:
     from pathlib import Path
