@@ -194,7 +194,8 @@ class Comparison:
         """By other member, names of values that differ there although both have had the same writes to them."""
         self.rounds = 0
         """How many rounds this member has completed with another."""
-        self._me, self._data, self._timeline, self._send = me, data, timeline, send
+        self._me, self._data, self._timeline = me, data, timeline
+        self.send = send
         self._round: _Round | None = None
         self._work: _Work | None = None
         self._latest = 0
@@ -321,7 +322,7 @@ class Comparison:
         self.rounds += bool(peers)
 
     def _say(self, now: _Round, note: Note) -> None:
-        self._send(msgspec.msgpack.encode(note))
+        self.send(msgspec.msgpack.encode(note))
         now.steps[self._me] = note.step
 
     def _meet(self, now: _Round, note: Note) -> _Work:

@@ -117,6 +117,12 @@ class GroupHost:
         self.document = Document(self.group.identity, self.group.state, self, self._history)
         self._comparer = Comparer(self.group, self.document.comparison, self._end_batch, _shown, _REMEDY)
         self._comparer.interval = self._compare_every
+        self.document.comparison.send = self._send_note
+
+    def _send_note(self, note: bytes) -> None:
+        last_write = self.last_write  # `replicated` waits for writes, not for notes
+        self.document.send_empty(note)
+        self.last_write = last_write
 
     def _end_batch(self) -> bool:
         self.document.interrupt()

@@ -26,7 +26,7 @@ MAX_REQUEST_BYTES: Final = 64 * 1024
 _LOADING: Final = "LOADING this site is reading its journal or joining the other sites"
 _ZERO: Final = (
     "sites", "sites_connected", "accepts_writes", "unstable_batches", "oldest_unstable_seconds", "unsettled_keys",
-    "clocks_off", "comparisons", "differing_keys", "held_messages", "lost_commands",
+    "clocks_off", "comparisons", "differing_keys", "held_messages", "lost_commands", "isolated",
 )  # fmt: skip
 
 
