@@ -19,27 +19,28 @@ class Quick:
 
     def __init__(self):
         self._testing = False
+        self._refused = False
         sys.addaudithook(self._audit)
 
     def _audit(self, event, _):
         if event in STARTS and self._testing:
-            _skip()
+            self._skip()
+
+    def _skip(self):
+        self._refused = True
+        pytest.skip("starts a child process")
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self):
+        self._refused = False
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(self, "_testing", True)
-            patch.setattr(BaseProcess, "start", _skip)
+            patch.setattr(BaseProcess, "start", self._skip)
             return (yield)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, call):
-        """A task group wraps the skip."""
-        error = call.excinfo and call.excinfo.value
-        if isinstance(error, BaseExceptionGroup) and error.subgroup(pytest.skip.Exception):
-            call.excinfo = pytest.CallInfo.from_call(_skip, call.when).excinfo
+        """A skip in another thread or task reaches the test as some other error."""
+        if call.excinfo and self._refused:
+            call.excinfo = pytest.CallInfo.from_call(self._skip, call.when).excinfo
         return (yield)
-
-
-def _skip(*_):
-    pytest.skip("starts a child process")

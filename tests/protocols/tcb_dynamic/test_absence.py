@@ -32,13 +32,8 @@ if TYPE_CHECKING:
 
 @pytest.fixture(autouse=True)
 def tiny_pages(limits) -> None:
-    limits(
-        PAGE_WEIGHT=2 * backlog.DOT_WEIGHT,
-        MARKS=1,
-        MARKS_WHILE_ABSENT=1,
-        SUPPLY_WEIGHT=2 * backlog.DOT_WEIGHT,
-        PAGES_AT_ONCE=1,
-    )
+    limits(backlog, PAGE_WEIGHT=2 * backlog.DOT_WEIGHT, MARKS=1, MARKS_WHILE_ABSENT=1)
+    limits(SUPPLY_WEIGHT=2 * backlog.DOT_WEIGHT, PAGES_AT_ONCE=1)
 
 
 def member(run: World, name: str) -> Any:

@@ -72,15 +72,16 @@ group.broadcast(b"last")
 
 
 def test_a_forked_child_is_refused_and_the_programs_exit_leaves_the_group():
-    with member("a") as a, ThreadPoolExecutor(1) as pool:
+    with member("a") as a:
         command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKS, a.status().address]
-        running = pool.submit(subprocess.run, command, capture_output=True, text=True, timeout=100)
-        events = [a.receive(60)]
-        while events[-1] != causalcast.MembershipChanged(left=("b",)):
-            events.append(a.receive(60))
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as program:
+            events = [a.receive(60)]
+            while events[-1] != causalcast.MembershipChanged(left=("b",)):
+                events.append(a.receive(60))
+            said, complaints = program.communicate(timeout=100)
     assert [each.message.payload for each in events if isinstance(each, Delivered)] == [b"last"]
-    assert "after the fork" in running.result().stdout
-    assert running.result().stderr == ""
+    assert "after the fork" in said
+    assert complaints == ""
 
 
 def test_the_programs_exit_closes_a_journal_in_order(tmp_path):

@@ -13,6 +13,7 @@ from causalcast.store.data.cells import BytesCell
 from causalcast.store.data.keyspace import Keyspace
 from causalcast.store.data.rows import parse_field_row
 from causalcast.store.data.values import KINDS
+from causalcast.store.engine import engine
 from causalcast.store.engine.client import Wait
 from tests.store.world import RUNS, World
 
@@ -264,7 +265,7 @@ def test_patches_that_cross_while_a_site_is_away_replay_only_the_latest(replays)
 
 
 def test_after_a_long_replay_only_commands_that_would_repeat_it_wait(limits):
-    limits(LONG_REPLAY_S=0, REST_FACTOR=10**9)
+    limits(engine, LONG_REPLAY_S=0, REST_FACTOR=10**9)
     other, node = World(2).nodes
     node.client.id = 1
     for each in (other, other, node, node):

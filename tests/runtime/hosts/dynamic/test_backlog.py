@@ -28,13 +28,8 @@ if TYPE_CHECKING:
 
 @pytest.fixture(autouse=True)
 def small_bounds(limits) -> None:
-    limits(
-        PAGE_WEIGHT=10 * backlog.DOT_WEIGHT,
-        SUPPLY_WEIGHT=40 * backlog.DOT_WEIGHT,
-        MARKS=12,
-        UNSTABLE_MESSAGES=50,
-        SILENCE_S=3.0,
-    )
+    limits(backlog, PAGE_WEIGHT=10 * backlog.DOT_WEIGHT, MARKS=12)
+    limits(SUPPLY_WEIGHT=40 * backlog.DOT_WEIGHT, UNSTABLE_MESSAGES=50, SILENCE_S=3.0)
 
 
 async def send(group: Group, count: int) -> None:
