@@ -224,7 +224,8 @@ def test_with_the_policy_evict_the_survivor_of_two_goes_on(cluster):
     paris = cluster.add("paris", "--backlog=1mb", "--backlog-policy=evict")
     cluster.add("tokyo").kill()
     paris.kill()
-    limits = "import causalcast.runtime.limits as limits; limits.SILENCE_S, limits.RESEND_BYTES = 0.5, 2**20\n"
+    limits = "from causalcast.runtime.hosts.dynamic import failure_detector; failure_detector.SILENCE_S = 1\n"
+    limits += "from causalcast.runtime.links import link; link.RESEND_BYTES = 2**20\n"
     paris.line[2] = limits + paris.line[2]
     paris.start()
     until(lambda: "tokyo is silent" in paris.log.read_text())
