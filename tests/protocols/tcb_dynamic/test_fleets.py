@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from causalcast.protocols.tcb_dynamic import backlog, forks, joins, repair
+from causalcast.protocols.tcb_dynamic.forks import Verdict
 from causalcast.protocols.tcb_dynamic.ordering import DynamicTCB
 from causalcast.protocols.tcb_dynamic.snapshot import decode_state, encode_state
 from causalcast.protocols.tcb_dynamic.stamps import History, stamp_of
@@ -218,6 +219,17 @@ def test_the_eviction_of_a_member_whose_join_is_lost_ends():
     judged(run)
 
 
+def test_a_joiner_speaks_to_a_member_whose_welcome_the_link_has_skipped():
+    run = world("ann bob cat", "dan")
+    run.do(Join("dan", "ann"))
+    for link in (("dan", "ann"), ("ann", "dan"), ("ann", "bob")):
+        through(run, *link)
+    run.in_flight["bob", "dan"].clear()
+    run.settle()
+    run.broadcast("ann")
+    judged(run)
+
+
 def cloned(names):
     """A fleet, its machines, and a clone of the last one."""
     fleet = Fleet("clones", 0, names=names)
@@ -273,6 +285,16 @@ def test_members_that_both_have_forgotten_a_third_still_compare_its_messages():
     assert theirs.lacks == ("c",)
     gaps = a.protocol.given_up((b.protocol.summary("a"), theirs))
     assert [(gap.origin, gap.first, gap.last) for gap in gaps] == [("c", 1, 1)]
+
+
+def test_members_that_have_never_heard_of_each_other_do_not_agree():
+    fleet, a, clone = cloned("a")
+    one, other = fleet.admit("x", "x", a), fleet.admit("y", "y", clone)
+    for each in (one, other):
+        each.process.suspect("a")
+        fleet.write(each)
+        fleet.work(each)
+    assert fleet.judge(one, other) is Verdict.CONFLICT
 
 
 def test_a_copy_has_the_refusals_of_its_donor_and_so_takes_its_side():

@@ -148,10 +148,14 @@ def examine(membership: DotMembership, other: Summary) -> Findings:
     lacks, holds = [], []
     discarded = newer = behind = differs = False
     covers = True
+    is_stranger = _column(membership, other.name) is None
     for name, theirs in other.columns.items():
         mine, is_message = _column(membership, name), not name.endswith(CONTROL)
         if mine is None:
             covers &= not (is_message and theirs.count)
+            if is_stranger and theirs.stable and member_of(name) == other.name:
+                # Not a joiner whose join is on its way: its dots could not be stable without this process.
+                lacks.append(name)
             continue
         last, stable = (
             fate(membership, name, counter, stamp, run_at(theirs.runs, counter)) if counter else Fate.KEPT
