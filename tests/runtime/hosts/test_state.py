@@ -307,7 +307,9 @@ def test_a_full_disk_leaves_no_room_and_loses_nothing(tmp_path: Path, monkeypatc
         async with counters(tmp_path) as members:
             a = await members.open("a")
             b = await members.open("b", a)
-            monkeypatch.setattr(host_of(b).recorder.journal, "commit", lambda: False)
+            journal = host_of(b).recorder.journal
+            monkeypatch.setattr(journal, "commit", lambda: False)
+            monkeypatch.setattr(type(journal), "lacks_room", True)
             with pytest.raises(JournalError):
                 await b.replicated(b.send(b"x"), 1)
             await until(lambda: not b.has_room)

@@ -2,7 +2,7 @@
 
 It asks the addresses of missing members, who may have moved, and the seeds at which no member is known, where an
 evicted one or another group may be. It compares histories (see `tcb_dynamic.forks`) with those, with every member after
-a start or an objection of the protocol, and when nothing has become stable for a while without an absence to explain it.
+a start or an objection of the protocol, and when nothing has become stable for a while and no absence explains it.
 
 A member that has to give way ends as an evicted one does. The other keeps no link to it meanwhile, so that it counts as
 absent and holds nobody up. With a member of a release that cannot compare, whoever is outdated gives way.
