@@ -24,6 +24,7 @@ class Service:
 
     def __init__(self, name: str, folder: Path) -> None:
         self.name, self.nats = name, Client()
+        self.drains: list[Callable[[], Awaitable[None]]] = []
         self.file = (folder / f"{name}.log").open("w", buffering=1)
 
     def log(self, event: str, **fields: object) -> None:
@@ -38,8 +39,9 @@ class Service:
         self.log("connected")
 
     async def subscribe(self, subject: str, handler: Callable[[Msg], Awaitable[None]], room: int = 1000) -> None:
-        await self.nats.subscribe(subject, cb=handler, pending_msgs_limit=room)
-        await self.nats.flush()
+        subscription = await self.nats.subscribe(subject, cb=handler, pending_msgs_limit=room)
+        self.drains.append(subscription.drain)
+        await self.settle()
         self.log("subscribed", subject=subject)
 
     async def publish(self, subject: str, order: int) -> None:
@@ -52,8 +54,16 @@ class Service:
         self.log("handled", msg={"id": json.loads(message.data)["id"], "subject": message.subject})
         return order_of(message)
 
+    async def settle(self) -> None:
+        """Wait until the server has all that was sent. The ping of one flush may overtake what the client holds."""
+        for _ in range(2):
+            await self.nats.flush()
+
     async def stop(self) -> None:
-        await self.nats.drain()
+        for drain in self.drains:
+            await drain()
+        await self.settle()
+        await self.nats.close()
         self.log("stopped")
         self.file.close()
 
@@ -95,7 +105,7 @@ async def run(url: str, folder: Path, bug: str = "") -> None:
     for order in range(ORDERS):
         await shop.publish("order.created", order)
     await shop.stop()
-    await pay.nats.flush()
+    await pay.settle()
     all_sent.set()
     await pay.stop()
     if bug == "late":  # nothing waited for it to be ready
