@@ -11,10 +11,6 @@ from harness.ports import reserved
 OUTSIDE = Path(__file__).resolve().parents[3] / "shared" / "compat"
 COMPARE_SURFACES = """
 import ast, functools, runpy, sys
-from causalcast.store.engine import config, table
-
-# The suite lists the store's commands and settings through two internal modules, by their paths in 9a7142a.
-sys.modules.update({"causalcast.store.config": config, "causalcast.store.table": table})
 import surface
 
 # It parses a module for each class, and describes the installed package for each release.

@@ -15,15 +15,15 @@ import pytest
 from lupa.lua51 import LuaError, LuaRuntime
 
 import causalcast
+from causalcast.store.config import POLICIES
 from causalcast.store.data.operations import NEVER, Put, unpack
 from causalcast.store.engine.acl import Users
 from causalcast.store.engine.client import Block, Wait
-from causalcast.store.engine.config import POLICIES
-from causalcast.store.engine.table import every_command
 from causalcast.store.errors import AbortError, ReplyError, StoreError, TooLargeError
 from causalcast.store.numbers import INT_MAX, INT_MIN
 from causalcast.store.resp import encode
 from causalcast.store.server.server import is_loopback
+from causalcast.store.table import every_command
 from tests.store.world import ROSTER, RUNS, World
 
 

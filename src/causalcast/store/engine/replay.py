@@ -26,7 +26,7 @@ from causalcast.store.resp import Arguments, Reply, quoted
 if TYPE_CHECKING:
     from causalcast.store.data.database import Database
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.table import Command
+    from causalcast.store.table import Command
 
 logger = logging.getLogger("causalcast")
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
     from causalcast import Group
-    from causalcast.store.engine.config import Config
+    from causalcast.store.config import Config
 
 logger = logging.getLogger("causalcast")
 

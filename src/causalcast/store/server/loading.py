@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from causalcast import CausalcastError
 from causalcast.store.engine.acl import DEFAULT
 from causalcast.store.engine.info import REDIS_VERSION, as_field, as_text
-from causalcast.store.engine.table import find
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import Arguments, Reply, RequestParser, Verbatim, encode
+from causalcast.store.table import find
 from causalcast.version import __version__
 
 if TYPE_CHECKING:
