@@ -66,7 +66,8 @@ test-quick: $(VENV)/.has-dev ## The tests that start neither a child process nor
 	$(BIN)/pytest --quick -n auto --dist worksteal $(TESTS)
 
 # A few tests for each library that users install.
-OLDEST_TESTS := tests/trace/test_files.py tests/cli/test_commands.py \
+OLDEST_TESTS := tests/audit/test_engines.py::test_a_violation_is_shown_with_status_1_and_a_report \
+	tests/trace/test_files.py tests/cli/test_commands.py \
 	tests/cli/test_status.py::test_prometheus_gets_counters_tables_and_links \
 	tests/audit/test_verdicts.py tests/lab/test_compare.py
 test-oldest: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-oldest ## A quick part of the tests on the oldest libraries that pyproject.toml allows

@@ -50,7 +50,8 @@ def pytest_collection_modifyitems(config, items):
         return
     spark, long, others = [], [], []
     for item in items:
-        kind = spark if "spark" in item.fixturenames else long if item.get_closest_marker("long") else others
+        slow, shares = item.get_closest_marker("long"), item.get_closest_marker("spark")
+        kind = spark if "spark" in item.fixturenames else long if slow else spark if shares else others
         kind.append(item)
     second_slice = max(len(items) // config.workerinput["workercount"], len(spark))
     items[:] = spark + others

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -29,6 +30,8 @@ from tests.audit.agreement import marked
 from tests.audit.foreign_traces import write_jsonl
 from tests.audit.logs import PAIR
 from tests.audit.random_traces import trace
+from tests.cli.command import run as in_its_own_process
+from tests.cli.in_process import invoke
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -100,6 +103,21 @@ def test_carried_clocks_say_the_same_however_their_file_is_cut(tmp_path: Path, m
         monkeypatch.setattr(check, "BYTES_PER_TASK", size)
         found = run_audit(tmp_path, engine="local")
         assert (found.events, found.counts) == (9, whole.counts)
+
+
+@pytest.mark.spark
+def test_a_violation_is_shown_with_status_1_and_a_report(tmp_path: Path) -> None:
+    """Alone, as `make test-oldest` runs it, the command starts and ends a Spark of its own; else it shares the JVM."""
+    run = invoke if session._Own.session else partial(in_its_own_process, timeout=240)
+    run("simulate", "--stack", "unordered", "--nodes", "6", "--messages", "60", "--trace", str(tmp_path))
+    done = run("audit", str(tmp_path), "--out", str(tmp_path / "out"))
+    assert done.returncode == 1
+    assert "Starting Spark" in done.stderr
+    assert "fail" in done.stdout
+    assert "causal-order (P3): " in done.stdout
+    assert "its cause" in done.stdout
+    assert "<html" in (tmp_path / "out" / "report.html").read_text(encoding="utf-8")
+    assert json.loads((tmp_path / "out" / "audit.json").read_text())["verdict"] == "fail"
 
 
 def test_an_audit_from_another_thread_leaves_the_session_alone(spark: SparkSession) -> None:

@@ -142,19 +142,6 @@ def test_a_sound_trace_passes_with_status_0_and_one_json_object(tmp_path: Path) 
     assert "Reading the traces" in done.stderr
 
 
-@pytest.mark.long
-def test_a_violation_is_shown_with_status_1_and_a_report(tmp_path: Path) -> None:
-    run("simulate", "--stack", "unordered", "--nodes", "6", "--messages", "60", "--trace", str(tmp_path))
-    done = run("audit", str(tmp_path), "--out", str(tmp_path / "out"), timeout=240)
-    assert done.returncode == 1
-    assert "Starting Spark" in done.stderr
-    assert "fail" in done.stdout
-    assert "causal-order (P3): " in done.stdout
-    assert "its cause" in done.stdout
-    assert "<html" in (tmp_path / "out" / "report.html").read_text(encoding="utf-8")
-    assert json.loads((tmp_path / "out" / "audit.json").read_text())["verdict"] == "fail"
-
-
 @pytest.mark.parametrize("command", ["node", "store"])
 def test_a_server_loads_nothing_of_the_other_commands(command: str) -> None:
     script = f"import sys; from causalcast.cli.app import _run; _run([{command!r}, '--wrong']); print(*sys.modules)"
