@@ -12,6 +12,7 @@ from causalcast import EvictedError, JoinError, Lost, NotAMemberError
 from causalcast.runtime.hosts.dynamic.bootstrap import Bootstrap
 from causalcast.runtime.hosts.dynamic.rejoin import Rejoin
 from causalcast.runtime.journal.replacement import Replacement
+from causalcast.runtime.transport.frames import LinkError
 from harness.ports import free_address
 from tests.clock import run, until
 from tests.runtime.crowd import host_of
@@ -244,6 +245,28 @@ def test_a_clone_that_has_written_to_a_third_member_gives_way_to_the_original(tm
             assert await fleet.equal() == {"original"}
             assert fleet.listed(certain=True) == {"clone1", "clone2", "clone3", "after the clone"}
             assert (a.group.identity, c.group.identity) == ("a", "c")
+
+    run(main())
+
+
+@pytest.mark.parametrize("original", [0, 1], ids=["of the smaller name", "of the larger name"])
+def test_a_link_comes_back_after_a_clone_has_dialled_in_the_place_of_one_end(tmp_path, original):
+    async def main():
+        async with Fleet(tmp_path, "ab") as fleet:
+            cloned = fleet.all[original]
+            clone = Service(f"{cloned.name}'", fleet)
+            await host_of(cloned.group).recorder.durable()
+            clone.restore(cloned.backup())
+            cloned.write("before")
+            await fleet.equal()
+            clone.start()
+            await asyncio.sleep(1)
+            await clone.stop()
+            for connection in list(host_of(cloned.group).mesh._connections.values()):
+                connection.drop(LinkError("reset"))
+            cloned.write("after")
+            assert await fleet.equal() == {"before", "after"}
+            assert [each.group.identity for each in fleet.all] == ["a", "b"]
 
     run(main())
 

@@ -108,6 +108,8 @@ class ForkDetector:
         """By peer, how its link shows that this member has lost state."""
         self._expelled: set[ProcessId] = set()
         """Peers whose link says that this member is evicted."""
+        self._unlinked: set[ProcessId] = set()
+        """Members that have answered while their link was down."""
         self._at_seeds: dict[Address, ProcessId] = {}
         """Who has answered last at each seed."""
         self._searches: dict[Address, asyncio.Task[None]] = {}
@@ -147,6 +149,7 @@ class ForkDetector:
     def connected(self, peer: ProcessId) -> None:
         """The link to `peer` goes on."""
         self._outdated.pop(peer, None)
+        self._unlinked.discard(peer)
 
     def met_rival(self, name: ProcessId, address: Address | None) -> None:
         """`name` is a member of another group of this name."""
@@ -175,6 +178,7 @@ class ForkDetector:
         self._searched = now = time.monotonic()
         present = set(filter(host.protocol.accepts, host.protocol.present()))
         self._unchecked &= present
+        self._unlinked &= present
         for name, dispute in list(self._disputes.items()):
             if name not in present and now - dispute.seen > DISPUTE_S:
                 self._end_dispute(name)
@@ -263,7 +267,15 @@ class ForkDetector:
         elif not answer.excluded:
             self._end_dispute(name)
             self._mesh.found_at(name, answer.incarnation, address)
+            self._relink(name)
         host.notify()
+
+    def _relink(self, name: ProcessId) -> None:
+        """A member that answers twice and has no connection may not be dialling: a clone has done so in its place."""
+        if name in self._unlinked:
+            self._mesh.dial(name)
+        elif self._host.protocol.accepts(name) and not self._mesh.is_connected(name):
+            self._unlinked.add(name)
 
     def _reason_to_give_way(self, answer: Answer, comparison: Comparison | None) -> str | None:
         """Why this member ends: empty for a plain eviction, `None` if it goes on."""
