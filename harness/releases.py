@@ -27,11 +27,17 @@ def environment_of(commit: str) -> dict[str, str]:
         with tempfile.TemporaryDirectory(dir=installed.parent) as scratch:
             archive = _output(["git", "archive", commit], f"this clone lacks {commit}; run git fetch --unshallow")
             with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-                files.extractall(source := Path(scratch, "source"), filter="data")
+                unpack(files, source := Path(scratch, "source"))
             pip = [sys.executable, "-m", "pip", "install", "--no-deps", "--no-index", "--no-build-isolation"]
             _output([*pip, "--no-compile", f"--target={scratch}/site", str(source)], f"{commit} cannot be installed")
             Path(scratch, "site").rename(installed)
     return os.environ | {"PYTHONPATH": str(installed)}
+
+
+def unpack(archive: tarfile.TarFile, folder: Path | str) -> None:
+    """Extract an archive of the project's own. Debian 12's Python 3.11.2 has no filters for that."""
+    archive.extraction_filter = getattr(tarfile, "data_filter", None)
+    archive.extractall(folder)
 
 
 def _output(command: list[str], failure: str) -> bytes:

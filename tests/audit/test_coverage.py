@@ -28,11 +28,15 @@ SENT = {"process": "a", "seq": 4, "event": "send", "origin": "a", "counter": 2, 
 
 @pytest.fixture(params=["audit", "watch"])
 def command(
-    request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    request: pytest.FixtureRequest,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    limits,
+    capsys: pytest.CaptureFixture[str],
 ) -> Command:
     """Run a command on rows; return its exit status and its output, or its error."""
     follow = watcher.Watcher.run
-    monkeypatch.setattr(watcher, "PERIOD", 0.0)
+    limits(watcher, PERIOD=0.0)
     monkeypatch.setattr(watcher.Watcher, "run", lambda self, show, _: follow(self, show, lambda quiet: quiet > 0))
 
     def run(rows: list[dict[str, Any]], *options: str) -> tuple[int, str]:

@@ -39,7 +39,12 @@ if TYPE_CHECKING:
 
 @pytest.mark.parametrize("shared", [True, False])
 def test_both_engines_write_the_same_files_on_random_histories(
-    spark: SparkSession, request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: bool
+    spark: SparkSession,
+    request: pytest.FixtureRequest,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    limits,
+    shared: bool,
 ) -> None:
     """Sixty histories are one trace, each with names and topics of its own, beside a bad line and carried clocks.
 
@@ -55,12 +60,12 @@ def test_both_engines_write_the_same_files_on_random_histories(
         write_jsonl(rows[part::3], folder / f"{part}.jsonl")
     write_jsonl([*PAIR, {"seq": 1}], folder / "bad.jsonl")
     here = run_audit(folder, out=tmp_path / "local", report=True, engine="local", crashed=crashed)
-    monkeypatch.setattr(intake, "BYTES_PER_TASK", 1)
-    monkeypatch.setattr(intake, "_LEAST_ROWS", 1)
-    monkeypatch.setattr(engine, "IN_PLAN", 2000)
+    limits(intake, BYTES_PER_TASK=1)
+    limits(intake, _LEAST_ROWS=1)
+    limits(engine, IN_PLAN=2000)
     if not shared:
         request.getfixturevalue("afar")
-        monkeypatch.setattr(engine, "PIECE", 50_000)
+        limits(engine, PIECE=50_000)
         monkeypatch.setattr(spark_rows, "unseen", lambda paths: [path for path, _ in paths])
     steps: list[str] = []
 
@@ -95,12 +100,12 @@ def test_a_value_of_many_rows_arrives_whole_and_in_order() -> None:
     assert list(engine._joined(sorted(rows))) == [value for *_, value in reversed(values)]
 
 
-def test_carried_clocks_say_the_same_however_their_file_is_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_carried_clocks_say_the_same_however_their_file_is_cut(tmp_path: Path, limits) -> None:
     events = [ClockedEvent(name, "log", i, {"z": 3, name: i}) for name in "xyz" for i in (1, 2, 4)]
     write_import(events, tmp_path)
     whole = run_audit(tmp_path, engine="local")
     for size in (7, len((tmp_path / "clocks.import").read_bytes().splitlines(keepends=True)[0]), 200):
-        monkeypatch.setattr(check, "BYTES_PER_TASK", size)
+        limits(check, BYTES_PER_TASK=size)
         found = run_audit(tmp_path, engine="local")
         assert (found.events, found.counts) == (9, whole.counts)
 
@@ -189,8 +194,8 @@ def test_the_local_command_reads_nanoseconds(tmp_path: Path, column: str, kind: 
     assert (answer["verdict"], answer["events"]) == (run_audit(table, engine="local").verdict, len(PAIR))
 
 
-def test_a_step_that_lasts_has_figures(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(progress, "PERIOD", 0.01)
+def test_a_step_that_lasts_has_figures(limits) -> None:
+    limits(progress, PERIOD=0.01)
     told = threading.Event()
     local = LocalEngine(lambda step: told.set() if step == "Waiting: 1 of 2 tasks" else None)
 

@@ -322,10 +322,12 @@ def test_correct_runs_pass_with_a_grace_time_and_across_topics() -> None:
 
 
 @pytest.mark.parametrize("block", range(2))
-def test_findings_and_entitlements_are_the_oracles_under_all_rules(block: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_findings_and_entitlements_are_the_oracles_under_all_rules(
+    block: int, monkeypatch: pytest.MonkeyPatch, limits
+) -> None:
     if block:
         monkeypatch.setattr(clocks, "MANY_ORIGINS", 1)
-        monkeypatch.setattr(blocks, "LARGE", 30)
+        limits(blocks, LARGE=30)
     seen: set[str] = set()
     for seed in range(block * 100_000, block * 100_000 + 250):
         rng = random.Random(seed)

@@ -60,9 +60,9 @@ def test_a_full_sample_holds_what_comes_first_in_whatever_order_processes_come()
         assert collection.roots == Counter(case.kind for case in every if case.root)
 
 
-def test_the_file_has_all_findings_in_their_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_file_has_all_findings_in_their_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limits) -> None:
     monkeypatch.setattr(findings, "AT_ONCE", 7)
-    monkeypatch.setattr(findings_file, "AT_ONCE", 7)
+    limits(findings_file, AT_ONCE=7)
     clock, found = replays(40)
     with FindingsFile(tmp_path / "findings.parquet") as file:
         collection = Collection(clock, file)

@@ -229,10 +229,10 @@ def test_verdicts_agree_with_trying_every_order(sessions: list[list[Txn]]) -> No
         assert violated(result) == expected
 
 
-def test_spark_finds_what_one_process_finds(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_spark_finds_what_one_process_finds(spark: SparkSession, limits) -> None:
     names = ["awdit_causal_generated_l100e1000sqrt.txt", "awdit_read-committed_generated_l100e1000sqrt.txt"]
     alone = [check_history(DATA / name) for name in names]
-    monkeypatch.setattr(judge, "SPARK_ROWS", 0)
+    limits(judge, SPARK_ROWS=0)
 
     together = [check_history(DATA / name) for name in names]
 

@@ -89,8 +89,8 @@ def test_the_users_master_and_settings_come_before_ours(tmp_path: Path, monkeypa
 
 
 @pytest.mark.skipif(session.release() < (4, 0), reason="the oldest libraries have no client of Spark Connect")
-def test_a_connect_server_that_does_not_answer_is_one_line_without_the_token(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(session, "CONNECT_SECONDS", 0.05)
+def test_a_connect_server_that_does_not_answer_is_one_line_without_the_token(limits) -> None:
+    limits(session, CONNECT_SECONDS=0.05)
     with socket.create_server(("127.0.0.1", 0)) as mute, mock.patch.dict(os.environ):
         server = f"sc://127.0.0.1:{mute.getsockname()[1]}"
         with pytest.raises(EnvironmentUnusable, match=f"^{server}: no Spark Connect server answers there[^=]*$"):

@@ -99,16 +99,16 @@ def test_what_is_found_clean_is_clean_when_it_is_looked_at_closely(monkeypatch: 
     assert screened > 8
 
 
-def test_clocks_made_side_by_side_are_those_made_one_by_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clocks_made_side_by_side_are_those_made_one_by_one(limits) -> None:
     small, made = plain.SMALL, 0
     for seed in range(2_000, 2_060):
         rows, crashed = trace(seed)
         if not rows:
             continue
         indices = [index for index, _ in together(rows)]
-        monkeypatch.setattr(plain, "SMALL", small)
+        limits(plain, SMALL=small)
         quick = build_clock(indices, crashed)
-        monkeypatch.setattr(plain, "SMALL", -1)
+        limits(plain, SMALL=-1)
         slow = build_clock(indices, crashed)
         assert quick.findings == slow.findings, seed
         assert quick.absent == slow.absent

@@ -32,10 +32,10 @@ THIRD = log("c", "deliver b:1", "deliver a:1", "deliver a:2")
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watching, "PERIOD", 0.01)
-    monkeypatch.setattr(attempts, "PAUSES", (0.0, 0.02))
-    monkeypatch.setattr(stream, "TRIGGER", "100 milliseconds")
+def quick(limits) -> None:
+    limits(watching, PERIOD=0.01)
+    limits(attempts, PAUSES=(0.0, 0.02))
+    limits(stream, TRIGGER="100 milliseconds")
 
 
 def watched(folder: Path, **options: object) -> watching.Watcher:
@@ -259,9 +259,9 @@ def test_a_pass_after_a_finding_says_why(tmp_path: Path) -> None:
 
 
 def test_a_stream_of_the_caller_is_judged_once_although_a_batch_fails_and_watch_starts_again(
-    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    spark: SparkSession, tmp_path: Path, limits
 ) -> None:
-    monkeypatch.setattr(attempts, "PAUSES", (0.0,) * 6)  # a busy machine adds failures of its own
+    limits(attempts, PAUSES=(0.0,) * 6)  # a busy machine adds failures of its own
     source, state, said, shown = tmp_path / "source", tmp_path / "state", [], []
     source.mkdir()
     written(source / "1.json", [*PAIR[::-1], THIRD[1]])

@@ -16,10 +16,10 @@ from tests.datatypes.test_schedules import SCHEDULES, WRITES, schedule
 
 
 @pytest.fixture(autouse=True)
-def small_bounds(monkeypatch):
-    monkeypatch.setattr(comparison, "AT_ONCE", 2)
-    monkeypatch.setattr(comparison, "PART_BYTES", 4)
-    monkeypatch.setattr(comparison, "MARKS", 4096)
+def small_bounds(limits):
+    limits(comparison, AT_ONCE=2)
+    limits(comparison, PART_BYTES=4)
+    limits(comparison, MARKS=4096)
 
 
 def one_round(network):

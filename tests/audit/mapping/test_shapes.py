@@ -30,10 +30,10 @@ def essence(result: AuditResult) -> tuple:
 
 
 @pytest.fixture
-def in_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
+def in_pieces(monkeypatch: pytest.MonkeyPatch, limits) -> None:
     """Cut the input, and the shuffles, as those of a large log are."""
-    monkeypatch.setattr(reader, "SPAN_BYTES", 5000)
-    monkeypatch.setattr(intake, "BYTES_PER_TASK", 1)
+    limits(reader, SPAN_BYTES=5000)
+    limits(intake, BYTES_PER_TASK=1)
     for name, value in (("_SMALL", 0), ("ROWS_PER_PARTITION", 50), ("BYTES_PER_PARTITION", 8000)):
         monkeypatch.setattr(mapped, name, value)
 
@@ -125,9 +125,9 @@ def test_further_properties_are_judged_and_name_ids() -> None:
 
 
 @pytest.mark.usefixtures("spark")
-def test_spark_writes_the_same_files_without_a_shared_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mapped, "_SMALL", 0)
-    monkeypatch.setattr(mapped, "ROWS_PER_PARTITION", 80)
+def test_spark_writes_the_same_files_without_a_shared_folder(tmp_path: Path, limits) -> None:
+    limits(mapped, _SMALL=0)
+    limits(mapped, ROWS_PER_PARTITION=80)
     _, records, _ = run(1)
     logs = write(tmp_path / "logs" / "all.log", json_lines([*records, records[-1] | {"msg": {"id": "stray"}}]) + '{"to')
     here = run_audit(logs, mapping=MAPPING, out=tmp_path / "local")

@@ -25,8 +25,8 @@ SWAPPED = story("shop published a t", "shop published b t", "mail handled b t", 
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watching, "PERIOD", 0)
+def quick(limits) -> None:
+    limits(watching, PERIOD=0)
 
 
 def followed(folder: Path, steps: Iterable[dict[str, str]], tables: dict = MAPPING) -> watching.Watcher:
@@ -90,8 +90,8 @@ def test_ids_and_lines_are_forgotten_with_the_rows(tmp_path: Path) -> None:
     assert [(found["message"], found["line"]) for found in watcher.findings()] == [("b", 24 * 40 + 3)]
 
 
-def test_a_publisher_whose_log_comes_late_causes_no_false_finding(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(translator, "PATIENCE", 1)
+def test_a_publisher_whose_log_comes_late_causes_no_false_finding(tmp_path: Path, limits) -> None:
+    limits(translator, PATIENCE=1)
     shop, mail = story(*(f"shop published {n} t" for n in "ab")), story(*(f"mail handled {n} t" for n in "ab"))
     steps = [{"mail.log": json_lines(mail[:1])}, {"mail.log": "idle\n"}, {"shop.log": json_lines(shop)}]
 

@@ -201,8 +201,8 @@ def test_a_rotated_file_may_hold_no_whole_row(tmp_path: Path, polls: bool) -> No
         assert (follow.unread(folder, offsets), follow.poll(folder, offsets)) == ([], ([], offsets))
 
 
-def test_watch_and_later_audits_go_on_through_rotations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watcher, "PERIOD", 0.0)
+def test_watch_and_later_audits_go_on_through_rotations(tmp_path: Path, limits) -> None:
+    limits(watcher, PERIOD=0.0)
     (tmp_path / "run").mkdir()
     rotated, rows = Rotated(tmp_path / "run"), [PAIR[at] for at in (0, 3, 4, 1, 2, 5)]
 

@@ -88,14 +88,16 @@ def test_damaged_files_are_read_or_refused_by_name(name: str, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("name", ["lines.jsonl", "array.json", "pretty.json", "plain.csv", "t.parquet"])
-def test_lines_are_counted_across_blocks_and_spans(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lines_are_counted_across_blocks_and_spans(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limits
+) -> None:
     rows = [{"process": "é", "seq": seq, "event": "join" if seq % 97 else "jion"} for seq in range(1, 400)]
     path = write(
         tmp_path / name, SAVED["crlf"](TEXTS[name](rows)) if name in TEXTS else parquet(rows, row_group_size=9)
     )
     whole, blocks = read(path), text.blocks
     monkeypatch.setattr(text, "blocks", lambda *arguments: blocks(*arguments, size=101))
-    monkeypatch.setattr(parquet_rows, "SMALL", 1)
+    limits(parquet_rows, SMALL=1)
     for bound, value in {"SPAN_BYTES": 1000, "SPAN_ROWS": 20, "BATCH_ROWS": 70}.items():
         monkeypatch.setattr(reader, bound, value)
 

@@ -89,7 +89,7 @@ def test_a_uri_that_cannot_work_is_refused_at_once(uri: str, said: str, monkeypa
 
 @classic_only
 def test_a_hadoop_connector_of_the_session_serves_its_scheme(
-    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limits
 ) -> None:
     """Hadoop's mount table stands for any connector: only Java, with the session's settings, finds the files."""
     monkeypatch.delattr(storage, "_connect")
@@ -98,7 +98,7 @@ def test_a_hadoop_connector_of_the_session_serves_its_scheme(
     spark.conf.set(f"fs.viewfs.mounttable.mounted.link.{tmp_path}", tmp_path.as_uri())
     uri, here = f"viewfs://mounted{tmp_path}", run_audit(tmp_path)
     assert (here.counts["causal-order"], here.quarantine[0].line) == (1, 302)
-    monkeypatch.setattr(spark_rows, "BY_DRIVER", 0)
+    limits(spark_rows, BY_DRIVER=0)
     spark.conf.set("spark.sql.files.maxPartitionBytes", "8k")
     spark.conf.set("spark.sql.files.openCostInBytes", "0")
     try:

@@ -19,6 +19,7 @@ from causalcast.runtime.transport import endpoint
 from causalcast.runtime.transport.address import Address
 from causalcast.trace import read_jsonl
 from harness.ports import free_ports
+from harness.releases import unpack
 from tests import clock
 
 STORED = Path(__file__).parents[2] / "compat" / "stored" / "0.1.0" / "journals"
@@ -112,7 +113,7 @@ def members(request, tmp_path):
 @pytest.mark.parametrize("alone_first", [False, True])
 def test_journals_of_the_first_release_go_on_under_altered_code(members, monkeypatch, alter, alone_first):
     with tarfile.open(STORED / f"{members.stack}.tar.gz") as archive:
-        archive.extractall(members.folder, filter="data")
+        unpack(archive, members.folder)
     moved = {port: Address.parse(members.addresses[name]) for name, port in STORED_PORTS.items()}
     resolve = endpoint.resolve
     monkeypatch.setattr(endpoint, "resolve", lambda address: resolve(moved.get(address.port, address)))

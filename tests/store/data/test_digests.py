@@ -14,10 +14,10 @@ from tests.store.world import Node, World
 
 
 @pytest.fixture(autouse=True)
-def small_bounds(monkeypatch):
+def small_bounds(limits):
     """Small values are digested with pauses, and names collide."""
-    monkeypatch.setattr(comparison, "AT_ONCE", 2)
-    monkeypatch.setattr(comparison, "MARKS", 4096)
+    limits(comparison, AT_ONCE=2)
+    limits(comparison, MARKS=4096)
 
 
 def one_round(world, meanwhile=lambda: None):
@@ -32,8 +32,8 @@ def one_round(world, meanwhile=lambda: None):
 
 
 @pytest.mark.soak
-def test_no_schedule_raises_a_false_alarm(monkeypatch):
-    monkeypatch.setattr(comparison, "TRAIL_NAMES", 6)
+def test_no_schedule_raises_a_false_alarm(limits):
+    limits(comparison, TRAIL_NAMES=6)
     assert false_alarm() is None
 
 
