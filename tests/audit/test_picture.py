@@ -144,7 +144,7 @@ def test_what_never_came_stands_behind_the_line_of_who_waits_for_it() -> None:
         {"process": "c", "seq": 1, "event": "deliver", "origin": "b", "counter": 1},
     ]
     judged = stages.judge(bundle(table(rows)))
-    witness = Witness(judged.known.clock, judged.logs)
+    witness = Witness(judged.known.clock.topics, judged.logs)
     (root,) = [case for case in judge(rows) if case.root]
     assert (root.kind, root.culprit, root.explains) == ("undelivered", "a:1", 1)
 

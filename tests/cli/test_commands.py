@@ -152,7 +152,7 @@ def test_a_server_loads_nothing_of_the_other_commands(command: str) -> None:
     assert not loaded & {"rich", "causalcast.simulation", "causalcast.lab", "causalcast.audit", "causalcast.cli.lab"}
 
 
-@pytest.mark.parametrize("name", ["open", "protocols.stack", "runtime.group", "trace.JsonLinesWriter"])
+@pytest.mark.parametrize("name", ["open", "protocols.stack", "runtime.limits", "trace.JsonLinesWriter"])
 def test_what_the_package_loads_late_is_there(name: str) -> None:
     script = (
         "import causalcast; assert 'Group' in dir(causalcast) and not hasattr(causalcast, 'nothing');"

@@ -92,6 +92,9 @@ class NaiveHost:
         """Something that this process does itself: nothing if it has crashed, later if it is paused then."""
         self.naive.at(time, lambda: self.now_or_later(call))
 
+    def filler(self, size: int) -> bytes:
+        return bytes(size)
+
     def now_or_later(self, call: Callable[[], None]) -> None:
         if self.pauses and not self.crashed:
             self.postponed.append(call)
