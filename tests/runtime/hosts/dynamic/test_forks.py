@@ -10,6 +10,7 @@ import pytest
 import causalcast
 from causalcast import EvictedError, JoinError, Lost, NotAMemberError
 from causalcast.runtime.hosts.dynamic.bootstrap import Bootstrap
+from causalcast.runtime.hosts.dynamic.failure_detector import FailureDetector
 from causalcast.runtime.hosts.dynamic.rejoin import Rejoin
 from causalcast.runtime.journal.replacement import Replacement
 from causalcast.runtime.transport.frames import LinkError
@@ -320,6 +321,36 @@ async def evict_while_away(fleet, service):
     await fleet.stop(service)
     fleet.all[0].group.evict(service.name)
     await fleet.equal()
+
+
+@pytest.mark.parametrize("stops", [None, min, max])
+def test_of_a_clone_and_its_original_that_join_at_once_one_remains(tmp_path, monkeypatch, stops):
+    async def main():
+        async with Fleet(tmp_path, "ab") as fleet:
+            a, b = fleet.all
+            await evict_while_away(fleet, b)
+            clone = Service("b'", fleet)
+            clone.restore(b.backup())
+            claimed, copy = asyncio.Barrier(2), Bootstrap._copy
+
+            async def together(*arguments):
+                await claimed.wait()
+                await copy(*arguments)
+
+            with monkeypatch.context() as patch:
+                patch.setattr(Bootstrap, "_copy", together)
+                patch.setattr(FailureDetector, "_judge", lambda *_: None)
+                await fleet.start(b, clone)
+                stays, goes = sorted((b, clone), key=lambda each: each.group.identity, reverse=stops is min)
+                if stops is not None:
+                    await goes.stop()
+            if stops is None:
+                with pytest.raises(JoinError, match="another member's"):
+                    await asyncio.wait_for(goes.task, 30)
+            fleet.all = [a, stays]
+            assert await fleet.equal() == {"precious"}
+
+    run(main())
 
 
 @pytest.mark.parametrize("step", ["_join", "_copy", "_be_admitted"])
