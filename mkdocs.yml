@@ -22,57 +22,57 @@ theme:
 nav:
   - Overview: index.md
   - Start:
-      - Quickstart: quickstart.md
-      - Concepts: concepts.md
-      - Choosing: choosing.md
+      - Quickstart: start/quickstart.md
+      - Concepts: start/concepts.md
+      - Choosing: start/choosing.md
   - Build a service:
-      - The library: library.md
-      - Members: members.md
-      - The journal: journal.md
-      - Restored disks: forks.md
-      - Operations: operations.md
-      - Overlays: overlays.md
-      - Multicast over a tree: locamu.md
+      - The library: library/library.md
+      - Members: library/members.md
+      - The journal: operate/journal.md
+      - Restored disks: operate/forks.md
+      - Operations: operate/operations.md
+      - Overlays: library/overlays.md
+      - Multicast over a tree: library/locamu.md
   - Replicate data:
-      - Replicated data types: datatypes.md
-      - A Redis at several sites: store.md
-      - Running the store: store-operation.md
+      - Replicated data types: library/datatypes.md
+      - A Redis at several sites: store/store.md
+      - Running the store: store/store-operation.md
   - Check logs:
-      - The audit: audit.md
-      - Logs as they are: mapping.md
-      - Audit rules: audit-rules.md
-      - The trace: trace.md
-      - Files and storage: inputs.md
-      - On your Spark: spark.md
-      - Watching: watch.md
-      - Traces of other systems: importers.md
-      - Client histories: histories.md
+      - The audit: audit/audit.md
+      - Logs as they are: audit/mapping.md
+      - Audit rules: audit/audit-rules.md
+      - The trace: audit/trace.md
+      - Files and storage: audit/inputs.md
+      - On your Spark: audit/spark.md
+      - Watching: audit/watch.md
+      - Traces of other systems: audit/importers.md
+      - Client histories: audit/histories.md
   - Study protocols:
-      - Your own protocol: tutorial.md
-      - Layers of your own protocol: layers.md
-      - Simulation: simulation.md
-      - The explorer: explorer.md
-      - The laboratory: lab.md
-      - From a protocol to a paper's figure: paper.md
+      - Your own protocol: research/tutorial.md
+      - Layers of your own protocol: research/layers.md
+      - Simulation: research/simulation.md
+      - The explorer: research/explorer.md
+      - The laboratory: research/lab.md
+      - From a protocol to a paper's figure: research/paper.md
   - Look up:
-      - Commands: cli.md
-      - Options: options.md
-      - Python interface: api.md
-      - "Data types: reference": datatypes-api.md
-      - "Protocols and simulation: reference": simulation-api.md
-      - Stacks: protocols.md
-      - Limits: limits.md
-      - Probes: probes.md
+      - Commands: reference/cli.md
+      - Options: reference/options.md
+      - Python interface: reference/api.md
+      - "Data types: reference": reference/datatypes-api.md
+      - "Protocols and simulation: reference": reference/simulation-api.md
+      - Stacks: reference/protocols.md
+      - Limits: reference/limits.md
+      - Probes: reference/probes.md
   - Results:
-      - Performance: performance.md
-      - Reproduction: reproduction.md
-      - Failure tests: scenarios.md
+      - Performance: reference/performance.md
+      - Reproduction: research/reproduction.md
+      - Failure tests: internals/scenarios.md
   - Internals:
       - Design: design.md
-      - Links and backpressure: runtime.md
-      - Members that come and go: tcb-dynamic.md
-      - Errata: errata.md
-      - References: references.md
+      - Links and backpressure: internals/runtime.md
+      - Members that come and go: internals/tcb-dynamic.md
+      - Errata: research/errata.md
+      - References: research/references.md
 
 markdown_extensions:
   - admonition

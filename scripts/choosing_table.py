@@ -1,4 +1,4 @@
-"""Write the tables of docs/choosing.md from the kept results; `--check` only says whether they are current."""
+"""Write the tables of docs/start/choosing.md from the kept results; `--check` only says whether they are current."""
 
 from __future__ import annotations
 
@@ -51,4 +51,4 @@ def generated() -> str:
 
 
 if __name__ == "__main__":
-    sys.exit(keep_current("choosing.md", "`causalcast lab run choosing`", "choosing_table.py", generated()))
+    sys.exit(keep_current("start/choosing.md", "`causalcast lab run choosing`", "choosing_table.py", generated()))

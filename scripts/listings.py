@@ -24,5 +24,5 @@ def listing(block: re.Match[str]) -> str:
 
 
 if __name__ == "__main__":
-    pages = {path: LISTING.sub(listing, path.read_text(encoding="utf-8")) for path in DOCS.glob("*.md")}
+    pages = {path: LISTING.sub(listing, path.read_text(encoding="utf-8")) for path in DOCS.rglob("*.md")}
     sys.exit(max(store(path, text, "listings.py") for path, text in pages.items()))

@@ -126,16 +126,16 @@ def _figure(value: float | str) -> str:
 
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each generated part."""
-    yield "concepts.md", "the properties", table(("Property", "Meaning"), PROPERTIES.items())
-    yield "protocols.md", "the stacks to deploy", stacks(deployable=True)
-    yield "protocols.md", "the other stacks", stacks(deployable=False)
-    yield "references.md", "the works", works()
-    yield "options.md", "the commands", "\n".join(options(typer.main.get_command(app), "causalcast"))
-    yield "limits.md", "the limits", bounds()
-    yield "probes.md", "the probes", probes()
-    yield "reproduction.md", "the comparison", comparison()
+    yield "start/concepts.md", "the properties", table(("Property", "Meaning"), PROPERTIES.items())
+    yield "reference/protocols.md", "the stacks to deploy", stacks(deployable=True)
+    yield "reference/protocols.md", "the other stacks", stacks(deployable=False)
+    yield "research/references.md", "the works", works()
+    yield "reference/options.md", "the commands", "\n".join(options(typer.main.get_command(app), "causalcast"))
+    yield "reference/limits.md", "the limits", bounds()
+    yield "reference/probes.md", "the probes", probes()
+    yield "research/reproduction.md", "the comparison", comparison()
     for file in sorted(BENCH_FILES.glob("*.json")):
-        yield "performance.md", file.name, benchmark(file)
+        yield "reference/performance.md", file.name, benchmark(file)
 
 
 if __name__ == "__main__":

@@ -21,7 +21,7 @@ from harness.ports import free_ports
 from tests.waiting import PATIENCE_S
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = sorted([*(ROOT / "docs").glob("*.md"), *ROOT.glob("*.md")])
+PAGES = sorted([*(ROOT / "docs").rglob("*.md"), *ROOT.glob("*.md")])
 
 
 def page(name: str) -> str:
@@ -52,7 +52,7 @@ def commands() -> dict:
 
 def test_every_command_is_described_and_its_help_has_no_emoji() -> None:
     for name in commands():
-        assert f"`causalcast {name}`" in page("cli.md")
+        assert f"`causalcast {name}`" in page("reference/cli.md")
         assert max(CliRunner().invoke(app, [*name.split(), "--help"]).stdout) < "\u2600", name
 
 
@@ -72,7 +72,7 @@ def test_stacks_take_a_line_each_and_a_name_gives_the_rest() -> None:
 
 @pytest.mark.parametrize("package", ["", ".audit", ".datatypes", ".protocols", ".simulation", ".trace"])
 def test_the_api_reference_has_every_exported_name(package: str) -> None:
-    text = page("api.md") + page("datatypes-api.md") + page("simulation-api.md")
+    text = page("reference/api.md") + page("reference/datatypes-api.md") + page("reference/simulation-api.md")
     shown = set(re.findall(r"(?m)^::: \S+\.(\w+)$", text))
     assert set(importlib.import_module(f"causalcast{package}").__all__) <= shown
 
@@ -82,7 +82,7 @@ def test_the_page_renders_whole_and_is_in_the_navigation(path: Path) -> None:
     prose = re.sub(r"(?s)<pre>.*?</pre>", "", rendered(path))
     assert not re.findall(r"(?m)^(?:<p>)? *(?:\||- |```).*", prose), "a table, list or code block is cut"
     assert not re.search(r"--8 ?<", path.read_text(encoding="utf-8")), "use scripts/listings.py"
-    assert path.parent == ROOT or f": {path.name}\n" in (ROOT / "mkdocs.yml").read_text(encoding="utf-8")
+    assert path.parent == ROOT or f": {path.relative_to(ROOT / 'docs')}\n" in (ROOT / "mkdocs.yml").read_text(encoding="utf-8")
 
 
 def test_the_program_in_the_readme_prints_what_it_says() -> None:
@@ -96,7 +96,7 @@ def test_the_program_in_the_readme_prints_what_it_says() -> None:
 
 
 def test_the_page_of_the_trace_names_every_field_and_event() -> None:
-    text = page("trace.md")
+    text = page("audit/trace.md")
     assert not {name for name in (*TraceEvent.__struct_fields__, *EVENTS) if f"`{name}`" not in text}
 
 
@@ -110,6 +110,6 @@ def test_every_link_between_pages_and_from_the_readme_leads_somewhere() -> None:
 
 def test_every_test_named_for_a_situation_or_an_erratum_is_there() -> None:
     source = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "tests").rglob("test_*.py"))
-    named = re.findall(r"`(test_\w+)`", page("scenarios.md") + page("errata.md"))
+    named = re.findall(r"`(test_\w+)`", page("internals/scenarios.md") + page("research/errata.md"))
     assert len(named) > 30
     assert [name for name in named if f"def {name}(" not in source] == []

@@ -18,7 +18,7 @@ from causalcast.cli.audit import print_result
 
 ROOT = Path(__file__).resolve().parents[2]
 CODE = ROOT / "examples" / "tutorial"
-PAGE = (ROOT / "docs" / "tutorial.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "research/tutorial.md").read_text(encoding="utf-8")
 SHOWN = [
     (command, output)
     for command, output in re.findall(r"```console\n\$ (.*)\n((?:.*\n)*?)```", PAGE)

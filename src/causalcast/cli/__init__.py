@@ -1,4 +1,4 @@
-"""The command `causalcast`: thin sub-commands over the layers below. See `docs/cli.md`."""
+"""The command `causalcast`: thin sub-commands over the layers below. See `docs/reference/cli.md`."""
 
 from causalcast.cli.app import main
 

@@ -92,7 +92,7 @@ def history(
 
 
 def to_json(result: HistoryResult) -> dict[str, Any]:
-    """Return the object that `--json` prints; its fields are in `docs/histories.md`."""
+    """Return the object that `--json` prints; its fields are in `docs/audit/histories.md`."""
     value: dict[str, Any] = msgspec.to_builtins(result)
     return value
 

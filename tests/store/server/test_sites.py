@@ -13,7 +13,7 @@ import redis
 from causalcast.store.resp import flat
 from harness.store_sites import Cluster, connect, until
 
-MANUAL = Path(__file__).parents[3] / "docs/store.md"
+MANUAL = Path(__file__).parents[3] / "docs/store/store.md"
 
 
 @pytest.fixture(scope="module")

@@ -398,7 +398,7 @@ def _submit_arguments() -> dict[str, str]:
 
 
 def _settings(master: str | None, scratch: Path) -> dict[str, str]:
-    """Return the settings, of which the user's come before ours; the reasons stand in `docs/spark.md`."""
+    """Return the settings, of which the user's come before ours; the reasons stand in `docs/audit/spark.md`."""
     given = _submit_arguments() | ({"spark.master": master} if master else {})
     settings = {
         "spark.master": "local[*]",

@@ -36,7 +36,7 @@ def write_whole(path: Path, data: bytes) -> None:
 
 
 def to_json(result: AuditResult) -> dict[str, Any]:
-    """Return the object that `causalcast audit --json` prints; its fields are in `docs/audit.md`."""
+    """Return the object that `causalcast audit --json` prints; its fields are in `docs/audit/audit.md`."""
     return {
         "verdict": result.verdict,
         "not_judged": result.not_judged,

@@ -1,4 +1,4 @@
-"""What the members of `tcb-dynamic` send each other, and its nodes. `docs/tcb-dynamic.md` says when."""
+"""What the members of `tcb-dynamic` send each other, and its nodes. `docs/internals/tcb-dynamic.md` says when."""
 
 from __future__ import annotations
 

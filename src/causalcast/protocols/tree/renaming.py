@@ -1,6 +1,6 @@
 """LoCaMu as printed, for the laboratory: identifiers that change at every node, safe paths, a dependency matrix.
 
-Source: Santos 2019, algorithm 1, with the corrections in docs/errata.md. A node numbers a message anew for each of its
+Source: Santos 2019, algorithm 1, with the corrections in docs/research/errata.md. A node numbers a message anew for each of its
 *targets*, the near nodes further on. A copy carries the numbers given by the last 2f + 1 nodes of its way, and the
 highest numbers that its sender had seen between any two nodes within 2f + 1 hops of the receiver.
 
