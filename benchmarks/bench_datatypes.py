@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 import pycrdt
 
 from benchmarks.report import Case, write
+from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.document import Document
-from causalcast.datatypes.map import SharedMap
 from causalcast.model import Roster, Tag
 
 if TYPE_CHECKING:

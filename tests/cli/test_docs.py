@@ -82,7 +82,9 @@ def test_the_page_renders_whole_and_is_in_the_navigation(path: Path) -> None:
     prose = re.sub(r"(?s)<pre>.*?</pre>", "", rendered(path))
     assert not re.findall(r"(?m)^(?:<p>)? *(?:\||- |```).*", prose), "a table, list or code block is cut"
     assert not re.search(r"--8 ?<", path.read_text(encoding="utf-8")), "use scripts/listings.py"
-    assert path.parent == ROOT or f": {path.relative_to(ROOT / 'docs')}\n" in (ROOT / "mkdocs.yml").read_text(encoding="utf-8")
+    assert path.parent == ROOT or f": {path.relative_to(ROOT / 'docs')}\n" in (ROOT / "mkdocs.yml").read_text(
+        encoding="utf-8"
+    )
 
 
 def test_the_program_in_the_readme_prints_what_it_says() -> None:

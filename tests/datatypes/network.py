@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from causalcast.datatypes.batch import parse
-from causalcast.datatypes.container import Container
+from causalcast.datatypes.crdts.container import Container
+from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.document import Document
-from causalcast.datatypes.map import SharedMap
 from causalcast.model import PayloadTooLargeError, Roster, Tag
 from tests.datatypes.specification import Operation, value_of
 

@@ -7,8 +7,8 @@ import random
 
 import pytest
 
-from causalcast.datatypes import comparer, comparison
-from causalcast.datatypes.digests import path_of
+from causalcast.datatypes.comparing import comparer, comparison
+from causalcast.datatypes.comparing.digests import path_of
 from causalcast.model import EvictedError, NotAMemberError
 from tests.datatypes.network import Network
 from tests.datatypes.test_replica import on_a_loop, replica

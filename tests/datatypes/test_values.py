@@ -12,9 +12,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from causalcast.datatypes import InvalidValueError
-from causalcast.datatypes.cell import Cell
+from causalcast.datatypes.crdts.cell import Cell
+from causalcast.datatypes.crdts.sequence import Sequence
 from causalcast.datatypes.errors import WrongTypeError
-from causalcast.datatypes.sequence import Sequence
 from causalcast.datatypes.timeline import context_of
 from tests.datatypes.network import Member, Network
 

@@ -8,9 +8,15 @@ type), one module for each type, `storage` and `document` (one member's copy). O
 `replica` do I/O.
 """
 
-from causalcast.datatypes.cell import SharedCell
 from causalcast.datatypes.changes import Change
-from causalcast.datatypes.counter import SharedCounter
+from causalcast.datatypes.crdts.cell import SharedCell
+from causalcast.datatypes.crdts.counter import SharedCounter
+from causalcast.datatypes.crdts.flag import SharedFlag
+from causalcast.datatypes.crdts.map import SharedMap
+from causalcast.datatypes.crdts.register import SharedMultiValueRegister, SharedRegister
+from causalcast.datatypes.crdts.sequence import Edit, SharedSequence, SharedText
+from causalcast.datatypes.crdts.sets import SharedGrowOnlySet, SharedSet
+from causalcast.datatypes.crdts.sorted_set import SharedSortedSet
 from causalcast.datatypes.errors import (
     BatchError,
     FormatError,
@@ -20,14 +26,8 @@ from causalcast.datatypes.errors import (
     VersionError,
     WrongTypeError,
 )
-from causalcast.datatypes.flag import SharedFlag
 from causalcast.datatypes.lost import LostBatch, LostWrite
-from causalcast.datatypes.map import SharedMap
-from causalcast.datatypes.register import SharedMultiValueRegister, SharedRegister
 from causalcast.datatypes.replica import Replica, open
-from causalcast.datatypes.sequence import Edit, SharedSequence, SharedText
-from causalcast.datatypes.sets import SharedGrowOnlySet, SharedSet
-from causalcast.datatypes.sorted_set import SharedSortedSet
 
 __all__ = [
     "BatchError",

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from causalcast.datatypes.map import Map
-from causalcast.datatypes.sequence import Edit, Sequence
+from causalcast.datatypes.crdts.map import Map
+from causalcast.datatypes.crdts.sequence import Edit, Sequence
 from causalcast.datatypes.shared import names
 from causalcast.model import Dot
 

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from causalcast.datatypes.batch import Batch, parse
 from causalcast.datatypes.changes import ChangeRecorder
-from causalcast.datatypes.comparison import Comparison
-from causalcast.datatypes.digests import Digests
+from causalcast.datatypes.comparing.comparison import Comparison
+from causalcast.datatypes.comparing.digests import Digests
+from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.errors import BatchError, FormatError, VersionError
-from causalcast.datatypes.map import Map
 from causalcast.datatypes.storage import Storage, top_keys
 from causalcast.model import Dot
 

@@ -9,8 +9,8 @@ from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
 from causalcast import runtime
-from causalcast.datatypes.comparer import Comparer
-from causalcast.datatypes.digests import path_of
+from causalcast.datatypes.comparing.comparer import Comparer
+from causalcast.datatypes.comparing.digests import path_of
 from causalcast.datatypes.document import Document
 from causalcast.datatypes.errors import FormatError, VersionError
 from causalcast.datatypes.feed import Feed

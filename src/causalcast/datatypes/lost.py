@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 
 from causalcast.datatypes.batch import parse
-from causalcast.datatypes.cell import ASSIGN, Cell
+from causalcast.datatypes.crdts.cell import ASSIGN, Cell
+from causalcast.datatypes.crdts.flag import DisableWinsFlag, EnableWinsFlag
+from causalcast.datatypes.crdts.map import TYPES, Map
+from causalcast.datatypes.crdts.register import MultiValueRegister, Register
+from causalcast.datatypes.crdts.sequence import Sequence
+from causalcast.datatypes.crdts.sorted_set import SortedSet
 from causalcast.datatypes.errors import FormatError
-from causalcast.datatypes.flag import DisableWinsFlag, EnableWinsFlag
-from causalcast.datatypes.map import TYPES, Map
-from causalcast.datatypes.register import MultiValueRegister, Register
-from causalcast.datatypes.sequence import Sequence
 from causalcast.datatypes.shared import names
-from causalcast.datatypes.sorted_set import SortedSet
 from causalcast.datatypes.values import unpack
 from causalcast.model import Dot
 

@@ -7,12 +7,12 @@ import inspect
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, cast
 
-from causalcast.datatypes.comparer import COMPARE_S
-from causalcast.datatypes.digests import path_of
+from causalcast.datatypes.comparing.comparer import COMPARE_S
+from causalcast.datatypes.comparing.digests import path_of
+from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.errors import BatchError, HistoryError
 from causalcast.datatypes.feed import Changes
 from causalcast.datatypes.host import GroupHost
-from causalcast.datatypes.map import SharedMap
 from causalcast.datatypes.shared import names
 from causalcast.datatypes.timeline import Token
 from causalcast.datatypes.values import checked_integer, checked_number, refusal

@@ -24,8 +24,8 @@ import msgspec
 
 from causalcast.datatypes.base import encode
 from causalcast.datatypes.batch import VERSION, parse
+from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.errors import FormatError, HistoryError, VersionError
-from causalcast.datatypes.map import Map
 from causalcast.datatypes.timeline import Context, Timeline, context_of
 
 if TYPE_CHECKING:

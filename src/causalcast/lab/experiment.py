@@ -1,7 +1,7 @@
 """Experiments as data: what is run, how often, what is measured, and which reference values that answers.
 
-An experiment is a TOML file; `docs/research/lab.md` describes it. What is loaded here is checked as far as it can be without
-running anything, so that a mistake is one line that names the file and the field.
+An experiment is a TOML file; `docs/research/lab.md` describes it. What is loaded here is checked as far as it can be
+without running anything, so that a mistake is one line that names the file and the field.
 """
 
 from __future__ import annotations

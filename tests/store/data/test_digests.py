@@ -7,7 +7,7 @@ import random
 import msgspec
 import pytest
 
-from causalcast.datatypes import comparison
+from causalcast.datatypes.comparing import comparison
 from causalcast.store.data.operations import Operation, unpack
 from tests.store.data.test_convergence import GROUPS, RUNS, draw, worlds
 from tests.store.world import Node, World

@@ -1,1 +1,1 @@
-"""Client histories: do the reads of clients fit session guarantees and causal consistency? See `docs/audit/histories.md`."""
+"""Client histories: do reads fit session guarantees and causal consistency? See `docs/audit/histories.md`."""

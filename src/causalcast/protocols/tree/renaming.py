@@ -1,8 +1,8 @@
 """LoCaMu as printed, for the laboratory: identifiers that change at every node, safe paths, a dependency matrix.
 
-Source: Santos 2019, algorithm 1, with the corrections in docs/research/errata.md. A node numbers a message anew for each of its
-*targets*, the near nodes further on. A copy carries the numbers given by the last 2f + 1 nodes of its way, and the
-highest numbers that its sender had seen between any two nodes within 2f + 1 hops of the receiver.
+Source: Santos 2019, algorithm 1, with the corrections in docs/research/errata.md. A node numbers a message anew for
+each of its *targets*, the near nodes further on. A copy carries the numbers given by the last 2f + 1 nodes of its way,
+and the highest numbers that its sender had seen between any two nodes within 2f + 1 hops of the receiver.
 
 Messages only move away from their origin, so a crash can leave the survivors with different messages: no P2.
 The print leaves out garbage collection, and so does this: a node keeps every message.

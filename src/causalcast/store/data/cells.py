@@ -7,7 +7,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.datatypes.cell import Cell
+from causalcast.datatypes.crdts.cell import Cell
 from causalcast.store.numbers import decimal_sum, integer_sum
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from zlib import crc32
 
 import msgspec
 
-from causalcast.datatypes import comparison
-from causalcast.datatypes.comparison import PART_BYTES, Written, terms_of_bytes
+from causalcast.datatypes.comparing import comparison
+from causalcast.datatypes.comparing.comparison import PART_BYTES, Written, terms_of_bytes
 from causalcast.store.data.operations import Flush, Put, Write, name_of
 from causalcast.store.data.shards import SHARDS
 from causalcast.store.data.values import WHOLE, String, Value

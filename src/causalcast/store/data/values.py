@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 import msgspec
 from sortedcontainers import SortedList
 
-from causalcast.datatypes.cell import Cell
+from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.timeline import Stamp, epoch_of
 from causalcast.store.data.cells import BytesCell, ScoreCell
 

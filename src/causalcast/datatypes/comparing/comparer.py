@@ -14,7 +14,7 @@ from causalcast.runtime import member_name
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.datatypes.comparison import Comparison
+    from causalcast.datatypes.comparing.comparison import Comparison
     from causalcast.model import Tag
     from causalcast.runtime import Group
 

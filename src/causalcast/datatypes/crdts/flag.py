@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from causalcast.datatypes.sets import AddWinsSet, RemoveWinsSet
+from causalcast.datatypes.crdts.sets import AddWinsSet, RemoveWinsSet
 from causalcast.datatypes.shared import Shared
 
 

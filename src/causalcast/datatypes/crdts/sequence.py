@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Self, TypeAlias
 import msgspec
 
 from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
-from causalcast.datatypes.inserts import Insert, Inserts
-from causalcast.datatypes.runs import PAGE, Run, Runs
+from causalcast.datatypes.crdts.inserts import Insert, Inserts
+from causalcast.datatypes.crdts.runs import PAGE, Run, Runs
 from causalcast.datatypes.shared import Shared
 from causalcast.datatypes.timeline import MAX_EPOCH, Stamp
 from causalcast.datatypes.values import checked_integer, checked_text, pack, refusal, unpack

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from causalcast.datatypes.cell import Cell
+from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.shared import Shared
 from causalcast.datatypes.values import checked_integer
 

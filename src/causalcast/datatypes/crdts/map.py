@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from causalcast.datatypes.cell import Cell, SharedCell
-from causalcast.datatypes.container import Container
-from causalcast.datatypes.counter import Counter, SharedCounter
+from causalcast.datatypes.crdts.cell import Cell, SharedCell
+from causalcast.datatypes.crdts.container import Container
+from causalcast.datatypes.crdts.counter import Counter, SharedCounter
+from causalcast.datatypes.crdts.flag import DisableWinsFlag, EnableWinsFlag, SharedFlag
+from causalcast.datatypes.crdts.register import MultiValueRegister, Register, SharedMultiValueRegister, SharedRegister
+from causalcast.datatypes.crdts.sequence import Sequence, SharedSequence, SharedText, Text
+from causalcast.datatypes.crdts.sets import AddWinsSet, GrowOnlySet, RemoveWinsSet, SharedGrowOnlySet, SharedSet
+from causalcast.datatypes.crdts.sorted_set import SharedSortedSet, SortedSet
 from causalcast.datatypes.errors import WrongTypeError
-from causalcast.datatypes.flag import DisableWinsFlag, EnableWinsFlag, SharedFlag
-from causalcast.datatypes.register import MultiValueRegister, Register, SharedMultiValueRegister, SharedRegister
-from causalcast.datatypes.sequence import Sequence, SharedSequence, SharedText, Text
-from causalcast.datatypes.sets import AddWinsSet, GrowOnlySet, RemoveWinsSet, SharedGrowOnlySet, SharedSet
 from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.sorted_set import SharedSortedSet, SortedSet
 from causalcast.datatypes.values import MAX_DEPTH, checked_text, refusal
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import msgspec
 
 from causalcast.datatypes.base import DataType
-from causalcast.datatypes.cell import Cell
+from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.shared import Shared
 from causalcast.datatypes.timeline import Stamp, epoch_of
 from causalcast.datatypes.values import pack, unpack

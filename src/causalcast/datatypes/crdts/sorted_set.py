@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import msgspec
 from sortedcontainers import SortedList
 
-from causalcast.datatypes.cell import ASSIGN, Cell
-from causalcast.datatypes.container import Container
+from causalcast.datatypes.crdts.cell import ASSIGN, Cell
+from causalcast.datatypes.crdts.container import Container
 from causalcast.datatypes.shared import Shared
 from causalcast.datatypes.values import checked_number, checked_text
 

@@ -10,15 +10,15 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
-from causalcast.datatypes import comparison
 from causalcast.datatypes.base import encode
 from causalcast.datatypes.batch import parse
-from causalcast.datatypes.cell import Cell
-from causalcast.datatypes.comparison import Written, terms_of_bytes
-from causalcast.datatypes.container import Container
-from causalcast.datatypes.map import Map
-from causalcast.datatypes.register import MultiValueRegister
-from causalcast.datatypes.sequence import Sequence, Text
+from causalcast.datatypes.comparing import comparison
+from causalcast.datatypes.comparing.comparison import Written, terms_of_bytes
+from causalcast.datatypes.crdts.cell import Cell
+from causalcast.datatypes.crdts.container import Container
+from causalcast.datatypes.crdts.map import Map
+from causalcast.datatypes.crdts.register import MultiValueRegister
+from causalcast.datatypes.crdts.sequence import Sequence, Text
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
