@@ -339,7 +339,7 @@ def test_a_site_that_cannot_start_says_why_in_one_line(cluster, tmp_path):
     async def write_later_format():
         journal = tmp_path / "later"
         async with causalcast.open("lima", listen="127.0.0.1:0", group="store", journal=journal, apply=print) as group:
-            group.state["!format"] = b"2"
+            group.state["!format"] = b"3"
 
     paris = cluster.add("paris")
     refused(f"{paris.port}: Address already in use", "tokyo", f"--port={paris.port}")
@@ -347,7 +347,7 @@ def test_a_site_that_cannot_start_says_why_in_one_line(cluster, tmp_path):
     paris.kill()
     refused("paris", "tokyo", "--journal=paris.journal")
     asyncio.run(write_later_format())
-    refused("causalcast: the data is in store format 2", "lima", "--journal=later")
+    refused("causalcast: the data is in store format 3", "lima", "--journal=later")
     (tmp_path / "password").write_text("secret")
     (tmp_path / "password").chmod(0o644)
     refused("chmod 600", "tokyo", "--password-file=password")

@@ -1,7 +1,7 @@
 """The messages between sites: one byte for the format, then a `Batch` in MessagePack.
 
 A reader ignores elements after those it knows, so a later version may append optional ones within a format. Anything
-else needs a new format, which may be written only once every site has announced it in `Probe.newest_format`.
+else needs a new format, which may be written only after `Formats.adopt`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ import msgspec
 from causalcast.store.errors import StoreError
 
 FORMAT: Final = 1
-"""Of messages and of stored rows."""
+"""Of messages and of stored rows, until a feature needs a newer one."""
+NEWEST_FORMAT: Final = 2
+"""The newest that this release reads."""
 NEVER: Final = 2**63
 """The deadline of a key without one: later than all others."""
 NO_KIND: Final = ""
@@ -152,17 +154,19 @@ _decode: Final = msgspec.msgpack.Decoder(Batch).decode
 _ARRAY_32: Final = b"\xdd"
 
 
-def pack(clock: int, epoch: int, wall_ms: int, count: int, operations: bytearray, *more: object) -> bytes:
+def pack(
+    clock: int, epoch: int, wall_ms: int, count: int, operations: bytearray, *more: object, number: int = FORMAT
+) -> bytes:
     """The message for `count` operations that are encoded already, and the optional fields of a `Batch`."""
     array = msgspec.Raw(_ARRAY_32 + count.to_bytes(4) + operations)
-    return FORMAT.to_bytes() + msgspec.msgpack.encode((clock, epoch, wall_ms, array, *more))
+    return number.to_bytes() + msgspec.msgpack.encode((clock, epoch, wall_ms, array, *more))
 
 
 def unpack(payload: bytes, origin: str) -> Batch:
     """The inverse of `pack`. Raises `StoreError`: a site that skipped a message would differ for ever."""
-    if payload[:1] != FORMAT.to_bytes():
+    if not (payload and FORMAT <= payload[0] <= NEWEST_FORMAT):
         raise StoreError(
-            f"{origin} writes store format {int.from_bytes(payload[:1])}, and this site reads format {FORMAT}: "
+            f"{origin} writes store format {int.from_bytes(payload[:1])}, and this site reads format {NEWEST_FORMAT}: "
             f"run the version of causalcast that {origin} runs"
         )
     try:

@@ -10,7 +10,7 @@ import msgspec
 from causalcast.datatypes.timeline import Timeline
 from causalcast.store.data import places, rows
 from causalcast.store.data.keyspace import Keyspace
-from causalcast.store.data.operations import FORMAT, Flush, Put, Write, pack, unpack
+from causalcast.store.data.operations import FORMAT, NEWEST_FORMAT, Flush, Put, Write, pack, unpack
 from causalcast.store.data.repair import Repair
 from causalcast.store.data.replayed import Replayed
 from causalcast.store.data.values import String
@@ -41,12 +41,14 @@ class Replica:
             state[rows.TIMELINE_ROW] = Timeline().dump()
         if (found := state.get(rows.FORMAT_ROW)) is None:
             raise StoreError("the journal or group holds the data of another program: give the store its own")
-        if found != b"%d" % FORMAT:
+        if not (found.isdigit() and FORMAT <= int(found) <= NEWEST_FORMAT):
             raise StoreError(
-                f"the data is in store format {found.decode('latin-1')}, and this site reads format {FORMAT}: "
+                f"the data is in store format {found.decode('latin-1')}, and this site reads format {NEWEST_FORMAT}: "
                 "run the version of causalcast that wrote it"
             )
         self.identity = identity
+        self.format = int(found)
+        """That of this site's messages."""
         self.store_id = state[rows.STORE_ROW].decode()
         self.timeline = Timeline.load(state[rows.TIMELINE_ROW])
         self.keyspace = Keyspace(state, self.timeline.horizon)
@@ -73,6 +75,11 @@ class Replica:
         self._timeline_changed = False
         self._settling: list[Name] = []
         self._settled_to: int | None = None
+
+    def raise_format(self, number: int) -> None:
+        """Write at least this format from now on. All sites must read it."""
+        if number > self.format:
+            self.format, self._state[rows.FORMAT_ROW] = number, b"%d" % number
 
     def begin(self) -> Context:
         """Open a batch unless one is open."""
@@ -150,7 +157,7 @@ class Replica:
         """The open batch as a message. Call `sent` once it has its tag."""
         context = self.begin()
         more = (self.note, self._replays) if self.note or self._replays else ()
-        return pack(context.clock, context.epoch, self.now, self._count, self.batch, *more)
+        return pack(context.clock, context.epoch, self.now, self._count, self.batch, *more, number=self.format)
 
     def sent(self) -> None:
         """Close the batch."""
@@ -165,6 +172,8 @@ class Replica:
         """Apply another site's batch; returns that site's time and the signals. The host then carries out `repairs`."""
         assert self.context is None
         batch, keyspace = unpack(payload, tag.origin), self.keyspace
+        if payload[0] > self.format:
+            self.raise_format(payload[0])
         context = self.timeline.context(tag, batch.clock, batch.epoch)
         signals: list[Signal] = [batch.note] if batch.note else []
         for operation in batch.operations:
