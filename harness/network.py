@@ -26,7 +26,9 @@ class Network:
     so a clone can be added under a label of its own. Links with TLS cannot pass, since that frame must be readable.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, one_way_s: float = 0.0) -> None:
+        """With `one_way_s`, bytes take so long on every link."""
+        self._delays = (lambda: one_way_s, lambda: one_way_s) if one_way_s else None
         self.ports: dict[str, int] = {}
         self._proxies: dict[tuple[str, str], Proxy] = {}
         """By dialler and dialled."""
@@ -94,7 +96,7 @@ class Network:
             labels = (label for label, advertised in self.ports.items() if advertised == hello.port)
             dialler = next(labels, member_name(hello.sender))
             if (dialler, name) not in self._proxies:
-                proxy = self._proxies[dialler, name] = Proxy(f"{HOST}:{port}")
+                proxy = self._proxies[dialler, name] = Proxy(f"{HOST}:{port}", self._delays)
                 if self._cuts[frozenset((dialler, name))]:
                     proxy.open.clear()
             self._proxies[dialler, name].carry(reader, writer, head)

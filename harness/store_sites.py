@@ -131,13 +131,15 @@ class SiteProcess:
 
 
 class Cluster:
-    """Sites with journals in `folder`. Unless `direct`, their links pass a proxy that can cut them."""
+    """Sites with journals in `folder`. Unless `direct`, their links pass a proxy that can cut and delay them."""
 
-    def __init__(self, folder: Path, *options: str, direct: bool = False, journaled: bool = True) -> None:
+    def __init__(
+        self, folder: Path, *options: str, direct: bool = False, journaled: bool = True, one_way_s: float = 0.0
+    ) -> None:
         self.sites: list[SiteProcess] = []
         self._folder, self._options, self.direct = folder, options, direct
         self._journaled = journaled
-        self._network = Network()
+        self._network = Network(one_way_s)
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
 

@@ -73,6 +73,12 @@ def _policy(text: str) -> str:
     return text.lower()
 
 
+def _home_errors(text: str) -> str:
+    if text.lower() not in {"homedown", "loading"}:
+        raise ValueError("argument(s) must be one of the following: homedown, loading")
+    return text.lower()
+
+
 def _events(text: str) -> str:
     text, known = text.replace("A", _ALL_EVENTS), _ALL_EVENTS + "nKEm"
     if set(text) - set(known):
@@ -94,6 +100,7 @@ _PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "slowlog-max-len": partial(_number, 0, 2**31),
     "script-time-limit": partial(_number, 1, 2**31),
     "home-timeout": partial(_number, 1, 2**31),
+    "home-errors": _home_errors,
     "compare-interval": partial(_number, 0, 2**31),
 }
 
@@ -116,8 +123,10 @@ class Config:
         self.slowlog_max_len = 128
         self.script_time_limit = 1000
         """Milliseconds of processor time, after which a script is ended and rolled back."""
-        self.home_timeout = 5000
-        """Milliseconds that a forwarded command waits for its home."""
+        self.home_timeout = 4000
+        """Milliseconds that a forwarded command waits for its home. redis-py waits 5 s for a reply."""
+        self.home_errors = "homedown"
+        """With `loading`, writes wait for an absent single home, and fail in the ways that libraries retry."""
         self.compare_interval = 15_000
         """Milliseconds between two comparisons of the data with the other sites'; 0 is never."""
         self.fixed: dict[str, str] = {"databases": str(DATABASES), "cluster-enabled": "no"}

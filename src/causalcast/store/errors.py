@@ -33,6 +33,24 @@ class TooLargeError(AbortError):
         )
 
 
+class ElsewhereError(AbortError):
+    """A script has met a key of another home. Where a client has sent it, it is rolled back and goes there."""
+
+    counted = True
+
+    def __init__(self, key: bytes, home: str) -> None:
+        super().__init__(f"CROSSHOME the home of '{shown(key)}' is {home}, and the script writes at another: split it")
+        self.home = home
+
+
+class NotRunError(Exception):
+    """A request for a home has not run, and never will. The text says why."""
+
+
+class UnansweredError(Exception):
+    """A request for a home was sent and may have run, but its answer has not come."""
+
+
 class OverrunError(Exception):
     """A script has passed its allowance, and its request is rolled back for a trial. The text names the script."""
 

@@ -150,7 +150,8 @@ def test_a_request_that_a_partition_has_delayed_is_not_run(pair, clients):
     [
         (("SET", "far:k", 1), "HOMEDOWN lima"),
         (("MSET", "far:k", 1, "home:k", 1), r"CROSSHOME .*\(lima, paris\)"),
-        (("EVAL", "redis.call('set', 'k', 1) redis.call('set', 'home:k', 1)", 0), "CROSSHOME .* KEYS"),
+        (("EVAL", "redis.call('set', 'k', 1) redis.call('set', 'far:k', 1)", 0), "HOMEDOWN lima"),
+        (("EVAL", "redis.call('set', 'home:k', 1) redis.call('set', 'far:k', 1)", 0), "CROSSHOME .* 'far:k' is lima"),
     ],
 )
 def test_no_write_goes_round_its_home(clients, words, error):

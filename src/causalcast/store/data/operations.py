@@ -120,6 +120,10 @@ class Forward(_Operation, tag=6):
     commands: list[list[bytes]]
     watched: dict[Name, bytes] | None
     """For a transaction: digests of the watched keys."""
+    more: list[list[list[bytes]]] = []
+    """What follows in the client's pipeline: single commands, and transactions from MULTI to EXEC."""
+    scripts: list[bytes] = []
+    """The sources that EVALSHA names in `more`."""
 
 
 class Answer(_Operation, tag=7):
@@ -130,6 +134,8 @@ class Answer(_Operation, tag=7):
     reply: bytes | None
     block: tuple[list[bytes], str, float] | None = None
     """Keys, kind and timeout of a blocking command that found nothing."""
+    more: list[bytes] | None = None
+    """A reply for each command in a prefix of `Forward.more`; `None` from a site that does not know that field."""
 
 
 Operation: TypeAlias = Put | Write | Flush | Publish | Probe | Echo | Forward | Answer

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import re
 import zlib
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from causalcast import member_name
@@ -18,7 +19,8 @@ from causalcast.store.data import rows
 from causalcast.store.data.keyspace import LIBRARIES
 from causalcast.store.data.operations import NEVER, LostId, Name
 from causalcast.store.data.values import Value
-from causalcast.store.engine.client import Client
+from causalcast.store.engine.client import Client, Wait
+from causalcast.store.engine.forwarding import request_for, send_alone
 from causalcast.store.errors import AbortError, ReplyError, shown
 from causalcast.store.numbers import integer, natural
 from causalcast.store.resp import Arguments, Reply, quoted
@@ -109,7 +111,8 @@ class Replayer:
             if site not in map(member_name, engine.sites.connected()):
                 raise ReplyError(f"HOMEDOWN lost writes are replayed by {site}, which cannot be reached")
             engine.end_transaction(client)
-            return engine.homes.forward(client, site, [self._proven(args) for _, args in steps], {})
+            request = request_for(client, site, [self._proven(args) for _, args in steps], {})
+            return Wait(partial(send_alone, client, request))
         report: Arguments = []
         with engine.atomic():
             self._run(client, steps, report)

@@ -1,0 +1,226 @@
+"""A client's side of a request for a home: which commands travel together, and what it sees while the home is away.
+
+A *run* is a command or transaction for a home with those behind it in the client's pipeline that can go along. The home
+answers a prefix of the run. A request leaves the pipeline only with its reply, so the rest goes the ordinary way as if
+it had never been sent. That keeps a connection's order, lets a home stop where it likes, and suits the homes of the
+first release, which answer only the first. `Homes` decides where a request goes, and carries it there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.commands.common import timeout_seconds
+from causalcast.store.data.operations import Forward
+from causalcast.store.engine.client import Block, Wait
+from causalcast.store.errors import NotRunError, ReplyError, UnansweredError
+from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, Several, encode
+from causalcast.store.table import find
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from causalcast.store.data.operations import Name
+    from causalcast.store.engine.client import Client
+    from causalcast.store.table import Command
+
+MAX_RUN_COMMANDS: Final = 2000
+MAX_RUN_BYTES: Final = 2**20
+"""Of a run's requests, and of its writes and replies. The first request of a run may be larger."""
+RETURN_POLL_S: Final = 0.05
+"""How often a request looks whether its home is back."""
+_ARGUMENT_BYTES: Final = 5
+"""The most that a message adds to an argument."""
+_POPS: Final = {
+    **dict.fromkeys(("blpop", "brpop", "bzpopmin", "bzpopmax"), (None, -1)),
+    **dict.fromkeys(("blmove", "brpoplpush"), (1, -1)),
+    **dict.fromkeys(("blmpop", "bzmpop"), (None, 1)),
+}
+"""The blocking pops: how many of their keys they pop from, and where their timeout stands."""
+
+
+def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -> Reply:
+    """Return what stands in for running a command or transaction here, or `None` for a pop that will only block.
+
+    Raises `ReplyError` if it is refused at once.
+    """
+    engine, block = client.engine, None
+    if client.queued is None and steps[0][0].name in _POPS:
+        if (block := _block_despite_elements(client, *steps[0])) is None:
+            return None
+        if not engine.homes.reachable(home):
+            return _until_return(client, home, block)
+    elif not engine.homes.reachable(home) and not engine.homes.awaited(home):
+        raise ReplyError(f"HOMEDOWN {home} is the home of this key and cannot be reached; nothing was written")
+    engine.require_writable()
+    commands, watched = [_portable(client, *step) for step in steps], None
+    if client.queued is not None:
+        if any(entry.local for entry, _ in steps):
+            raise ReplyError(f"ERR a transaction that runs at {home} cannot change the connection or the server")
+        watched = {name: engine.holder(name).digest(name) for name in client.watched}
+        if not engine.end_transaction(client):
+            return NULL_ARRAY
+    request = request_for(client, home, commands, watched)
+    if watched is None and "blocking" in steps[0][0].flags:
+        return Wait(partial(send_alone, client, request, block))
+    return Wait(partial(_send_run, client, request), finite=True)
+
+
+def _portable(client: Client, entry: Command, args: Arguments) -> Arguments:
+    try:
+        return client.engine.scripts.portable(entry, args)
+    except ReplyError:
+        if client.queued is None:
+            raise
+        return args  # as in Redis, an unknown script fails by itself, and the rest of its transaction runs
+
+
+def request_for(client: Client, home: str, commands: list[Arguments], watched: dict[Name, bytes] | None) -> Forward:
+    """Return a client's request that a site run a command, or with `watched` a transaction."""
+    return Forward(home, 0, 0, client.db.number, client.resp3, client.user.rights(), commands, watched)
+
+
+# Blocking pops
+
+
+def _block_despite_elements(client: Client, entry: Command, args: Arguments) -> Block | None:
+    """Return how a pop waits for its home, or `None` if this site has nothing for it, so that it need not ask."""
+    count, timeout = _POPS[entry.name]
+    keys = entry.keys(args)[:count]
+    kind = next(filter(None, map(client.db.kind, keys)), None)
+    return None if kind is None else Block(keys, kind.kind, timeout_seconds(args[timeout]))
+
+
+def _until_return(client: Client, home: str, block: Block) -> Block:
+    """Return `block`, and wake the client when its home is back: no write will, since the elements are there."""
+    engine, loop = client.engine, asyncio.get_running_loop()
+
+    def look() -> None:
+        if client.block is not block:
+            return
+        if engine.homes.reachable(home):
+            client.wake(block.keys[0])
+            engine.follow_up()
+        else:
+            loop.call_later(RETURN_POLL_S, look)
+
+    loop.call_later(RETURN_POLL_S, look)
+    return block
+
+
+async def send_alone(client: Client, request: Forward, block: Block | None = None) -> Reply:
+    """Return the reply to a request that takes no others along. A pop gives the `block` in which it can wait."""
+    try:
+        # To give up on an answer may lose an element, so a pop waits for it as long as its client will.
+        answer = await client.engine.homes.ask(client, request, (block.timeout or None) if block else 0)
+    except NotRunError as error:
+        return _until_return(client, request.home, block) if block else _failed(client, request, error)
+    except UnansweredError as error:
+        return _failed(client, request, error)
+    return Block(*answer.block) if answer.block else Encoded(answer.reply or b"")
+
+
+# Runs
+
+
+async def _send_run(client: Client, request: Forward) -> Reply:
+    homes = client.engine.homes
+    try:
+        await homes.reach(request.home)
+        if homes.takes_runs(request.home):
+            _gather(client, request, reads=True)
+        answer = await homes.ask(client, request)
+    except NotRunError as error:
+        _gather(client, request, reads=False)  # else each write of a pipeline would wait as long
+        return _failed(client, request, error)
+    except UnansweredError as error:
+        return _failed(client, request, error)
+    _drop(client, len(answer.more or ()))
+    return Encoded(b"".join([answer.reply or b"", *(answer.more or ())]))
+
+
+def _failed(client: Client, request: Forward, failure: NotRunError | UnansweredError) -> Reply:
+    """Return the replies to a run without an answer. Libraries retry after -LOADING and after a lost connection."""
+    engine = client.engine
+    awaited = engine.homes.awaited(request.home)
+    if awaited and isinstance(failure, UnansweredError):
+        client.close()
+        return Several()
+    error = ReplyError(f"{'LOADING' if awaited else 'HOMEDOWN'} {failure}")
+    engine.statistics.count_error(error)
+    replies: list[Reply] = [error]
+    for unit in request.more:
+        replies += ["OK", *["QUEUED"] * (len(unit) - 2), error] if len(unit) > 1 else [error]
+    _drop(client, len(replies) - 1)
+    return Encoded(b"".join(map(encode, replies)))
+
+
+def _drop(client: Client, count: int) -> None:
+    pipeline = client.pipeline(0)
+    for _ in range(count):
+        pipeline.popleft()
+
+
+def _gather(client: Client, request: Forward, *, reads: bool) -> None:
+    """Add to a request what can go along from the client's pipeline. A read goes only on the way to a write."""
+    engine = client.engine
+    request.more, request.scripts = [], []
+    if client.muted:
+        return
+    room = min(MAX_RUN_BYTES, engine.replica.value_limit) - _size(request.commands)
+    pipeline = itertools.islice(client.pipeline(MAX_RUN_BYTES), MAX_RUN_COMMANDS)
+    units: list[list[Arguments]] = []
+    sources: dict[bytes, None] = {}
+    try:
+        for unit in _units(pipeline):
+            steps = [(find(args), args) for args in (unit[1:-1] if len(unit) > 1 else unit)]
+            if not all(_may_travel(client, *step) for step in steps) or (len(unit) > 1 and client.watched):
+                break
+            homes = engine.homes.written(steps)
+            if homes != {request.home} and not (reads and not homes and all(_is_read(*step) for step in steps)):
+                break
+            for entry, args in steps:
+                if entry.name.startswith("eval") and (source := engine.scripts.portable(entry, args)[1]) != args[1]:
+                    room -= 0 if source in sources else len(source) + _ARGUMENT_BYTES
+                    sources[source] = None
+            if (room := room - _size(unit)) < 0:
+                break
+            units.append(unit)
+            if homes:
+                request.more += units
+                request.scripts += itertools.islice(sources, len(request.scripts), None)
+                units.clear()
+    except ReplyError:
+        pass  # the request gets this error when its turn comes
+
+
+def _units(pipeline: Iterator[Arguments]) -> Iterator[list[Arguments]]:
+    """Yield single commands, and whole transactions from MULTI to EXEC."""
+    for args in pipeline:
+        unit = [args]
+        if find(args).name == "multi":
+            for each in pipeline:
+                unit.append(each)
+                if find(each).name == "exec":
+                    break
+            else:
+                return
+        yield unit
+
+
+def _may_travel(client: Client, entry: Command, args: Arguments) -> bool:
+    if entry.local or "blocking" in entry.flags or "no_multi" in entry.flags:
+        return False
+    return client.user.unrestricted or client.user.objection(entry, args) is None
+
+
+def _is_read(entry: Command, args: Arguments) -> bool:
+    # A cursor means something only at the site that gave it.
+    return "readonly" in entry.flags and bool(entry.keys(args)) and not entry.name.endswith("scan")
+
+
+def _size(commands: list[Arguments]) -> int:
+    return sum(sum(map(len, args)) + _ARGUMENT_BYTES * (len(args) + 2) for args in commands)

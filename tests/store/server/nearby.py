@@ -1,0 +1,129 @@
+"""Whole sites in the test's process, on the jumping clock, with 100 ms between them and back."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from functools import partial
+
+import pytest
+
+import causalcast
+from causalcast.store.config import Config
+from causalcast.store.engine.acl import Users
+from causalcast.store.resp import encode, words
+from causalcast.store.server.server import Server
+from harness.network import Network
+from harness.ports import HOST, free_port
+from tests import clock
+
+ROUND_TRIP_S = 0.1
+
+
+class Line:
+    """A client's connection. Errors are given as text that begins with `-`."""
+
+    def __init__(self, reader, writer):
+        self.reader, self.writer = reader, writer
+
+    def send(self, *lines):
+        self.writer.write(b"".join(encode(words(each.encode()) if isinstance(each, str) else each) for each in lines))
+
+    async def read(self):
+        """The next reply. Raises `EOFError` if the site has closed the connection."""
+        line = (await self.reader.readuntil(b"\r\n")).decode()[:-2]
+        if line[0] in "+-":
+            return line.removeprefix("+")
+        if (number := int(line[1:])) < 0 and line[0] != ":":
+            return None
+        if line[0] == "$":
+            return (await self.reader.readexactly(number + 2))[:-2].decode()
+        return [await self.read() for _ in range(number)] if line[0] == "*" else number
+
+    async def pipeline(self, *lines):
+        self.send(*lines)
+        return [await self.read() for _ in lines]
+
+    async def __call__(self, line):
+        return (await self.pipeline(line))[0]
+
+    async def until(self, line, reply):
+        async with asyncio.timeout(60):
+            while await self(line) != reply:
+                await asyncio.sleep(0.05)
+
+
+class Nearby:
+    def __init__(self, folder, network, homes, settings):
+        self.folder, self.network, self.homes, self.settings = folder, network, homes, settings
+        self.servers, self.ports, self._listens, self._tasks, self._lines = {}, {}, {}, {}, []
+
+    def engine(self, name):
+        return self.servers[name].site.engine
+
+    async def start(self, name):
+        """Start a site, or start it again from its journal."""
+        if name not in self.ports:
+            self.ports[name], self._listens[name] = free_port(), free_port()
+            await self.network.add(name, self._listens[name])
+        addresses = {each: f"{HOST}:{port}" for each, port in self.network.ports.items()}
+        open_group = partial(
+            causalcast.open,
+            name,
+            listen=f"{HOST}:{self._listens[name]}",
+            advertise=addresses.pop(name),
+            join=tuple(addresses.values()),
+            journal=self.folder / name,
+            durability="interval",
+        )
+        (config := Config()).update({"compare-interval": "0", **self.settings})
+        server = Server(open_group, config, Users(), self.homes, self.folder / f"{name}.lost", journaled=True)
+        self.servers[name], self._tasks[name] = server, asyncio.create_task(server.serve(HOST, self.ports[name], None))
+        await clock.until(lambda: server.ready)
+
+    async def stop(self, name):
+        self.servers.pop(name).stopping.set()
+        await self._tasks.pop(name)
+
+    async def connected(self):
+        """Wait until every running site reaches exactly the other running ones."""
+        await clock.until(lambda: all(len(x.site.connected()) == len(self.servers) - 1 for x in self.servers.values()))
+
+    async def dial(self, name):
+        self._lines.append(Line(*await asyncio.open_connection(HOST, self.ports[name])))
+        return self._lines[-1]
+
+    @contextlib.contextmanager
+    def apart(self, name):
+        pairs = [frozenset((name, other)) for other in self.ports if other != name]
+        self.network.cut(pairs)
+        yield
+        self.network.heal(pairs)
+
+    async def close(self):
+        for line in self._lines:
+            line.writer.close()
+        for name in list(self.servers):
+            await self.stop(name)
+
+
+def run(folder, scenario, names=("paris", "tokyo"), homes=(), **settings):
+    """Run `scenario(sites)`. The time of day follows the jumping clock."""
+
+    async def main():
+        offset = time.time_ns() - time.monotonic_ns()
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(time, "time_ns", lambda: offset + time.monotonic_ns())
+            texts = {name.replace("_", "-"): str(value) for name, value in settings.items()}
+            async with Network(ROUND_TRIP_S / 2) as network, asyncio.timeout(600):
+                sites = Nearby(folder, network, homes, texts)
+                try:
+                    for name in names:
+                        await sites.start(name)
+                    await sites.connected()
+                    return await scenario(sites)
+                finally:
+                    await sites.close()
+
+    return clock.run(main())

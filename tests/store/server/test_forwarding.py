@@ -1,0 +1,155 @@
+"""A client at tokyo whose keys have their home at paris."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import random
+import time
+
+import pytest
+
+from causalcast.store.engine import homes
+from causalcast.store.engine.homes import Homes
+from tests import clock
+from tests.store.server.nearby import ROUND_TRIP_S, run
+
+HOMES = [(b"q*", "paris")]
+COUNT = b"return redis.call('incr', KEYS[1])"
+BY_SHA = f"evalsha {hashlib.sha1(COUNT).hexdigest()} 1"
+
+
+def at_two_sites(tmp_path, **settings):
+    return lambda scenario: run(tmp_path, scenario, homes=HOMES, **settings)
+
+
+def test_a_pipeline_for_one_home_takes_one_round_trip(tmp_path):
+    @at_two_sites(tmp_path)
+    async def _(sites):
+        tokyo, began = await sites.dial("tokyo"), time.monotonic()
+        lines = [f"lpush q {'x' * 200}", "llen q", "get other", "multi", f"{BY_SHA} qn", "incr beside", "exec"] * 100
+        replies = await tokyo.pipeline([b"eval", COUNT, b"1", b"qn"], *lines)
+        assert replies[-7:] == [100, 100, None, "OK", "QUEUED", "QUEUED", [101, 100]]
+        assert time.monotonic() - began < 3 * ROUND_TRIP_S
+
+
+@pytest.mark.parametrize("home", ["whole runs", "short runs", "first release"])
+def test_any_pipeline_gives_the_replies_that_it_gives_at_the_home(tmp_path, monkeypatch, home):
+    if home == "short runs":
+        monkeypatch.setattr(homes, "MAX_RUN_BYTES", 150)
+    elif home == "first release":
+        monkeypatch.setattr(Homes, "_run_more", lambda *_: None)
+    common = ["rpush q a", "lpop q", "incr qn", "incr q", "llen q", "mget qn n", f"{BY_SHA} qn", "copy qn n replace"]
+    rare = ["incr n", "get", "nothing", "brpoplpush q q2 0.01", "watch qn", "discard", "multi", "exec", "ping"]
+    rare += [f"evalsha {'0' * 40} 1 q", "eval \"return redis.call('incr', ARGV[1])\" 0 qn", "lpop q forbidden"]
+    rng, lines = random.Random(home), [[b"script", b"load", COUNT]]
+    for _ in range(80):
+        some = rng.choices(common * 5 + rare, k=rng.randrange(1, 4))
+        # Elsewhere WATCH compares values, and so misses a change that is undone.
+        some += ["unwatch"] * ("watch qn" in some)
+        lines += ["multi", *(x for x in some if "watch" not in x), "exec"] if rng.random() < 0.3 else some
+
+    @at_two_sites(tmp_path)
+    async def _(sites):
+        found = []
+        for database, name in enumerate(("paris", "tokyo")):
+            found.append(await (await sites.dial(name)).pipeline(f"select {database}", *lines))
+        assert found[0] == found[1]
+
+
+def test_a_run_keeps_to_its_users_rights_and_to_client_reply(tmp_path):
+    @at_two_sites(tmp_path)
+    async def _(sites):
+        tokyo = await sites.dial("tokyo")
+        await tokyo.pipeline("acl setuser app on >pw ~q1 +@all", "auth app pw")
+        first, denied, last = await tokyo.pipeline("incr q1", "incr q2", "incr q1")
+        assert (first, denied[:7], last) == (1, "-NOPERM", 2)
+        tokyo.send("client reply skip", "incr q1", "incr q1", "client reply off", "incr q1", "incr q1")
+        tokyo.send("client reply on", "get q1")
+        assert [await tokyo.read() for _ in range(3)] == [4, "OK", "6"]
+
+
+def test_replies_too_large_for_one_message_come_in_several(tmp_path):
+    @at_two_sites(tmp_path)
+    async def _(sites):
+        tokyo = await sites.dial("tokyo")
+        replies = await tokyo.pipeline("setrange big 9000000 x", "incr q", "mget big big", "incr q", "strlen big")
+        assert (len(replies[2][1]), replies[3]) == (9_000_001, 2)
+
+
+@pytest.mark.parametrize("errors", ["homedown", "loading"])
+def test_blocking_pops_wait_out_an_absent_home(tmp_path, errors):
+    @at_two_sites(tmp_path, home_errors=errors)
+    async def _(sites):
+        idle, hungry, brief = [await sites.dial("tokyo") for _ in range(3)]
+        await brief.pipeline("rpush q-full a", "rpush q-target b", "zadd q-sorted 1 c")
+        await sites.stop("paris")
+        await sites.connected()
+        idle.send("blmove q-empty q-target left left 0")
+        hungry.send("blmpop 0 2 q-none q-full left")
+        assert await brief.pipeline("brpop q-empty 6", "bzpopmin q-sorted 6") == [None, None]
+        await sites.start("paris")
+        assert await hungry.read() == ["q-full", ["a"]]
+        await brief("rpush q-empty d")
+        assert await idle.read() == "d"
+
+
+def test_writes_wait_for_an_absent_home_and_then_fail_together(tmp_path):
+    @at_two_sites(tmp_path, home_errors="loading")
+    async def _(sites):
+        tokyo = await sites.dial("tokyo")
+        await sites.stop("paris")
+        await sites.connected()
+        began = time.monotonic()
+        replies = await tokyo.pipeline("multi", "incr q", "exec", "incr q", "multi", "incr q", "exec", "get q")
+        queued = ["OK", "QUEUED", "-LOADING"]
+        assert [each and each.split()[0] for each in replies] == [*queued, "-LOADING", *queued, None]
+        assert 4 <= time.monotonic() - began < 5
+        tokyo.send("incr q")
+        await sites.start("paris")
+        assert await tokyo.read() == 1
+
+
+@pytest.mark.parametrize("errors", ["homedown", "loading"])
+def test_a_run_without_an_answer_is_neither_sent_again_nor_run_late(tmp_path, errors):
+    @at_two_sites(tmp_path, home_errors=errors)
+    async def _(sites):
+        tokyo = await sites.dial("tokyo")
+        with sites.apart("paris"):
+            tokyo.send("incr q", "incr q")
+            if errors == "loading":
+                assert await tokyo.reader.read() == b""
+            else:
+                assert all(["may have run" in await tokyo.read() for _ in range(2)])
+        await sites.connected()
+        assert await (await sites.dial("tokyo"))("incr q") == 1
+
+
+def test_an_element_is_not_lost_with_a_late_answer(tmp_path):
+    @at_two_sites(tmp_path, home_errors="loading")
+    async def _(sites):
+        tokyo = await sites.dial("tokyo")
+        await tokyo("rpush q a")
+        tokyo.send("blpop q 0")
+        await clock.until(lambda: not sites.engine("paris").databases[0].kind(b"q"))
+        with sites.apart("paris"):
+            await asyncio.sleep(10)
+        assert await tokyo.read() == ["q", "a"]
+
+
+def test_a_client_that_has_sent_its_last_byte_gets_its_replies(tmp_path):
+    @at_two_sites(tmp_path)
+    async def _(sites):
+        tokyo = await sites.dial("tokyo")
+        tokyo.send("incr q", "incr n", "incr q")
+        tokyo.writer.write_eof()
+        assert await tokyo.reader.read() == b":1\r\n:1\r\n:2\r\n"
+
+
+def test_a_script_goes_to_the_home_of_a_key_that_it_did_not_declare(tmp_path):
+    @at_two_sites(tmp_path)
+    async def _(sites):
+        tokyo, script = await sites.dial("tokyo"), "eval \"redis.call('incr', 'n') return redis.pcall('incr', 'q')\" 0"
+        assert await tokyo(script) == 1
+        assert (await tokyo.pipeline("watch n", "multi", "incr n", script, "exec"))[-1] == [2, 2]
+        assert await tokyo.pipeline("get n", "info errorstats") == ["3", "# Errorstats\r\n"]
