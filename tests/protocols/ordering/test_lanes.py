@@ -49,7 +49,7 @@ def test_the_smallest_counts_are_kept_up(draw: random.Random, size: int) -> None
     slots = sorted(draw.sample(range(size), draw.randint(1, size)))
     vectors = {slot: [draw.randrange(4) for _ in range(size)] for slot in slots}
     meter = Meter()
-    minima = Minima(lanes, {slot: lanes.pack(vector) for slot, vector in vectors.items()}, meter)
+    minima = Minima(lanes, {slot: lanes.pack(vector) for slot, vector in vectors.items()}, meter, size)
     for _ in range(20):
         slot, place = draw.choice(slots), draw.randrange(size)
         before = minima.lowest

@@ -114,9 +114,9 @@ class Minima:
 
     __slots__ = ("_first", "_lanes", "_meter", "_tree")
 
-    def __init__(self, lanes: Lanes, vectors: Mapping[int, int], meter: Meter) -> None:
-        """`vectors` by slot; other slots take no part."""
-        first = 1 << (lanes.size - 1).bit_length()
+    def __init__(self, lanes: Lanes, vectors: Mapping[int, int], meter: Meter, slots: int) -> None:
+        """`vectors` by slot, of so many `slots`; the others take no part."""
+        first = 1 << (slots - 1).bit_length()
         nobody = lanes.guard - (lanes.guard >> (lanes.width - 1))
         tree = [nobody] * first + [vectors.get(slot, nobody) for slot in range(first)]
         for place in range(first - 1, 0, -1):

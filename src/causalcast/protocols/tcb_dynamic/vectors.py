@@ -101,7 +101,7 @@ class Vectors:
     def recount(self) -> None:
         """Who is counted has changed: `heard` has."""
         vectors = {self.view.slots[member]: past for member, past in self.heard.items()}
-        self.all_have = Minima(self.lanes, vectors, self._meter) if vectors else None
+        self.all_have = Minima(self.lanes, vectors, self._meter, len(self.view)) if vectors else None
 
     def widen(self, nodes: Iterable[DotNode]) -> None:
         """Lanes for larger counts."""

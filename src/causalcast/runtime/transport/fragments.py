@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.model import ProtocolViolationError
 from causalcast.runtime.limits import LONG_MESSAGE_BYTES
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
 FRAGMENT: Final = b"\xc1"
 """First byte of a fragment: no MessagePack begins with it. The next byte says whether the fragment is the last."""
 MORE, LAST = b"\xc1\x01", b"\xc1\x00"
+MARK_BYTES: Final = len(MORE)
 
 
-def split(body: bytes, frame_limit: int) -> tuple[Sequence[bytes], bytes]:
-    """The bodies of the frames that carry `body`: those before the last one, and that."""
-    step = frame_limit - len(MORE)
-    if len(body) <= step:
-        return (), body
+def split(body: bytes, frame_limit: int) -> list[bytes]:
+    """The fragments of `body`, which is longer than a frame of this limit less `MARK_BYTES`."""
+    step = frame_limit - MARK_BYTES
     end = (len(body) - 1) // step * step
-    return [MORE + body[start : start + step] for start in range(0, end, step)], LAST + body[end:]
+    return [*(MORE + body[start : start + step] for start in range(0, end, step)), LAST + body[end:]]
 
 
 def is_piece(body: bytes) -> bool:
@@ -36,7 +32,7 @@ def join(fragments: list[bytes], body: bytes) -> bytes | None:
     """
     if not is_piece(body):
         return body
-    fragments.append(body[len(MORE) :])
+    fragments.append(body[MARK_BYTES:])
     if body.startswith(LAST):
         whole = b"".join(fragments)
         fragments.clear()
