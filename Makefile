@@ -87,7 +87,7 @@ lint: $(VENV)/.has-dev $(VENV)/.has-java ## Lint, formatting, types and import c
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo --no-cache
 
-bench: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-redis ## The benchmarks; figures are printed and kept in build/bench/
+bench: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-redis $(VENV)/.has-clients ## The benchmarks; figures are printed and kept in build/bench/
 	@for bench in $(basename $(notdir $(wildcard benchmarks/bench_*.py))); do echo "== $$bench"; $(BIN)/python -m benchmarks.$$bench || exit 1; done
 
 SIZES := 1000000,10000000

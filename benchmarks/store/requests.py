@@ -1,0 +1,173 @@
+"""CPU for a request at one Redis and at each of three sites, in alternating rounds."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+import socket
+import statistics
+import subprocess
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from benchmarks.report import Case
+from benchmarks.store.servers import Server, cpu, fill, rest, wire
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+KEYS: Final = 10_000
+CLIENTS: Final = 20
+UNPIPELINED_SHARE: Final = 8
+"""Without a pipeline, a round has this many times fewer requests."""
+_N: Final = "__rand_int__"
+_LONG, _SHORT = "x" * 100, "x" * 20
+_LIMITER: Final = "local n=redis.call('INCR',KEYS[1]) if n==1 then redis.call('EXPIRE',KEYS[1],ARGV[1]) end return n"
+
+
+@dataclass(frozen=True)
+class Workload:
+    """What one row of the table sends."""
+
+    title: str
+    count: int
+    """Requests in a round with a pipeline."""
+    words: Sequence[str] = ()
+    """For `redis-benchmark`. The first argument of EVALSHA is the script itself."""
+    send: Callable[[int, int, int], None] | None = None
+    """Otherwise, what sends to a port, with a depth of pipeline, so many requests."""
+    before: str = ""
+    """A command that each of the keys gets before a round, once for each request that it can expect."""
+    policy: str = ""
+    plain: str = ""
+    """The row whose speed this one should keep."""
+
+
+def _transactions(port: int, depth: int, count: int) -> None:
+    with contextlib.ExitStack() as stack:
+        links = [stack.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(CLIENTS)]
+        for _ in range(count // depth // CLIENTS):
+            for link in links:
+                link.sendall(b"".join(map(_transaction, random.choices(range(KEYS), k=depth))))
+            for link in links:
+                lines = 6 * depth  # OK, QUEUED twice, and an array of two numbers
+                while lines:
+                    replies = link.recv(1 << 16)
+                    assert replies, "the server has closed the connection"
+                    lines -= replies.count(b"\n")
+
+
+def _transaction(number: int) -> bytes:
+    return wire("MULTI") + wire("INCR", f"mc:{number}") + wire("HSET", f"mh:{number}", "name", number) + wire("EXEC")
+
+
+def _jobs(port: int, depth: int, count: int) -> None:
+    """BullMQ's own client adds jobs, `depth` at a time, and its worker completes as many at a time."""
+    from bullmq import Queue, Worker  # noqa: PLC0415
+
+    async def run() -> None:
+        done, left = asyncio.Event(), count
+
+        async def work(*_: object) -> str:
+            return "done"
+
+        def completed(*_: object) -> None:
+            nonlocal left
+            left -= 1
+            if not left:
+                done.set()
+
+        options: Any = {"connection": f"redis://127.0.0.1:{port}"}
+        queue, worker = Queue("jobs", options), Worker("jobs", work, options | {"concurrency": depth})
+        worker.on("completed", completed)
+        for _ in range(count // depth):
+            await asyncio.gather(
+                *(queue.add("job", {"text": _SHORT}, {"removeOnComplete": True}) for _ in range(depth))
+            )
+        await done.wait()
+        await worker.close()
+        await queue.close()
+
+    asyncio.run(run())
+
+
+WORKLOADS: Final = {
+    "get": Workload("GET", 96_000, ("GET", f"s:{_N}"), before=f"SET s:{_N} {_LONG}"),
+    "set": Workload("SET", 96_000, ("SET", f"s:{_N}", _LONG)),
+    "incr": Workload("INCR", 64_000, ("INCR", f"c:{_N}")),
+    "hset": Workload("HSET", 48_000, ("HSET", f"h:{_N}", "name", _SHORT)),
+    "sadd": Workload("SADD", 48_000, ("SADD", f"u:{_N}", "member")),
+    "zadd": Workload("ZADD", 32_000, ("ZADD", f"z:{_N}", _N, "member")),
+    "lpush": Workload("LPUSH", 32_000, ("LPUSH", f"l:{_N}", _SHORT)),
+    "lpop": Workload("LPOP", 32_000, ("LPOP", f"p:{_N}"), before=f"LPUSH p:{_N} {_SHORT}"),
+    "xadd": Workload("XADD", 16_000, ("XADD", f"x:{_N}", "*", "name", _SHORT)),
+    "multi": Workload("MULTI of two", 12_800, send=_transactions),
+    "script": Workload("a rate limiter's script", 12_800, ("EVALSHA", _LIMITER, "1", f"r:{_N}", "600")),
+    "set-ex": Workload("SET EX", 96_000, ("SET", f"e:{_N}", _LONG, "EX", "600"), plain="set"),
+    "get-lru": Workload(
+        "GET under allkeys-lru", 96_000, ("GET", f"s:{_N}"), None, f"SET s:{_N} {_LONG}", "allkeys-lru", plain="get"
+    ),
+    "bullmq": Workload("a BullMQ job", 640, send=_jobs),
+}
+
+
+def _prepare(workload: Workload, servers: Sequence[Server], count: int) -> None:
+    for server in servers:
+        server.client.config_set("maxmemory", "4gb" if workload.policy else 0)
+        server.client.config_set("maxmemory-policy", workload.policy or "noeviction")
+    if words := workload.before.split():
+        if words[0] == "LPUSH":  # nearly every pop finds an element
+            servers[0].client.delete(*(words[1].replace(_N, f"{number:012}") for number in range(KEYS)))
+            words += words[2:] * (2 * count // KEYS + 1)
+        request = wire(*words)
+        fill(servers[0], lambda number: request.replace(_N.encode(), b"%012d" % number), KEYS)
+    rest(servers)
+
+
+def _send(workload: Workload, server: Server, depth: int, count: int) -> None:
+    if workload.send:
+        workload.send(server.port, depth, count)
+        return
+    words = list(workload.words)
+    if words[0] == "EVALSHA":
+        words[1] = server.client.script_load(words[1])
+    line = f"redis-benchmark -q -h 127.0.0.1 -p {server.port} -c {CLIENTS} -r {KEYS} -P {depth} -n {count}"
+    subprocess.run([*line.split(), *words], check=True, capture_output=True)
+
+
+def _round(workload: Workload, servers: Sequence[Server], depth: int, scale: float) -> tuple[float, float]:
+    """Microseconds of CPU for a request to the first server, at that one and at the last, with the clean-up."""
+    unit = depth * (1 if workload.send is _jobs else CLIENTS)
+    count = max(round(workload.count * scale / (1 if depth > 1 else UNPIPELINED_SHARE) / unit), 1) * unit
+    _prepare(workload, servers, count)
+    first, last = cpu(servers[0]), cpu(servers[-1])
+    _send(workload, servers[0], depth, count)
+    rest(servers)
+    return (cpu(servers[0]) - first) / count * 1e6, (cpu(servers[-1]) - last) / count * 1e6
+
+
+def measure(
+    rows: Sequence[str], servers: Mapping[str, Sequence[Server]], depths: Sequence[int], rounds: int, scale: float
+) -> Iterator[Case]:
+    """A case for each row and depth. `servers` has "redis" and "store", and perhaps "valkey".
+
+    Each figure is the median of the rounds, and each ratio is taken within a round.
+    """
+    for row in rows:
+        workload = WORKLOADS[row]
+        for depth in depths:
+            found: list[dict[str, float]] = []
+            for _ in range(rounds):
+                costs = {label: _round(workload, each, depth, scale) for label, each in servers.items()}
+                theirs, (ours, remote) = costs["redis"][0], costs["store"]
+                figures = {"redis_us": theirs, "store_us": ours, "speed_of_redis": theirs / ours}
+                figures["other_site_us"] = remote
+                if "valkey" in costs:
+                    figures["valkey_speed_of_redis"] = theirs / costs["valkey"][0]
+                if workload.plain:
+                    plain = _round(WORKLOADS[workload.plain], servers["store"], depth, scale)[0]
+                    figures["speed_of_plain_command"] = plain / ours
+                found.append(figures)
+            medians = {name: statistics.median(each[name] for each in found) for name in found[0]}
+            yield Case(f"{workload.title}, pipeline {depth}", medians)
