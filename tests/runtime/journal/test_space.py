@@ -1,0 +1,39 @@
+"""A journal gives back the space of what was deleted."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+import pytest
+
+import causalcast
+from tests import clock
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+@pytest.mark.parametrize("when", ["closed", "open"])
+def test_the_file_shrinks_and_keeps_the_rest(tmp_path: Path, when: str, limits) -> None:
+    path, kept = tmp_path / "journal", {f"kept {number}": os.urandom(100) for number in range(100)}
+    if when == "open":
+        limits(SPARE_BYTES=2**20, JOURNAL_INPUTS=10)
+
+    def member() -> causalcast.Group:
+        return causalcast.open("a", listen="127.0.0.1:0", journal=path, apply=lambda _: None)
+
+    async def main() -> None:
+        async with member() as group:
+            group.state.update(kept | {f"gone {number}": os.urandom(10_000) for number in range(300)})
+        assert path.stat().st_size > 3_000_000
+        async with member() as group:
+            for number in range(300):
+                del group.state[f"gone {number}"]
+            if when == "open":
+                await clock.until(lambda: group.send(bytes(1000)) and path.stat().st_size < 500_000)
+        assert sum(file.stat().st_size for file in tmp_path.iterdir()) < 500_000
+        async with member() as group:
+            assert dict(group.state) == kept
+
+    clock.run(main())
