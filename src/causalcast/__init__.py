@@ -47,6 +47,7 @@ from causalcast.model import (
 from causalcast.version import __version__
 
 if TYPE_CHECKING:
+    from causalcast import datatypes as datatypes
     from causalcast.runtime import (
         Durability,
         Group,
@@ -67,7 +68,7 @@ else:
 
     def __getattr__(name: str) -> object:
         """Load the runtime at its first use: the audit, the simulator and each of Spark's workers do without it."""
-        if name in {"protocols", "runtime", "trace"}:
+        if name in {"datatypes", "protocols", "runtime", "trace"}:
             return import_module(f"causalcast.{name}")
         if name not in __all__:
             raise AttributeError(f"module 'causalcast' has no attribute {name!r}")

@@ -26,18 +26,22 @@ from causalcast.datatypes.errors import (
     VersionError,
     WrongTypeError,
 )
+from causalcast.datatypes.expiring import ExpiringMap
 from causalcast.datatypes.lost import LostBatch, LostWrite
+from causalcast.datatypes.presence import Presence
 from causalcast.datatypes.replica import Replica, open
 
 __all__ = [
     "BatchError",
     "Change",
     "Edit",
+    "ExpiringMap",
     "FormatError",
     "HistoryError",
     "InvalidValueError",
     "LostBatch",
     "LostWrite",
+    "Presence",
     "Replica",
     "SharedCell",
     "SharedCounter",

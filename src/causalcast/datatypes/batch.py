@@ -16,6 +16,9 @@ from causalcast.datatypes.values import MAX_DEPTH
 VERSION = 1
 """Of batches and stored states. A new type or operation needs a new version."""
 
+ANCHOR = b"\xc1A"
+"""The note of an empty batch that a token may name. No later batch replaces it in the log."""
+
 _MARKER = b"\xc1DT"  # neither UTF-8 nor MessagePack begins with 0xC1
 _PREFIX = _MARKER + bytes([VERSION])
 _BODY_AT = len(_PREFIX) + 4

@@ -4,24 +4,40 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
+import random
 import time
+from contextlib import suppress
 from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
 from causalcast import runtime
+from causalcast.datatypes import presence
+from causalcast.datatypes.batch import ANCHOR
 from causalcast.datatypes.comparing.comparer import Comparer
 from causalcast.datatypes.comparing.digests import path_of
 from causalcast.datatypes.document import Document
 from causalcast.datatypes.errors import FormatError, VersionError
+from causalcast.datatypes.expiring import SWEEP_S
 from causalcast.datatypes.feed import Feed
 from causalcast.datatypes.lost import LostBatch, lost_batch
 from causalcast.datatypes.shared import names
-from causalcast.model import ApplyError, CausalcastError, EvictedError, GroupClosedError, Lost, NoRoomError, Stable
+from causalcast.model import (
+    ApplyError,
+    CausalcastError,
+    EvictedError,
+    GroupClosedError,
+    Lost,
+    MembershipChanged,
+    NoRoomError,
+    Stable,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from causalcast.datatypes.changes import Change
+    from causalcast.datatypes.expiring import ExpiringMap
     from causalcast.model import Event, Message, Tag
 
 TIDY_DELAY_S = 0.1
@@ -37,16 +53,23 @@ class GroupHost:
 
     document: Document
     loop: asyncio.AbstractEventLoop
+    group_id: str
+    """What tells the tokens of this group from all others."""
     _comparer: Comparer
+    _announcer: presence.Announcer
 
     def __init__(
         self, name: str, history: int, observe: Callable[[Event], object] | None, compare_every: float, **options: Any
     ) -> None:
         self.group = runtime.open(name, apply=self._apply, observe=self._observe, load=self._load, **options)
         self.feed = Feed()
+        self.presence = presence.PresenceTable()
+        self.expiring: dict[str, ExpiringMap] = {}
+        """The maps that this replica sweeps."""
         self.progress = asyncio.Event()
         """Set when a batch of another member is applied, and at the end."""
         self.last_write: Tag | None = None
+        """The last own batch that is a write or an anchor."""
         self.failure: CausalcastError | None = None
         self.ended = False
         self._history, self._compare_every = history, compare_every
@@ -54,7 +77,9 @@ class GroupHost:
         self.lost: list[LostBatch] = []
         self._unreported: list[LostBatch] = []
         self._journaled = options.get("journal") is not None and options.get("durability") != "none"
-        self._thread = 0
+        self._thread = self._process = 0
+        self._has_joined = False
+        self._sweeping: asyncio.Handle | None = None
         self._timer: asyncio.Handle | None = None
         self._watcher: asyncio.Task[None] | None = None
         self._comparing: asyncio.Task[None] | None = None
@@ -67,6 +92,7 @@ class GroupHost:
             raise _unwrapped(error) from None
         self._watcher = asyncio.create_task(self._watch())
         self._comparing = asyncio.create_task(self._comparer.run())
+        self._announcer.start(restarted=self._journaled and not self._has_joined)
         self._tidy_later()
 
     async def stop(self, timeout: float | None, *, leave: bool) -> None:
@@ -83,7 +109,17 @@ class GroupHost:
     def check_thread(self) -> None:
         """Raise `RuntimeError` on any thread but the loop's."""
         if get_ident() != self._thread:
-            raise RuntimeError(f"{self.group.name} belongs to the thread of its event loop; use Replica.submit here")
+            raise RuntimeError(
+                f"{self.group.name} belongs to the thread of its event loop; use Replica.submit here, or a SyncReplica"
+            )
+
+    def check_process(self) -> None:
+        """Raise `RuntimeError` in a forked child."""
+        if os.getpid() != self._process:
+            raise RuntimeError(
+                f"{self.group.name} runs in process {self._process}, and a fork copies no threads: open a replica "
+                "after the fork, or use SyncReplica(worker(...)), which does that by itself"
+            )
 
     def check_read(self) -> None:
         self.check_thread()
@@ -106,6 +142,19 @@ class GroupHost:
         self.last_write = self.group.send(payload, applied=True)
         self._tidy_later()
 
+    def send_anchor(self) -> Tag:
+        """Send an empty batch that stands for all that is applied here."""
+        self.document.send_empty(ANCHOR)
+        assert self.last_write is not None
+        return self.last_write
+
+    def sweep_later(self) -> None:
+        """Have the expired entries of `expiring` removed from now on."""
+        if self._sweeping is None and self.expiring and not self.ended:
+            # Members look at different times, so that few of them remove the same entry.
+            pause = SWEEP_S * len(self.group.members) * random.uniform(0.5, 1.5)
+            self._sweeping = self.loop.call_later(pause, self._sweep)
+
     def publish(self, change: Change) -> None:
         """The document's `on_change`, until nobody listens."""
         self.feed.publish(change)
@@ -113,11 +162,15 @@ class GroupHost:
             self.document.on_change = None
 
     def _load(self) -> None:
-        self.loop, self._thread = asyncio.get_running_loop(), get_ident()
+        self.loop, self._thread, self._process = asyncio.get_running_loop(), get_ident(), os.getpid()
+        self.group_id = f"{self.group.status().group}/{self.group.id}"
         self.document = Document(self.group.identity, self.group.state, self, self._history)
         self._comparer = Comparer(self.group, self.document.comparison, self._end_batch, _shown, _REMEDY)
         self._comparer.interval = self._compare_every
         self.document.comparison.send = self._send_note
+        self._announcer = presence.Announcer(
+            self.presence, self.group, self.loop, self.check_read, self.now_us, self._send_note
+        )
 
     def _send_note(self, note: bytes) -> None:
         last_write = self.last_write  # `replicated` waits for writes, not for notes
@@ -130,7 +183,10 @@ class GroupHost:
 
     def _apply(self, message: Message) -> None:
         try:
-            if note := self.document.receive(message.tag, message.payload):
+            note = self.document.receive(message.tag, message.payload)
+            if note.startswith(presence.MARK):
+                self._announcer.hear(message.tag.origin, note)
+            elif note and note != ANCHOR:
                 self._comparer.hear(message.tag, note)
         except VersionError:
             raise  # the member stops, and gets the batch again after its upgrade
@@ -146,6 +202,9 @@ class GroupHost:
             return
         if type(event) is Lost:
             self._note_loss(event)
+        elif type(event) is MembershipChanged and event.joined:
+            self._has_joined |= self.group.identity in event.joined
+            self._announcer.repeat()
         if self._observer is not None:
             self.loop.call_soon(self._observer, event)  # the first events come before the replica is entered
 
@@ -186,6 +245,15 @@ class GroupHost:
             self._tidy_later()
         self.last_write = last_write
 
+    def _sweep(self) -> None:
+        self._sweeping, more = None, False
+        for each in list(self.expiring.values()):
+            with suppress(CausalcastError):  # there is no room now, or the name has been given to another type
+                more |= each._sweep()
+        if more:
+            self._sweeping = self.loop.call_soon(self._sweep)
+        self.sweep_later()
+
     async def _watch(self) -> None:
         try:
             async for _ in self.group:
@@ -199,6 +267,10 @@ class GroupHost:
             self._end(None)
 
     def _end(self, failure: CausalcastError | None) -> None:
+        if self._watcher is not None:
+            self._announcer.stop()
+        if self._sweeping is not None:
+            self._sweeping.cancel()
         self.ended, self.failure = True, self.failure or failure
         self.progress.set()
         if self._comparing is not None:

@@ -3,68 +3,78 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
-from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, cast
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, Unpack, cast
 
 from causalcast.datatypes.comparing.comparer import COMPARE_S
 from causalcast.datatypes.comparing.digests import path_of
 from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.errors import BatchError, HistoryError
+from causalcast.datatypes.expiring import ExpiringMap
 from causalcast.datatypes.feed import Changes
 from causalcast.datatypes.host import GroupHost
+from causalcast.datatypes.options import check_options, require_plain
+from causalcast.datatypes.presence import Presence
 from causalcast.datatypes.shared import names
+from causalcast.datatypes.termination import entering
 from causalcast.datatypes.timeline import Token
-from causalcast.datatypes.values import checked_integer, checked_number, refusal
-from causalcast.model import NotAMemberError
+from causalcast.datatypes.tokens import TOKEN_CHARACTERS, expanded, shortened
+from causalcast.model import CausalcastError, NotAMemberError
 from causalcast.runtime import member_name
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+    import os
+    from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
     from concurrent.futures import Future
 
     from causalcast.datatypes.changes import Change
     from causalcast.datatypes.document import Document
     from causalcast.datatypes.lost import LostBatch
+    from causalcast.datatypes.options import GroupOptions
     from causalcast.model import Event
     from causalcast.runtime import Group
 
 _T = TypeVar("_T")
-_OWN_OPTIONS = {"apply", "load", "flush", "give_state", "take_state", "redeliver", "send_only"}
 
 
-def open(
+def open(  # noqa: PLR0913 - all but the first by name
     name: str,
     *,
     listen: str,
+    join: str | Sequence[str] = (),
+    peers: Mapping[str, str] | None = None,
+    advertise: str | None = None,
+    journal: str | os.PathLike[str] | None = None,
+    timeout: float | None = None,
     history: int = 0,
     observe: Callable[[Event], object] | None = None,
     compare_every: float = COMPARE_S,
-    **options: Any,
+    **options: Unpack[GroupOptions],
 ) -> Replica:
     """The replica at the member `name`. Use it with `async with`, which founds its group, joins it or comes back.
 
     Args:
         name: Unique among the running members.
         listen: `host:port`.
+        join: The address of a member, or a list that all replicas share.
+        peers: Instead of `join`: the other founders, name to `host:port`.
+        advertise: The `host:port` at which others reach this member, if it is not `listen`.
+        journal: A file with which this replica comes back after a crash or a `close`.
+        timeout: Seconds that entering may take.
         history: `Replica.clone` can go back at least so many batches.
         observe: A plain function, called with each `MembershipChanged` and `Lost` event of the group.
         compare_every: Seconds between two comparisons of the values with the other members'; 0 turns them off here.
-        **options: Those of `causalcast.open`, such as `join`, `peers`, `journal`, `durability`, `group` and `tls`.
+        **options: The others of `causalcast.open`, such as `durability`, `group` and `tls`.
 
     Raises:
+        TimeoutError: On entering, after `timeout`. It says what the replica was waiting for.
+        GroupClosedError: On entering, if the program catches SIGTERM or SIGINT meanwhile.
         FormatError: On entering, if the stored or received state is damaged, of another version, or no replica's.
             All other errors are those of `causalcast.open`.
     """
-    if taken := sorted(_OWN_OPTIONS & options.keys()):
-        raise TypeError(f"a replica keeps its own state and takes its own events; leave out {', '.join(taken)}")
-    if checked_integer(history, "a number of batches") < 0:
-        raise refusal(history, "a number of batches", "0 or more")
-    if checked_number(compare_every, "a number of seconds") < 0:
-        raise refusal(compare_every, "a number of seconds", "0 or more")
-    if observe is not None:
-        _require_plain(observe)
-    return Replica(GroupHost(name, history, observe, compare_every, listen=listen, **options))
+    check_options(history, observe, compare_every, timeout, options)
+    place = {"listen": listen, "join": join, "peers": peers or {}, "advertise": advertise, "journal": journal}
+    return Replica(GroupHost(name, history, observe, compare_every, **place, **options), timeout)
 
 
 class _NotEntered:
@@ -80,18 +90,18 @@ class Replica(SharedMap):
     but `clone` and `close` raises `EvictedError`: open the replica again to get the group's values.
     """
 
-    def __init__(self, host: GroupHost) -> None:
+    def __init__(self, host: GroupHost, timeout: float | None = None) -> None:
         super().__init__(cast("Document", _NotEntered()), ())
         self._host = host
-        self._group_id = ""
+        self._timeout = timeout
 
     def __repr__(self) -> str:
         return f"<Replica {self.group.name!r}>"
 
     async def __aenter__(self) -> Self:
-        await self._host.start()
+        async with entering(self.group.name, self._timeout, lambda: self.group.status().waiting):
+            await self._host.start()
         self._document = self._host.document
-        self._group_id = f"{self.group.status().group}/{self.group.id}"
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -146,7 +156,8 @@ class Replica(SharedMap):
     def submit(self, function: Callable[[], _T]) -> Future[_T]:
         """From another thread: run `function` as one batch on the replica's loop, once there is room to send."""
         batch = self._document.batch
-        _require_plain(function)
+        require_plain(function)
+        self._host.check_process()
 
         async def run() -> _T:
             await self.wait_for_room()
@@ -155,10 +166,34 @@ class Replica(SharedMap):
 
         return asyncio.run_coroutine_threadsafe(run(), self._host.loop)
 
+    def presence(self, room: str = "") -> Presence:
+        """A room of values that last only as long as the processes that set them, such as cursors."""
+        self._document.read(())
+        return Presence(self._host.presence, room)
+
+    def expiring(self, name: str) -> ExpiringMap:
+        """A map whose entries have deadlines. From this call on, the replica removes those that have expired."""
+        entries = self._host.expiring[name] = ExpiringMap(self.map(name), lambda: self._host.now_us() / 1e6)
+        self._host.sweep_later()
+        return entries
+
     def token(self) -> str:
-        """A short, URL-safe text that stands for all that this replica has seen and written."""
+        """A URL-safe text that stands for all that this replica has seen and written.
+
+        It has at most 2,048 characters. To keep to that the replica may send an empty batch; only if it cannot, because
+        it is closed or has no room, can the token be longer.
+        """
         self._require_no_batch("token")
-        return str(self._document.timeline.token(self._group_id))
+        host, timeline = self._host, self._document.timeline
+        whole = timeline.token(host.group_id)
+        text = str(whole)
+        if len(text) > TOKEN_CHARACTERS and host.last_write is not None:
+            text = str(shortened(whole, host.last_write))
+        if len(text) > TOKEN_CHARACTERS:
+            with suppress(CausalcastError):
+                anchor = host.send_anchor()
+                text = str(shortened(timeline.token(host.group_id), anchor))
+        return text
 
     async def wait_for(self, token: str, timeout: float | None = None) -> None:
         """Wait until this replica has all that a token of any member stands for.
@@ -185,7 +220,7 @@ class Replica(SharedMap):
         self._require_no_batch("replicated")
         while self._host.last_write is None:  # those before a restart have no tag at hand; a later batch implies them
             await self.wait_for_room()
-            self._document.send_empty()
+            self._host.send_anchor()
         await self.group.replicated(self._host.last_write, members)
 
     async def wait_for_room(self) -> None:
@@ -209,7 +244,7 @@ class Replica(SharedMap):
 
         Returns the function that unsubscribes.
         """
-        _require_plain(callback)
+        require_plain(callback)
         self._listen("subscribe")
 
         def unsubscribe() -> None:
@@ -235,7 +270,7 @@ class Replica(SharedMap):
         """
         timeline, storage = self._document.timeline, self._document.storage
         self._host.check_thread()
-        cut = timeline.token(self._group_id) if at is None else self._cut(at)
+        cut = timeline.token(self._host.group_id) if at is None else expanded(self._cut(at), storage)
         if not timeline.covers(cut):
             raise HistoryError(f"{self.group.name} does not have all batches of the token yet; await wait_for(token)")
         origins: set[str] = set()
@@ -246,7 +281,7 @@ class Replica(SharedMap):
             origins |= lives
         if (at is not None or origins) and not storage.history:
             raise HistoryError(f"{self.group.name} keeps no earlier batches; open it with history=, such as 10_000")
-        return storage.clone(cut, origins, None if since is None else self._cut(since)).read()
+        return storage.clone(cut, origins, None if since is None else expanded(self._cut(since), storage)).read()
 
     async def close(self, timeout: float | None = None) -> None:
         """Close as `Group.close` does: with a journal the others expect this member back. Values can still be read."""
@@ -257,7 +292,7 @@ class Replica(SharedMap):
         await self._host.stop(timeout, leave=True)
 
     def _cut(self, token: str) -> Token:
-        cut = Token.parse(token, self._group_id)
+        cut = Token.parse(token, self._host.group_id)
         self._document.timeline.check(cut, self._document.origin)
         return cut
 
@@ -269,8 +304,3 @@ class Replica(SharedMap):
     def _require_no_batch(self, method: str) -> None:
         if self._document.in_batch:
             raise BatchError(f"{method}() cannot be used inside a batch, which is not sent yet; call it afterwards")
-
-
-def _require_plain(function: object) -> None:
-    if inspect.iscoroutinefunction(function) or not callable(function):
-        raise TypeError(f"{function!r} is not a plain function; pass one that does not await")

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from causalcast.datatypes.base import encode
-from causalcast.datatypes.batch import VERSION, parse
+from causalcast.datatypes.batch import ANCHOR, VERSION, parse
 from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.errors import FormatError, HistoryError, VersionError
 from causalcast.datatypes.timeline import Context, Timeline, context_of
@@ -111,7 +111,7 @@ class Storage:
     def append(self, context: Context, batch: Batch, payload: bytes) -> None:
         """Record a batch that has been applied."""
         row = f"{_LOG}{self._end}"
-        if batch.steps:
+        if batch.steps or batch.note == ANCHOR:
             self._empty_rows.clear()
         else:
             payload = msgspec.structs.replace(batch, note=b"").payload()
@@ -224,6 +224,16 @@ class Storage:
                 skipped = context.origin in without and not (since and since.includes(*place))
                 _replay(root, context, batch, skipped=skipped)
         return root
+
+    def past_of(self, origin: str, counter: int) -> dict[str, int]:
+        """By origin, the batches that one batch has seen; nothing if it is not in the log."""
+        position = self._head.previous or self._head.position
+        seen = Timeline.load(position.timeline).seen
+        for context, _ in self._log(position.first):
+            if (context.origin, context.counter) == (origin, counter):
+                return seen | dict(context.missed)
+            seen[context.origin] = context.counter
+        return {}
 
     def _load(self) -> None:
         checksum = 0

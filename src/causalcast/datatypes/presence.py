@@ -1,0 +1,318 @@
+"""Presence is the values that belong to a running process, such as a cursor or a connected user.
+
+They are kept in memory only, and travel as notes on empty batches, so they arrive after the writes that preceded them
+and earlier releases ignore them. A note has either the changes or all values of its process. A member drops the values
+of a process whose link stays down, and asks for them when the link is back. A member that restarts under its old
+identity begins with a note of all values, which replaces those of its last process.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import MutableMapping
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+import msgspec
+
+from causalcast.datatypes.options import require_plain
+from causalcast.datatypes.values import checked_text, pack, refusal, unpack
+from causalcast.model import CausalcastError
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable, Iterator
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime import Group
+
+MARK: Final = b"\xc1P"
+"""The first bytes of a note of presence. No note of a comparison begins with them."""
+PRESENCE_BYTES: Final = 2**20
+"""The names and values that one process may hold."""
+ENTRY_BYTES: Final = 32
+"""What an entry counts beside its room, name and value. It covers their encoding in a note."""
+GONE_S: Final = 2.0
+"""The values of a process go when its link has been down for so long."""
+PACE_S: Final = 0.02
+"""Changes within this time leave as one note."""
+LOOK_S: Final = 0.25
+"""How often the links are looked at while any presence depends on them."""
+
+_OWN: Final = ""
+"""Stands for this process, whose identity changes when a worker opens again."""
+
+_Place: TypeAlias = tuple[str, str]
+"""A room and a name in it."""
+_Entry: TypeAlias = tuple[int, bytes]
+"""The time of a value in microseconds, and the packed value."""
+
+_log = logging.getLogger("causalcast.datatypes")
+
+
+class _Note(msgspec.Struct, array_like=True):
+    entries: list[tuple[_Place, _Entry | None]]
+    whole: bool
+    asks: bool
+
+
+_decode: Final = msgspec.msgpack.Decoder(_Note).decode
+
+
+class PresenceTable:
+    """The table holds the presence that one process knows of, and its subscribers."""
+
+    announcer: Announcer
+    """That of the member which the process runs now."""
+
+    def __init__(self) -> None:
+        self.rooms: dict[str, dict[str, dict[ProcessId, _Entry]]] = {}
+        self.held: dict[ProcessId, dict[_Place, _Entry]] = {}
+        """The same entries by process."""
+        self.own_bytes = 0
+        self.callbacks: dict[object, tuple[str, Callable[[set[str]], object]]] = {}
+
+    @property
+    def own(self) -> dict[_Place, _Entry]:
+        """The entries of this process."""
+        return self.held.get(_OWN, {})
+
+    def change(self, holder: ProcessId, entries: dict[_Place, _Entry | None], *, whole: bool = False) -> None:
+        """Set or remove entries of one process, and tell the subscribers. If `whole`, its other entries go."""
+        held = self.held.setdefault(holder, {})
+        changed: dict[str, set[str]] = {}
+        for (room, name), entry in (dict.fromkeys(held) | entries if whole else entries).items():
+            before = held.pop((room, name), None)
+            names = self.rooms.setdefault(room, {})
+            holders = names.setdefault(name, {})
+            holders.pop(holder, None)
+            if entry is not None:
+                held[room, name] = holders[holder] = entry
+            if not holders:
+                del names[name]
+            if not names:
+                del self.rooms[room]
+            if holder == _OWN:
+                self.own_bytes += _size((room, name), entry) - _size((room, name), before)
+            if entry != before:
+                changed.setdefault(room, set()).add(name)
+        if not held:
+            del self.held[holder]
+        for room, callback in list(self.callbacks.values()):
+            if room in changed:
+                try:
+                    callback(set(changed[room]))
+                except (KeyboardInterrupt, SystemExit):
+                    raise
+                except BaseException:
+                    _log.exception("the subscriber %r of presence failed", callback)
+
+    def forget_own(self) -> None:
+        """Drop the entries of this process without telling anybody."""
+        callbacks, self.callbacks = self.callbacks, {}
+        self.change(_OWN, {}, whole=True)
+        self.callbacks = callbacks
+
+
+class Announcer:
+    """The announcer sends and hears the notes of one member, and follows its links.
+
+    `check` raises if the caller may not use the replica, and `send` broadcasts a note or raises `CausalcastError`.
+    """
+
+    def __init__(
+        self,
+        table: PresenceTable,
+        group: Group,
+        loop: asyncio.AbstractEventLoop,
+        check: Callable[[], None],
+        now_us: Callable[[], int],
+        send: Callable[[bytes], None],
+    ) -> None:
+        self.check = check
+        self._table, self._group, self._loop, self._now_us, self._send = table, group, loop, now_us, send
+        self._unsent: set[_Place] = set()
+        self._whole = self._asks = self._restarted = self._stopped = False
+        self._down_since: dict[ProcessId, float] = {}
+        self._dropped: set[ProcessId] = set()
+        """Members whose values were dropped or ignored, and have to be asked for."""
+        self._sending: asyncio.Handle | None = None
+        self._looking: asyncio.Handle | None = None
+        table.announcer = self
+
+    @property
+    def at_rest(self) -> bool:
+        """Whether nothing waits to be sent, dropped or asked for."""
+        connected = self._connected()
+        return not (
+            self._sending
+            or self._table.held.keys() - connected - {_OWN}
+            or self._dropped & connected
+            or (self._restarted and connected)
+        )
+
+    def start(self, *, restarted: bool) -> None:
+        """Begin. If `restarted`, the others may hold values of an earlier process under this identity."""
+        self._restarted = restarted
+        self.repeat()
+        self._look_later()
+
+    def stop(self) -> None:
+        """Withdraw this process's values from the others if that can still be sent, and drop theirs."""
+        if self._stopped:
+            return
+        self._stopped = True
+        for timer in filter(None, (self._sending, self._looking)):
+            timer.cancel()
+        if self._table.own or self._unsent:
+            self._try(_Note([], whole=True, asks=False))
+        for holder in self._table.held.keys() - {_OWN}:
+            self._table.change(holder, {}, whole=True)
+
+    def put(self, place: _Place, value: bytes | None) -> None:
+        """Set or remove a value of this process. Raises `InvalidValueError` beyond `PRESENCE_BYTES`."""
+        table, limit = self._table, min(PRESENCE_BYTES, self._group.payload_limit // 4)
+        rivals = table.rooms.get(place[0], {}).get(place[1], {}).values()
+        entry = None if value is None else (max([self._now_us(), *(time + 1 for time, _ in rivals)]), value)
+        if table.own_bytes + _size(place, entry) - _size(place, table.own.get(place)) > limit:
+            raise refusal(place[1], "added to the presence", f"at most {limit:,} bytes of presence in one process")
+        self._unsent.add(place)
+        self._send_later()
+        table.change(_OWN, {place: entry})
+
+    def repeat(self) -> None:
+        """Send all values of this process, if it has any: somebody lacks them."""
+        if self._table.own:
+            self._whole = True
+            self._send_later()
+
+    def hear(self, origin: ProcessId, content: bytes) -> None:
+        """Take another member's note. One that cannot be read is ignored."""
+        try:
+            note = _decode(content[len(MARK) :])
+        except (ValueError, msgspec.DecodeError):
+            return
+        if self._stopped:
+            return
+        if note.asks:
+            self.repeat()
+        if origin in self._table.held or origin in self._connected():
+            self._table.change(origin, dict(note.entries), whole=note.whole)
+        elif note.entries:  # it was passed on by another member, and its process may have ended long ago
+            self._dropped.add(origin)
+        self._look_later()
+
+    def _connected(self) -> set[ProcessId]:
+        return {link.peer for link in self._group.links() if link.connected}
+
+    def _look_later(self) -> None:
+        if self._looking is None and (self._restarted or self._dropped or self._table.held.keys() - {_OWN}):
+            self._looking = self._loop.call_later(LOOK_S, self._look)
+
+    def _look(self) -> None:
+        self._looking = None
+        connected, members, now = self._connected(), set(self._group.members), self._loop.time()
+        # A restored member that is cut off must not use its message numbers again for a mere greeting.
+        if (self._restarted and connected) or self._dropped & connected:
+            self._whole = self._asks = True
+            self._restarted = False
+            self._send_later()
+        down = sorted(self._table.held.keys() - (connected & members) - {_OWN})
+        self._down_since = {holder: self._down_since.get(holder, now) for holder in down}
+        self._dropped -= connected
+        for holder in down:
+            if holder not in members or now - self._down_since[holder] >= GONE_S:
+                self._dropped.add(holder)
+                self._table.change(holder, {}, whole=True)
+        self._dropped &= members
+        self._look_later()
+
+    def _send_later(self, seconds: float = PACE_S) -> None:
+        if self._sending is None and not self._stopped:
+            self._sending = self._loop.call_later(seconds, self._flush)
+
+    def _flush(self) -> None:
+        self._sending = None
+        own = self._table.own
+        # Removals are not bounded by `PRESENCE_BYTES`, and all values are.
+        whole = self._whole or sum(_size(place, (0, b"")) for place in self._unsent) > self._table.own_bytes
+        entries = [(place, own.get(place)) for place in (own if whole else sorted(self._unsent))]
+        if self._try(_Note(entries, whole, self._asks)):
+            self._unsent.clear()
+            self._whole = self._asks = False
+        else:
+            self._send_later(LOOK_S)
+
+    def _try(self, note: _Note) -> bool:
+        try:
+            self._send(MARK + msgspec.msgpack.encode(note))
+        except CausalcastError:
+            return False
+        return True
+
+
+class Presence(MutableMapping[str, Any]):
+    """A room of plain values that last only as long as the processes that set them. `Replica.presence` returns it.
+
+    Reading shows the values of all processes that this one has a link to. Writing and deleting change only those of
+    this process, and are no part of a batch. If several processes hold one name, the latest value shows.
+    """
+
+    __slots__ = ("_room", "_table")
+
+    def __init__(self, table: PresenceTable, room: str) -> None:
+        self._table = table
+        self._room = checked_text(room, "the name of a room")
+
+    def __repr__(self) -> str:
+        return f"<Presence {self._room!r}>"
+
+    @property
+    def value(self) -> dict[str, Any]:
+        """A copy of all values, sorted by name."""
+        return {name: self[name] for name in self}
+
+    def __getitem__(self, name: str) -> Any:
+        return unpack(max(self._names()[name].values())[1])
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(sorted(self._names()))
+
+    def __len__(self) -> int:
+        return len(self._names())
+
+    def __setitem__(self, name: str, value: object) -> None:
+        self._table.announcer.check()
+        self._table.announcer.put((self._room, checked_text(name, "a name")), pack(value))
+
+    def __delitem__(self, name: str) -> None:
+        if _OWN not in self._names().get(name, ()):
+            raise KeyError(name)
+        self._table.announcer.put((self._room, name), None)
+
+    def discard(self, name: str) -> None:
+        """Remove this process's value of a name, if it has one."""
+        if _OWN in self._names().get(name, ()):
+            del self[name]
+
+    def clear(self) -> None:
+        """Remove all values of this process."""
+        for name in self:
+            self.discard(name)
+
+    def subscribe(self, callback: Callable[[set[str]], object]) -> Callable[[], None]:
+        """Call `callback` with the names that were set or have gone. Returns the function that unsubscribes."""
+        self._table.announcer.check()
+
+        def unsubscribe() -> None:
+            self._table.callbacks.pop(unsubscribe, None)
+
+        self._table.callbacks[unsubscribe] = self._room, require_plain(callback)
+        return unsubscribe
+
+    def _names(self) -> dict[str, dict[ProcessId, _Entry]]:
+        self._table.announcer.check()
+        return self._table.rooms.get(self._room, {})
+
+
+def _size(place: _Place, entry: _Entry | None) -> int:
+    return 0 if entry is None else len(place[0].encode()) + len(place[1].encode()) + len(entry[1]) + ENTRY_BYTES
