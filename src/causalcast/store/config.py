@@ -79,6 +79,13 @@ def _home_errors(text: str) -> str:
     return text.lower()
 
 
+def _address(text: str) -> str:
+    match = re.fullmatch(r"[\w.:\[\]-]{1,255}:(\d{1,5})", text, re.ASCII)
+    if text and not (match and 0 < int(match[1]) < 2**16):
+        raise ValueError("argument must be HOST:PORT, or empty")
+    return text
+
+
 def _events(text: str) -> str:
     text, known = text.replace("A", _ALL_EVENTS), _ALL_EVENTS + "nKEm"
     if set(text) - set(known):
@@ -101,6 +108,8 @@ _PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "script-time-limit": partial(_number, 1, 2**31),
     "home-timeout": partial(_number, 1, 2**31),
     "home-errors": _home_errors,
+    "sentinel-masters": str,
+    "sentinel-announce": _address,
     "compare-interval": partial(_number, 0, 2**31),
 }
 
@@ -127,6 +136,10 @@ class Config:
         """Milliseconds that a forwarded command waits for its home. redis-py waits 5 s for a reply."""
         self.home_errors = "homedown"
         """With `loading`, writes wait for an absent single home, and fail in the ways that libraries retry."""
+        self.sentinel_masters = "mymaster"
+        """The names under which SENTINEL MASTERS lists this site, with spaces between them."""
+        self.sentinel_announce = ""
+        """Where clients reach this site, if not at the address of its socket."""
         self.compare_interval = 15_000
         """Milliseconds between two comparisons of the data with the other sites'; 0 is never."""
         self.fixed: dict[str, str] = {"databases": str(DATABASES), "cluster-enabled": "no"}

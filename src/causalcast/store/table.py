@@ -36,6 +36,12 @@ _REMOVALS: Final = frozenset(
         "zpopmax", "zmpop", "bzpopmin", "bzpopmax", "bzmpop", "xdel", "xtrim", "function|delete", "function|flush",
     )
 )  # fmt: skip
+_CONTENDING: Final = frozenset(
+    (
+        "lpop", "rpop", "lmpop", "blpop", "brpop", "blmpop", "lmove", "blmove", "rpoplpush", "brpoplpush", "spop",
+        "zpopmin", "zpopmax", "zmpop", "bzpopmin", "bzpopmax", "bzmpop", "setnx", "eval", "evalsha",
+    )
+)  # fmt: skip
 
 
 class Command:
@@ -57,6 +63,8 @@ class Command:
         self.needs_backlog = self.writes and name not in _REMOVALS
         """It is refused while the backlog is full. A removal sends only what it removes, and a message can wait."""
         self.runs_scripts = name == "exec" or "scripting" in self.categories
+        self.contends = name in _CONTENDING
+        """Two sites that run it on one key may both get the same element or lock. SET says so itself, with NX."""
         self.local = name in {"select", "script|flush"} or (
             "noscript" in self.flags and not self.categories & {"scripting", "blocking"}
         )

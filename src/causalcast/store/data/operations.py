@@ -100,11 +100,23 @@ class Probe(_Operation, tag=4):
     homes: list[tuple[bytes, str]]
 
 
+class Announcement(msgspec.Struct, array_like=True, gc=False):
+    """What has changed at a site beside its data."""
+
+    run: str
+    address: str
+    """For clients."""
+    subscribers: list[tuple[int, bytes, int]]
+    """Kind, channel and count."""
+    contended: list[Name]
+
+
 class Echo(_Operation, tag=5):
-    """The answer to a `Probe`."""
+    """The answer to a `Probe`. One to nobody carries an announcement, which sites that know none ignore."""
 
     to: str
     sent_ms: int
+    announcement: Announcement | None = None
 
 
 class Forward(_Operation, tag=6):

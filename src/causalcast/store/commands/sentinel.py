@@ -1,0 +1,40 @@
+"""Sentinel's discovery commands. Those that take the name of a master accept any."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.table import NO_KEYS, command
+
+if TYPE_CHECKING:
+    from causalcast.store.engine.client import Client
+    from causalcast.store.resp import Arguments, Reply
+
+_FLAGS: Final = "noscript no_multi @connection"
+
+
+@command("sentinel|get-master-addr-by-name", 3, _FLAGS, NO_KEYS)
+def _address(client: Client, _args: Arguments) -> Reply:
+    return client.engine.sentinel.address(client)
+
+
+@command("sentinel|master", 3, _FLAGS, NO_KEYS)
+def _master(client: Client, args: Arguments) -> Reply:
+    return client.engine.sentinel.master(client, args[2])
+
+
+@command("sentinel|masters", 2, _FLAGS, NO_KEYS)
+def _masters(client: Client, _args: Arguments) -> Reply:
+    return [client.engine.sentinel.master(client, name) for name in client.engine.sentinel.names()]
+
+
+@command("sentinel|sentinels", 3, _FLAGS, NO_KEYS)
+def _sentinels(client: Client, _args: Arguments) -> Reply:
+    return client.engine.sentinel.others()
+
+
+@command("sentinel|replicas", 3, _FLAGS, NO_KEYS)
+@command("sentinel|slaves", 3, _FLAGS, NO_KEYS)
+def _replicas(_client: Client, _args: Arguments) -> Reply:
+    """There are none, so a client reads where it writes, and sees its own writes."""
+    return []

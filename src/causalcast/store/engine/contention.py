@@ -1,0 +1,99 @@
+"""Finding the keys without a home that two sites pop or lock, for which both may get the same element or lock.
+
+A site notes the key of each attempt, successful or not, and announces a sample. Whoever finds an announced key among
+its own warns, so idle workers reveal a queue before its first job. A note costs one look-up in a set.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import TYPE_CHECKING, Final
+
+from causalcast import member_name
+from causalcast.store.data.operations import Name, key_of
+from causalcast.store.engine.library_homes import SCRIPTED, advice
+from causalcast.store.resp import quoted
+
+if TYPE_CHECKING:
+    from causalcast.store.data.database import Database
+    from causalcast.store.engine.engine import Engine
+    from causalcast.store.resp import Arguments
+    from causalcast.store.table import Command
+
+logger = logging.getLogger("causalcast")
+
+WINDOW_S: Final = 60.0
+"""A key is remembered for one to two windows, and announced once in each."""
+MAX_NOTED_KEYS: Final = 5000
+"""In a window, of this site and of the others."""
+MAX_ANNOUNCED_KEYS: Final = 20
+"""In a tick."""
+MAX_KEY_BYTES: Final = 512
+MAX_ADVICE: Final = 32
+
+
+class Contention:
+    """The keys that this site and the others have lately popped or locked, and the advice that follows."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._own: set[Name] = set()
+        self._earlier: set[Name] = set()
+        self._heard: dict[Name, str] = {}
+        self._unannounced: list[Name] = []
+        self._window_ends = 0.0
+        self._advice: dict[str, bytes] = {}
+        """Each with the key that has led to it."""
+
+    def note_command(self, db: Database, entry: Command, args: Arguments) -> None:
+        """Note a command that `Command.contends`."""
+        keys = entry.keys(args)
+        if entry.runs_scripts:
+            keys = keys[:1] if keys and keys[0].startswith(SCRIPTED) else []
+        for key in keys[:1] if entry.name.endswith(("move", "lpush")) else keys:
+            self.note(db, key)
+
+    def note(self, db: Database, key: bytes) -> None:
+        """Note an attempt to pop or lock a key."""
+        own = self._own
+        if len(own) >= MAX_NOTED_KEYS or len(key) > MAX_KEY_BYTES or (name := db.name(key)) in own:
+            return
+        if self._engine.homes.of(key) is None:
+            own.add(name)
+            self._unannounced.append(name)
+
+    def take(self) -> list[Name]:
+        """Return the keys for the next announcement."""
+        if (now := time.monotonic()) > self._window_ends:
+            self._window_ends = now + WINDOW_S
+            self._earlier, self._own, self._heard = self._own, set(self._unannounced[:MAX_ANNOUNCED_KEYS]), {}
+            del self._unannounced[MAX_ANNOUNCED_KEYS:]
+        names, self._unannounced[:MAX_ANNOUNCED_KEYS] = self._unannounced[:MAX_ANNOUNCED_KEYS], []
+        for name in names:
+            if name in self._heard:
+                self._warn(self._heard[name], name)
+        return names
+
+    def hear(self, origin: str, names: list[Name]) -> None:
+        """Take the keys that another site has announced."""
+        for name in names:
+            if name in self._own or name in self._earlier:
+                self._warn(origin, name)
+            elif len(self._heard) < MAX_NOTED_KEYS:
+                self._heard[name] = origin
+
+    def missing_homes(self) -> list[str]:
+        """Return the options that this site has advised, as long as their keys have no home."""
+        self._advice = {text: key for text, key in self._advice.items() if self._engine.homes.of(key) is None}
+        return list(self._advice)
+
+    def _warn(self, origin: str, name: Name) -> None:
+        key = key_of(name)
+        if len(self._advice) >= MAX_ADVICE or self._engine.homes.of(key) or (text := advice(key)) in self._advice:
+            return
+        self._advice[text] = key
+        logger.warning(
+            "%s and %s both pop or lock %s, which has no home, so they may both get a job or lock: add %s=SITES",
+            self._engine.name, member_name(origin), quoted([key]), text,
+        )  # fmt: skip

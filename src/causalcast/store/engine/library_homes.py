@@ -1,0 +1,36 @@
+"""The keys of well-known libraries that need a home, under the libraries' default names.
+
+A library's patterns cover all keys that it writes in one transaction or script, since those must share a home.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from causalcast.store.patterns import matcher
+
+PATTERNS: Final = {
+    "arq": ("arq:*",),
+    "bullmq": ("bull:*",),
+    # The queue with its priorities, the counters of chords, and the tasks that are not acknowledged.
+    "celery": ("celery", "celery\x06\x16*", "celery-taskset-*", "unacked*"),
+    "dramatiq": ("dramatiq*",),
+    "huey": ("huey.*",),
+    "rq": ("rq:*",),
+    "sidekiq": ("queue:*", "queues", "schedule", "retry", "dead"),
+    "socket.io": ("socket.io", "socket.io-*", "sio:session:*"),
+}
+SCRIPTED: Final = (b"bull:", b"dramatiq")
+"""How the first keys of those libraries' scripts begin that number and hand out jobs by script."""
+
+
+def advice(key: bytes) -> str:
+    """Return the option that gives a home to a key and its like, without the sites. It is ASCII and quoted."""
+    for library, patterns in PATTERNS.items():
+        if any(matcher(pattern.encode())(key) for pattern in patterns):
+            return f"--home-for {library}"
+    parts = [re.sub(r"[^\w.:/@{}+-]", "?", part, flags=re.ASCII) for part in key.decode("latin-1").split(":")]
+    # A part with a digit is taken for an identifier.
+    general = ["*" if re.search("[0-9]", part) else part for part in parts]
+    return f"--home '{':'.join(general if set(general) - {'*', ''} else parts)}'"
