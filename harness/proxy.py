@@ -30,6 +30,7 @@ class Proxy:
         open: While it is clear, what is sent is held and new connections hang.
         connections: How many it has accepted.
         cuts_after: If set, a new connection is cut after so many bytes from the dialler.
+        cuts_back_after: The same for bytes to the dialler.
     """
 
     def __init__(self, target: str, delays: tuple[Delay, Delay] | None = None) -> None:
@@ -39,6 +40,7 @@ class Proxy:
         self.open.set()
         self.connections = 0
         self.cuts_after: int | None = None
+        self.cuts_back_after: int | None = None
         self._delays = delays or (None, None)
         self._tasks: set[asyncio.Task[None]] = set()
         self._writers: set[asyncio.StreamWriter] = set()
@@ -92,10 +94,10 @@ class Proxy:
             return
         self._writers.add(far_writer)
         far_writer.write(head)
-        limit = sys.maxsize if self.cuts_after is None else self.cuts_after
+        there, back = (sys.maxsize if each is None else each for each in (self.cuts_after, self.cuts_back_after))
         await _together(
-            self._direction(reader, far_writer, self._delays[0], limit),
-            self._direction(far_reader, writer, self._delays[1], sys.maxsize),
+            self._direction(reader, far_writer, self._delays[0], there),
+            self._direction(far_reader, writer, self._delays[1], back),
         )
         self._writers -= {writer, far_writer}
 

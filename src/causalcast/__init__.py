@@ -44,6 +44,7 @@ from causalcast.model import (
     UnsupportedByStackError,
     VersionVector,
 )
+from causalcast.secret_files import SecretError
 from causalcast.version import __version__
 
 if TYPE_CHECKING:
@@ -103,6 +104,7 @@ __all__ = [
     "NotAMemberError",
     "PayloadTooLargeError",
     "Roster",
+    "SecretError",
     "Stable",
     "State",
     "StateTransferError",

@@ -74,6 +74,8 @@ def _show(state: Status) -> None:
         say("conflict", state.conflict)
     if state.isolation:
         say("isolated", f"{state.isolation}; see `causalcast moved --help`")
+    if state.exposure:
+        say("exposed", state.exposure)
     if state.difference:
         say("difference", state.difference)
     for gap in state.given_up:

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 import causalcast
 from causalcast import ApplyError, EvictedError, JoinError, JournalError, Lost, NoRoomError, Stable, State
-from causalcast.runtime.hosts.dynamic import admission
+from causalcast.runtime.hosts.dynamic import transfer
 from causalcast.runtime.hosts.state import Copy, Table
 from tests.clock import until
 from tests.runtime.cluster import run
@@ -149,14 +149,14 @@ def test_a_joiner_whose_contact_dies_amid_the_state_takes_it_from_another(
             a = await members.open("a")
             a.state.update({f"k{n}": bytes(100_000) for n in range(20)})
             b = await members.open("b", a)
-            chunks = admission._chunks
+            chunks = transfer._chunks
 
             def dying(rows: Any) -> Iterator[Any]:
-                monkeypatch.setattr(admission, "_chunks", chunks)
+                monkeypatch.setattr(transfer, "_chunks", chunks)
                 yield next(chunks(rows))
                 members.kill(a)
 
-            monkeypatch.setattr(admission, "_chunks", dying)
+            monkeypatch.setattr(transfer, "_chunks", dying)
             limits(WELCOME_S=0.1)
             assert (await members.open("c", a, b)).state == b.state
             assert a.status().phase == "closed"
@@ -286,17 +286,17 @@ def test_rows_that_change_during_the_copy_arrive_and_the_group_does_not_wait(mon
         async with counters() as members:
             a = await members.open("a")
             a.state.update(deleted=b"x", emptied=b"x", large=bytes(600_000))
-            chunks = admission._chunks
+            chunks = transfer._chunks
 
             def changing(rows: Any) -> Iterator[Any]:
-                monkeypatch.setattr(admission, "_chunks", chunks)
+                monkeypatch.setattr(transfer, "_chunks", chunks)
                 yield from chunks(rows)
                 del a.state["deleted"]
                 a.state["emptied"] = b""
                 a.send(b"new")
                 assert not a.status().unstable
 
-            monkeypatch.setattr(admission, "_chunks", changing)
+            monkeypatch.setattr(transfer, "_chunks", changing)
             assert dict((await members.open("b", a)).state) == {"emptied": b"", "new": b"1", "large": bytes(600_000)}
 
     run(main())

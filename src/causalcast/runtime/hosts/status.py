@@ -61,6 +61,13 @@ class Status(msgspec.Struct, frozen=True):
     """Not empty while it keeps away from its group, because its pinned journal is at a new address."""
     difference: str = ""
     """Not empty while its data is known to differ from another member's after the same messages."""
+    exposure: str = ""
+    """Not empty while it listens beyond loopback with neither a secret nor TLS."""
+    sent_bytes: int = 0
+    """Bytes written to other members, after compression."""
+    received_bytes: int = 0
+    saved_bytes: int = 0
+    """Bytes that compression has spared it from sending."""
 
     @property
     def isolated(self) -> bool:

@@ -10,14 +10,15 @@ A frame is a header of `FRAME_HEADER_BYTES` (body length, kind, number) and a bo
 | CLOSE | why: `LEAVING`, `REFUSED`, `VIOLATION`, or `AWAY`: to come back with a journal | the reason as text, UTF-8 |
 | BOOK | 0 | entries of an address book, MessagePack; on sessions only |
 | NOTE | the bits `STUCK` (the sender does not read) and `BEHIND` (the receiver lags) | empty; on sessions |
+| CHALLENGE, PROOF | 0 | a nonce and proofs of the shared secret, see `channel` |
 
 On a session, which is one connection, DATA and ACK have the number 0 (an ACK is the heartbeat), and there are more
 reasons to CLOSE: `PARTED`, its end behind all that was sent, `CROSSED`, for one in the other direction goes on, and
 `EARLY`, for one who is not a member yet. The latter two, and `EVICTED`, for one who is no member any more, also end
 connections of links between members that come and go. `OUTDATED` tells a process that it has lost its state.
 
-The first frame each way is a HELLO, or a CLOSE that refuses. HELLO and CLOSE keep this form in every version, so that
-versions can tell each other that they differ.
+Apart from a proof, the first frame each way is a HELLO, or a CLOSE that refuses. These two keep their form in every
+version, so that versions can tell each other that they differ.
 """
 
 from __future__ import annotations
@@ -34,7 +35,8 @@ from causalcast.runtime.limits import HELLO_LIMIT, REASON_LIMIT
 VERSION: Final = 1
 MAGIC: Final = int.from_bytes(b"causal", "big")
 
-HELLO, DATA, ACK, CLOSE, BOOK, NOTE = 1, 2, 3, 4, 5, 6
+HELLO, DATA, ACK, CLOSE, BOOK, NOTE, CHALLENGE, PROOF = 1, 2, 3, 4, 5, 6, 7, 8
+UNABLE, ABLE, EAGER = 0, 1, 2
 STUCK, BEHIND = 1, 2
 KINDS: Final = frozenset({HELLO, DATA, ACK, CLOSE})
 
@@ -93,6 +95,10 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Whether the sender of a session answers notes, and needs no heartbeats while nothing is sent."""
     resumes: int = 0
     """If the sender has not reached the addressee since it recovered: the DATA number at which its journal ended."""
+    secret: int = UNABLE
+    """`ABLE`: the sender has a shared secret. `EAGER`: it admits only those who have it too."""
+    compression: int = UNABLE
+    """The connection is compressed if one side is `EAGER`, and the other at least `ABLE`."""
 
 
 _encode_hello: Final = msgspec.msgpack.Encoder().encode

@@ -1,0 +1,76 @@
+"""A transfer is a contact's record of one joiner's copy of the state, which outlasts the connections that carry it.
+
+The joiner numbers its fetches, and says how many chunks of the present one it has. The contact keeps the chunks that
+are not acknowledged, which `STATE_WINDOW_BYTES` bounds, and goes on behind the joiner's last one. A joiner of an
+earlier release numbers nothing, and each of its fetches begins anew. The module has no input or output.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.limits import STATE_CHUNK_BYTES, STATE_CHUNK_ROWS
+from causalcast.runtime.links.rpc import Rows
+from causalcast.runtime.transport.frames import LinkError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from causalcast.runtime.hosts.state import Copy
+    from causalcast.runtime.links.rpc import Fetch
+
+
+class Transfer:
+    """The copy for one joiner, and the position in its present fetch."""
+
+    def __init__(self, copy: Copy, expires: float) -> None:
+        self.copy = copy
+        self.expires = expires
+        """When it is dropped, unless the joiner has come for more."""
+        self.carrier: object = None
+        """The RPC that carries it now. One that finds another here has been replaced."""
+        self._number = 0
+        self._chunks: Iterator[Rows] = iter(())
+        self._acknowledged = 0
+        self._sent: deque[Rows] = deque()
+        self._again: deque[Rows] = deque()
+
+    def seek(self, fetch: Fetch) -> None:
+        """Begin `fetch`, or go back to where its connection broke. Raises `LinkError`, and then changes nothing."""
+        if fetch.number and fetch.number <= self._number:
+            arrived = fetch.received - self._acknowledged
+            if fetch.number < self._number or not 0 <= arrived <= len(self._sent) + len(self._again):
+                raise LinkError(f"the copy cannot go on at chunk {fetch.received} of fetch {fetch.number}")
+            self._again = deque([*self._sent, *self._again][arrived:])
+        elif fetch.received or self.copy.closed != (fetch.part == "rest"):
+            raise LinkError(f"the {fetch.part} of the state cannot be fetched now")
+        else:
+            self._chunks = _chunks(self.copy.rows() if fetch.part == "rows" else self.copy.changes())
+            self._again.clear()
+        self._number, self._acknowledged = fetch.number, fetch.received
+        self._sent.clear()
+
+    def next(self, unacknowledged: int) -> Rows | None:
+        """Return the next chunk, if there is one. All that were returned before the last `unacknowledged` have come."""
+        while len(self._sent) > unacknowledged:
+            self._sent.popleft()
+            self._acknowledged += 1
+        chunk = self._again.popleft() if self._again else next(self._chunks, None)
+        if chunk is not None:
+            self._sent.append(chunk)
+        return chunk
+
+
+def _chunks(rows: Iterable[tuple[str, bytes | None]]) -> Iterator[Rows]:
+    parts, size = [], 0
+    for key, value in rows:
+        length = len(value or b"")
+        for start in range(0, length or 1, STATE_CHUNK_BYTES):
+            part = value and value[start : start + STATE_CHUNK_BYTES]
+            parts.append((key, part, start + STATE_CHUNK_BYTES < length))
+            size += len(key) + length - start
+            if size >= STATE_CHUNK_BYTES or len(parts) >= STATE_CHUNK_ROWS:
+                yield Rows(parts)
+                parts, size = [], 0
+    yield Rows(parts, last=True)

@@ -1,0 +1,199 @@
+"""A channel lies between a connection and its link: it proves the shared secret, and agrees on compression.
+
+Each side states in its hello whether it has a secret and whether it compresses. Releases that know neither ignore
+these fields and leave them out, so nothing new is sent to them. If both sides have a secret, it is proved between the
+hellos, by mutual challenge and response with HMAC-SHA256:
+
+    dialler                          listener
+    HELLO                     ->
+                              <-     CHALLENGE  nonce
+    PROOF  nonce, proofs      ->
+                              <-     PROOF  proofs, then HELLO or CLOSE
+
+There is a proof for each secret. It covers the role, both nonces and the dialler's hello, so it is of no use on another
+connection or in the other direction. The listener proves only the secrets that the dialler has proved. A link sees no
+byte of a peer that still owes its proof. The module has no input or output.
+"""
+
+from __future__ import annotations
+
+import hmac
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from causalcast.runtime.limits import HELLO_LIMIT
+from causalcast.runtime.transport.compression import Deflater, Inflater
+from causalcast.runtime.transport.frames import (
+    ABLE,
+    CHALLENGE,
+    CLOSE,
+    EAGER,
+    EARLY,
+    HEADER,
+    HELLO,
+    PROOF,
+    REFUSED,
+    UNABLE,
+    LinkError,
+    PeerClosedError,
+    hello_frame,
+    read_close,
+    read_hello,
+)
+from causalcast.runtime.transport.secret import NONE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from causalcast.runtime.transport.frames import Hello
+
+NONCE_BYTES: Final = 32
+_PROOF_BYTES: Final = 32
+_SAME: Final = "give all members the same secret file"
+
+
+class Channel:
+    """One side of one connection. A dialler's link must send only its hello before the answer, or a close."""
+
+    def __init__(
+        self, secrets: frozenset[bytes], compression: int, nonce: bytes, write: Callable[[bytes], None], *, dials: bool
+    ) -> None:
+        """`compression` is as in `Hello`. `nonce` is random. `write` sends the frames of the proof at once."""
+        self.proved: frozenset[bytes] | None = None
+        """The secrets that the peer has, and `NONE`; `None` until the peer is admitted."""
+        self._secrets = secrets - {NONE}
+        self._secrecy = EAGER if NONE not in secrets else ABLE if self._secrets else UNABLE
+        self._compression = compression
+        self._nonce = nonce
+        self._write = write
+        self._buffer = bytearray()
+        self._step: Callable[[int, bytes], bytes] | None = self._answered if dials else self._called
+        """It takes the next frame and returns what the link is to see; `None` after the peer's hello."""
+        self._greeted = False
+        """This side's hello has left."""
+        self._hello = self._subject = b""
+        """The dialler's hello as it travelled, and all that a proof covers."""
+        self._deflater: Deflater | None = None
+        self._inflater: Inflater | None = None
+
+    @property
+    def transparent(self) -> bool:
+        """Whether bytes pass unchanged from now on."""
+        return self._step is None and self._greeted and self._inflater is None
+
+    def send(self, data: bytes | memoryview) -> bytes | memoryview:
+        """Return what is to be written for the link's `data`."""
+        if not self._greeted:
+            length, kind, _ = HEADER.unpack_from(data)
+            if kind != HELLO:
+                return data
+            self._greeted = True
+            found = read_hello(bytes(data[: HEADER.size + length]))
+            assert found is not None
+            self._hello = hello_frame(replace(found[0], secret=self._secrecy, compression=self._compression))
+            return self._hello + self.send(data[found[1] :])
+        return data if self._deflater is None else self._deflater.pack(data)
+
+    def receive(self, data: bytes) -> bytes:
+        """Return what the link is to see of `data`, which may be nothing yet. Raises `LinkError`."""
+        passed = b""
+        if self._step is not None:
+            buffer = self._buffer
+            buffer += data
+            while self._step is not None:
+                if len(buffer) < HEADER.size:
+                    return b""
+                length, kind, _ = HEADER.unpack_from(buffer)
+                if kind not in (CHALLENGE, PROOF, CLOSE) or length > HELLO_LIMIT:
+                    read_hello(buffer)  # raises at once for what can be no hello
+                if len(buffer) < (end := HEADER.size + length):
+                    return b""
+                passed = self._step(kind, bytes(buffer[:end]))
+                del buffer[:end]
+            data = bytes(buffer)
+            buffer.clear()
+        return passed + (data if self._inflater is None else self._inflater.unpack(data))
+
+    # ------------------------------------------------------------------ the listener
+
+    def _called(self, _kind: int, frame: bytes) -> bytes:
+        hello = _hello_in(frame)
+        if hello.secret and self._secrecy:
+            self._hello, self._step = frame, self._check_dialler
+            self._write(_frame(CHALLENGE, self._nonce))
+            return b""
+        if self._secrecy == EAGER:
+            raise LinkError(f"{hello.sender!r} has no secret, and this group needs one: {_SAME}", REFUSED)
+        if hello.secret == EAGER:
+            raise LinkError(f"{hello.sender!r} needs a secret, and the member that it calls has none: {_SAME}", REFUSED)
+        return self._open(frame)
+
+    def _check_dialler(self, kind: int, frame: bytes) -> bytes:
+        body = _body(PROOF, kind, frame)
+        self._subject = self._nonce + body[:NONCE_BYTES] + self._hello
+        if not (shared := self._check(b"dials", body[NONCE_BYTES:])):
+            raise LinkError(f"{_hello_in(self._hello).sender!r} has another secret than this group: {_SAME}", REFUSED)
+        self._write(_frame(PROOF, self._proofs(b"hears", shared)))
+        return self._open(self._hello)
+
+    # ------------------------------------------------------------------ the dialler
+
+    def _answered(self, kind: int, frame: bytes) -> bytes:
+        if self._secrecy != EAGER and (kind != CHALLENGE or not self._secrecy):
+            return self._open(frame)
+        if kind == HELLO:
+            raise LinkError(f"{_hello_in(frame).sender!r} has no secret, and this group needs one: {_SAME}", REFUSED)
+        if len(nonce := _body(CHALLENGE, kind, frame)) != NONCE_BYTES:
+            raise LinkError(f"a challenge has {NONCE_BYTES} bytes, not {len(nonce)}", REFUSED)
+        self._subject, self._step = nonce + self._nonce + self._hello, self._check_listener
+        self._write(_frame(PROOF, self._nonce + self._proofs(b"dials", self._secrets)))
+        return b""
+
+    def _check_listener(self, kind: int, frame: bytes) -> bytes:
+        if not self._check(b"hears", _body(PROOF, kind, frame)):
+            raise LinkError(f"who listens there does not know the secret: {_SAME}", REFUSED)
+        self._step = lambda _, frame: self._open(frame)
+        return b""
+
+    # ------------------------------------------------------------------ both
+
+    def _proofs(self, role: bytes, secrets: Iterable[bytes]) -> bytes:
+        return b"".join(hmac.digest(secret, b"causalcast " + role + self._subject, "sha256") for secret in secrets)
+
+    def _check(self, role: bytes, proofs: bytes) -> list[bytes]:
+        """Return the secrets that `proofs` prove, and admit the peer if there is one."""
+        given = [proofs[start : start + _PROOF_BYTES] for start in range(0, len(proofs), _PROOF_BYTES)]
+        expected = {secret: self._proofs(role, [secret]) for secret in self._secrets}
+        shared = [secret for secret, proof in expected.items() if any(hmac.compare_digest(proof, p) for p in given)]
+        if shared:
+            self.proved = frozenset((NONE, *shared))
+        return shared
+
+    def _open(self, frame: bytes) -> bytes:
+        wishes = _hello_in(frame).compression, self._compression
+        if UNABLE not in wishes and EAGER in wishes:
+            self._deflater, self._inflater = Deflater(), Inflater()
+        self._step, self.proved = None, self.proved or frozenset((NONE,))
+        return frame
+
+
+def _frame(kind: int, body: bytes) -> bytes:
+    return HEADER.pack(len(body), kind, 0) + body
+
+
+def _hello_in(frame: bytes) -> Hello:
+    found = read_hello(frame)
+    assert found is not None
+    return found[0]
+
+
+def _body(wanted: int, kind: int, frame: bytes) -> bytes:
+    """Return the body of a frame of the proof. Raises `LinkError` for any other frame."""
+    if kind == CLOSE:
+        # A stranger's word must not make a member leave or give way.
+        said = read_close(HEADER.unpack_from(frame)[2], frame[HEADER.size :])
+        raise PeerClosedError(said.reason, REFUSED if said.code == REFUSED else EARLY)
+    if kind != wanted:
+        raise LinkError(f"a frame of kind {kind} came where the secret was to be proved", REFUSED)
+    return frame[HEADER.size :]

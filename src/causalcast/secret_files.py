@@ -1,0 +1,53 @@
+"""This module reads files that hold secrets, and notices when they are replaced."""
+
+from __future__ import annotations
+
+import codecs
+import os
+import stat
+from typing import Final
+
+from causalcast.model import CausalcastError
+
+SECRET_FILE_BYTES: Final = 16 * 2**20
+
+
+class SecretError(CausalcastError, ValueError):
+    """A file of secrets cannot be used. The text names the file, and never shows its content."""
+
+
+def read_private(path: str | os.PathLike[str]) -> bytes:
+    """Return the content of a file that not all users can read, less a byte order mark. Raises `SecretError`."""
+    name = os.fspath(path)
+    try:
+        with open(name, "rb") as file:
+            if os.fstat(file.fileno()).st_mode & (stat.S_IROTH | stat.S_IWOTH):
+                raise SecretError(f"{name} holds passwords and is open to all users: run `chmod 600 {name}`")
+            data = file.read(SECRET_FILE_BYTES + 1)
+    except OSError as error:
+        raise SecretError(f"{name}: {error.strerror}") from None
+    if len(data) > SECRET_FILE_BYTES:
+        raise SecretError(f"{name} has more than {SECRET_FILE_BYTES:,} bytes: is it the right file?")
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):  # as Windows PowerShell writes
+        return data.decode("utf-16", "replace").encode()
+    return data.removeprefix(codecs.BOM_UTF8)
+
+
+class Watch:
+    """A watch tells when files have changed, at the cost of a `stat` for each. Make it before they are read."""
+
+    def __init__(self, *paths: str | os.PathLike[str]) -> None:
+        self._paths = paths
+        self._stamps = self._stat()
+
+    def changed(self) -> bool:
+        """Whether one of them has changed since the last call. A pipe never does, since it can be read only once."""
+        before, self._stamps = self._stamps, self._stat()
+        return before != self._stamps
+
+    def _stat(self) -> list[tuple[int, int, int]]:
+        try:
+            files = map(os.stat, self._paths)
+            return [(file.st_ino, file.st_ctime_ns, file.st_size) for file in files if stat.S_ISREG(file.st_mode)]
+        except OSError:
+            return []
