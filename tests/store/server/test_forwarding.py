@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import random
 import time
@@ -153,3 +154,23 @@ def test_a_script_goes_to_the_home_of_a_key_that_it_did_not_declare(tmp_path):
         assert await tokyo(script) == 1
         assert (await tokyo.pipeline("watch n", "multi", "incr n", script, "exec"))[-1] == [2, 2]
         assert await tokyo.pipeline("get n", "info errorstats") == ["3", "# Errorstats\r\n"]
+
+
+def test_a_site_that_stops_loses_no_job_that_its_workers_pop_and_record(tmp_path):
+    async def work(line):
+        with contextlib.suppress(EOFError, ConnectionError):
+            while True:
+                await line(f"sadd q-taken {(await line('brpop q 0'))[1]}")
+
+    @at_two_sites(tmp_path)
+    async def _(sites):
+        paris, workers = await sites.dial("paris"), []
+        await paris.pipeline(*(f"lpush q {number}" for number in range(100)))
+        for _ in range(5):
+            workers.append(asyncio.create_task(work(await sites.dial("tokyo"))))
+            await asyncio.sleep(0.7 * ROUND_TRIP_S)
+        await sites.stop("tokyo")
+        await asyncio.gather(*workers)
+        await asyncio.sleep(1)
+        left, taken = await paris.pipeline("llen q", "scard q-taken")
+        assert (left + taken, 0 < taken < 100) == (100, True)

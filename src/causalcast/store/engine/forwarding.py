@@ -51,6 +51,8 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
     if client.queued is None and steps[0][0].name in _POPS:
         if (block := _block_despite_elements(client, *steps[0])) is None:
             return None
+        if engine.draining.begun:
+            return block
         if not engine.homes.reachable(home):
             return _until_return(client, home, block)
     elif not engine.homes.reachable(home) and not engine.homes.awaited(home):
@@ -115,7 +117,8 @@ async def send_alone(client: Client, request: Forward, block: Block | None = Non
     """Return the reply to a request that takes no others along. A pop gives the `block` in which it can wait."""
     try:
         # To give up on an answer may lose an element, so a pop waits for it as long as its client will.
-        answer = await client.engine.homes.ask(client, request, (block.timeout or None) if block else 0)
+        with client.engine.draining.request():
+            answer = await client.engine.homes.ask(client, request, (block.timeout or None) if block else 0)
     except NotRunError as error:
         return _until_return(client, request.home, block) if block else _failed(client, request, error)
     except UnansweredError as error:
@@ -132,7 +135,8 @@ async def _send_run(client: Client, request: Forward) -> Reply:
         await homes.reach(request.home)
         if homes.takes_runs(request.home):
             _gather(client, request, reads=True)
-        answer = await homes.ask(client, request)
+        with client.engine.draining.request():
+            answer = await homes.ask(client, request)
     except NotRunError as error:
         _gather(client, request, reads=False)  # else each write of a pipeline would wait as long
         return _failed(client, request, error)
