@@ -109,6 +109,8 @@ class Announcement(msgspec.Struct, array_like=True, gc=False):
     subscribers: list[tuple[int, bytes, int]]
     """Kind, channel and count."""
     contended: list[Name]
+    used: dict[Name, int] = {}
+    """For `Eviction.hear`."""
 
 
 class Echo(_Operation, tag=5):

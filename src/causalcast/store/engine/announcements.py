@@ -1,4 +1,4 @@
-"""What sites tell each other beside their data: their subscribers, the keys they contend for, and their address.
+"""What sites tell each other beside their data: their subscribers, the keys they use or contend for, and their address.
 
 None of it is stored. An announcement carries only changes, and names the run of its author. A site that hears of a new
 run forgets what that author has said before, and says all of its own again, since a new process knows nothing. Delivery
@@ -84,6 +84,7 @@ class Announcements:
             else:
                 neighbour.subscribers[kind].pop(channel, None)
         self._engine.contention.hear(origin, announcement.contended)
+        self._engine.eviction.hear(announcement.used)
 
     def tick(self, site_address: str, others: list[str], connected: list[str]) -> None:
         """Add what has changed to the batch, if there is room. `site_address` is where the other sites reach this."""
@@ -97,10 +98,11 @@ class Announcements:
         if not (connected and engine.sites.has_room()):
             return
         address, subscribers, contended = self._own_address(site_address), self._changes(), engine.contention.take()
-        if subscribers or contended or address != self._address:
+        used = engine.eviction.report()
+        if subscribers or contended or used or address != self._address:
             self._address = address
             engine.make_way()
-            engine.replica.emit(Echo("", 0, Announcement(engine.run_id, address, subscribers, contended)))
+            engine.replica.emit(Echo("", 0, Announcement(engine.run_id, address, subscribers, contended, used)))
 
     def _changes(self) -> list[tuple[int, bytes, int]]:
         changes, room = [], MAX_ANNOUNCED_BYTES

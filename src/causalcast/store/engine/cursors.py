@@ -1,70 +1,113 @@
-"""Cursors and random choice for dicts, which offer neither.
+"""This module gives dicts cursors and random choice, which they lack.
 
-A cursor is a position in insertion order, and a scan runs from the end to the start. A key that stays can only move
-towards the start, so none is missed, whichever later copy of the order the cursor is used on. Copies are only a cache.
-The shards of a database are scanned one after the other.
+A scan returns every key that is there from its start to its end, however the dict is rewritten or replaced. It walks a
+copy of the keys that is taken at its start, and its cursor is a position and the random number of that copy. Copies are
+only a cache: they go when they are idle or too many, and another process never had them. A scan that has lost its copy
+begins again in the order of the keys' checksums. That needs no state, but each step then reads all keys.
 """
 
 from __future__ import annotations
 
 import random
+from array import array
 from collections import Counter
+from itertools import compress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
+from zlib import crc32
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Hashable, Sequence
 
-K = TypeVar("K")
+K = TypeVar("K", str, bytes)
 MAX_COPIES: Final = 16
+"""For random choice, and for scans unless those are small."""
+SPARE_COPIED_KEYS: Final = 1_000_000
+"""The copies of scans may hold so many keys together, however many copies that makes."""
+IDLE_CALLS: Final = 60
+"""A scan's copy goes when it has not been used for so many calls of `drop_unused`."""
+PARTS: Final = 256
+"""Of the order of checksums. A cursor below this is the number of the next part."""
+LEAST_PART_KEYS: Final = 1000
+_COPY_COST: Final = 256
+"""What a copy counts for beside its keys."""
+_NUMBERS: Final = 2**20
 _PICKS_PER_COPY: Final = 8
 """A copy serves random choices for an eighth of its length."""
 
 
+class _Copy:
+    __slots__ = ("idle", "keys")
+
+    def __init__(self, keys: tuple[Any, ...]) -> None:
+        self.keys, self.idle = keys, 0
+
+
 class Cursors:
-    """Copies of the order of the dicts in use. A copy costs O(n), a step O(count)."""
+    """The copies of the dicts in use. A copy costs O(n) at the speed of `tuple`, and a step O(count)."""
 
     def __init__(self) -> None:
+        self._scans: dict[tuple[Hashable, int], _Copy] = {}
+        """By subject and number, the least recently used first."""
+        self._latest: dict[Hashable, int] = {}
+        self._copied = 0
         # The dict is held too, so that its id is not reused.
-        self._copies: dict[int, tuple[object, list[Any]]] = {}
+        self._pools: dict[int, tuple[object, tuple[Any, ...]]] = {}
         self._uses: Counter[int] = Counter()
         self._picking: dict[int, tuple[dict[Any, Any], int]] = {}
         """For each database's shards: the one in use, and for how many more picks."""
 
-    def _order(self, table: dict[K, Any], fresh: bool) -> list[K]:
-        copy = self._copies.pop(id(table), None)
-        if fresh or copy is None:
-            copy, self._uses[id(table)] = (table, list(table)), 0
-        self._copies[id(table)] = copy
-        self._uses[id(table)] += 1
-        if len(self._copies) > MAX_COPIES:
-            del self._copies[next(iter(self._copies))]
-        return copy[1]
+    def scan(self, subject: Hashable, table: Collection[K], cursor: int, count: int) -> tuple[int, list[K]]:
+        """Return the next cursor, 0 at the end, and up to `count` keys; more only after the loss of a copy.
 
-    def scan(self, table: dict[K, Any], cursor: int, count: int) -> tuple[int, list[K]]:
-        """The next cursor, 0 at the end, and up to `count` keys."""
-        order = self._order(table, fresh=not cursor)
-        stop = min(cursor, len(order)) or len(order)
-        start = max(stop - count, 0)
-        return start, [key for key in order[start:stop] if key in table]
+        `subject` names what is scanned, and `table` is its present content.
+        """
+        start, number = divmod(cursor, _NUMBERS) if cursor else (0, self._begin(subject, tuple(table)))
+        copy = self._scans.pop((subject, number), None)
+        if copy is None:
+            return _scan_parts(table, cursor if cursor < PARTS else 0, count)
+        self._scans[subject, number], copy.idle = copy, 0
+        stop = start + count
+        found = [key for key in copy.keys[start:stop] if key in table]
+        return stop * _NUMBERS + number if stop < len(copy.keys) else 0, found
 
-    def scan_shards(self, shards: Sequence[dict[K, Any]], cursor: int, count: int) -> tuple[int, list[K]]:
-        """`scan` over several dicts."""
+    def _begin(self, subject: Hashable, keys: tuple[Any, ...]) -> int:
+        """Return the number of a copy with these keys. Scans of what does not change share one."""
+        number = self._latest.get(subject, 0)
+        if number and self._scans[subject, number].keys == keys:
+            return number
+        while not number or (subject, number) in self._scans:
+            number = random.randrange(PARTS, _NUMBERS)
+        self._scans[subject, number], self._latest[subject] = _Copy(keys), number
+        self._copied += len(keys) + _COPY_COST
+        while len(self._scans) > MAX_COPIES and self._copied > SPARE_COPIED_KEYS:
+            self._drop(*next(iter(self._scans)))
+        return number
+
+    def _drop(self, subject: Hashable, number: int) -> None:
+        self._copied -= len(self._scans.pop((subject, number)).keys) + _COPY_COST
+        if self._latest.get(subject) == number:
+            del self._latest[subject]
+
+    def scan_shards(
+        self, subject: Hashable, shards: Sequence[dict[K, Any]], cursor: int, count: int
+    ) -> tuple[int, list[K]]:
+        """Do a step of `scan` over several dicts, one after the other."""
         position, first = divmod(cursor, len(shards))
         found: list[K] = []
         for number, shard in enumerate(shards[first:], first):
             if not position and len(found) + len(shard) <= count:
                 found += shard
                 continue
-            if len(found) == count:
+            if len(found) >= count:
                 return number, found
-            position, more = self.scan(shard, position, count - len(found))
+            position, more = self.scan((subject, number), shard, position, count - len(found))
             found += more
             if position:
                 return position * len(shards) + number, found
         return 0, found
 
     def pick_from_shards(self, shards: Sequence[dict[K, Any]]) -> K:
-        """A random key of dicts that are not all empty. Keys fall into shards by chance, so one serves for a while."""
+        """Return a random key of dicts that are not all empty. Keys fall into them by chance, so one serves often."""
         shard, left = self._picking.get(id(shards), ({}, 0))
         if not (shard and left):
             (shard,) = random.choices(shards, list(map(len, shards)))
@@ -73,13 +116,36 @@ class Cursors:
         return self.pick(shard)
 
     def pick(self, table: dict[K, Any]) -> K:
-        """A random key of a dict that is not empty."""
+        """Return a random key of a dict that is not empty."""
         while True:
-            order = self._order(table, fresh=self._uses[id(table)] * _PICKS_PER_COPY >= len(table))
-            if order and (key := random.choice(order)) in table:
+            pool = self._pools.pop(id(table), None)
+            if pool is None or self._uses[id(table)] * _PICKS_PER_COPY >= len(table):
+                pool, self._uses[id(table)] = (table, tuple(table)), 0
+            self._pools[id(table)] = pool
+            self._uses[id(table)] += 1
+            if len(self._pools) > MAX_COPIES:
+                del self._pools[next(iter(self._pools))]
+            key: K = random.choice(pool[1])
+            if key in table:
                 return key
 
     def drop_unused(self) -> None:
-        """Forget the copies that were not used since the last call."""
-        self._copies = {number: copy for number, copy in self._copies.items() if number in self._uses}
+        """Forget the copies for random choice that were not used since the last call, and those of idle scans."""
+        self._pools = {number: pool for number, pool in self._pools.items() if number in self._uses}
         self._uses.clear()
+        for at, copy in list(self._scans.items()):
+            copy.idle += 1
+            if copy.idle > IDLE_CALLS:
+                self._drop(*at)
+
+
+def _scan_parts(table: Collection[K], first: int, count: int) -> tuple[int, list[K]]:
+    """Do a step of a scan in the order of checksums, which is the same for every dict and process."""
+    if not table:
+        return 0, []
+    stop = min(first + max(count, LEAST_PART_KEYS) * PARTS // len(table) + 1, PARTS)
+    texts: Any = table if isinstance(next(iter(table)), bytes) else map(str.encode, table)  # type: ignore[arg-type]
+    checksums = array("I", map(crc32, texts))
+    parts = checksums.tobytes()[:: checksums.itemsize]
+    wanted = bytes(first <= part < stop for part in range(PARTS))
+    return stop % PARTS, list(compress(table, parts.translate(wanted)))
