@@ -107,6 +107,7 @@ _PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "slowlog-max-len": partial(_number, 0, 2**31),
     "script-time-limit": partial(_number, 1, 2**31),
     "home-timeout": partial(_number, 1, 2**31),
+    "failover-timeout": partial(_number, 100, 2**31),
     "home-errors": _home_errors,
     "sentinel-masters": str,
     "sentinel-announce": _address,
@@ -134,6 +135,8 @@ class Config:
         """Milliseconds of processor time, after which a script is ended and rolled back."""
         self.home_timeout = 4000
         """Milliseconds that a forwarded command waits for its home. redis-py waits 5 s for a reply."""
+        self.failover_timeout = 1000
+        """Milliseconds that a site misses a home with several sites before it doubts it."""
         self.home_errors = "homedown"
         """With `loading`, writes wait for an absent single home, and fail in the ways that libraries retry."""
         self.sentinel_masters = "mymaster"

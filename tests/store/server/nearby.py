@@ -86,6 +86,12 @@ class Nearby:
         self.servers.pop(name).stopping.set()
         await self._tasks.pop(name)
 
+    async def kill(self, name):
+        """End a site that hands no home over."""
+        del self.servers[name]
+        (task := self._tasks.pop(name)).cancel()
+        await asyncio.wait([task])
+
     async def connected(self):
         """Wait until every running site reaches exactly the other running ones."""
         await clock.until(lambda: all(len(x.site.connected()) == len(self.servers) - 1 for x in self.servers.values()))
@@ -105,7 +111,7 @@ class Nearby:
         for line in self._lines:
             line.writer.close()
         for name in list(self.servers):
-            await self.stop(name)
+            await self.kill(name)
 
 
 def run(folder, scenario, names=("paris", "tokyo"), homes=(), **settings):

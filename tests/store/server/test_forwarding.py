@@ -84,7 +84,7 @@ def test_blocking_pops_wait_out_an_absent_home(tmp_path, errors):
     async def _(sites):
         idle, hungry, brief = [await sites.dial("tokyo") for _ in range(3)]
         await brief.pipeline("rpush q-full a", "rpush q-target b", "zadd q-sorted 1 c")
-        await sites.stop("paris")
+        await sites.kill("paris")
         await sites.connected()
         idle.send("blmove q-empty q-target left left 0")
         hungry.send("blmpop 0 2 q-none q-full left")
@@ -99,7 +99,7 @@ def test_writes_wait_for_an_absent_home_and_then_fail_together(tmp_path):
     @at_two_sites(tmp_path, home_errors="loading")
     async def _(sites):
         tokyo = await sites.dial("tokyo")
-        await sites.stop("paris")
+        await sites.kill("paris")
         await sites.connected()
         began = time.monotonic()
         replies = await tokyo.pipeline("multi", "incr q", "exec", "incr q", "multi", "incr q", "exec", "get q")

@@ -217,9 +217,16 @@ class Comparison:
 
     def record(self, origin: ProcessId, counter: int, payload: bytes) -> None:
         """Note a batch that has been applied, of this member too."""
-        if (now := self._round) is None or not (now.trail or now.phase):
-            return
-        written = self._data.written(payload)
+        if (now := self._round) is not None and (now.trail or now.phase):
+            self._record(now, origin, counter, self._data.written(payload))
+
+    def record_late(self, names: Sequence[str]) -> None:
+        """Note writes that several batches have decided. Whoever sees this member's next batch has them too."""
+        if (now := self._round) is not None and (now.trail or now.phase):
+            self._record(now, self._me, self._timeline.seen.get(self._me, 0) + 1, Written(names, ()))
+
+    @staticmethod
+    def _record(now: _Round, origin: ProcessId, counter: int, written: Written) -> None:
         if not any(written):
             return
         if now.trail:

@@ -6,7 +6,7 @@ else needs a new format, which may be written only after `Formats.adopt`.
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, NamedTuple, TypeAlias, final
 
 import msgspec
 
@@ -41,6 +41,27 @@ def database_of(name: Name) -> int:
 def key_of(name: Name) -> bytes:
     """The key within a name."""
     return name[1:].encode("latin-1")
+
+
+class Term(NamedTuple):
+    """A time during which one site may act as a home."""
+
+    number: int
+    site: str
+
+
+class Position(NamedTuple):
+    """The place of an entry in the log of a home."""
+
+    term: Term
+    place: int
+
+
+class LogId(NamedTuple):
+    """A home under one version of the table."""
+
+    version: int
+    home: str
 
 
 class _Operation(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
@@ -138,6 +159,8 @@ class Forward(_Operation, tag=6):
     """What follows in the client's pipeline: single commands, and transactions from MULTI to EXEC."""
     scripts: list[bytes] = []
     """The sources that EVALSHA names in `more`."""
+    term: tuple[int, Term] | None = None
+    """The version of the table and the term in which alone it may run. Without them, `home` is a site."""
 
 
 class Answer(_Operation, tag=7):
@@ -152,8 +175,61 @@ class Answer(_Operation, tag=7):
     """A reply for each command in a prefix of `Forward.more`; `None` from a site that does not know that field."""
 
 
-Operation: TypeAlias = Put | Write | Flush | Publish | Probe | Echo | Forward | Answer
-Signal: TypeAlias = Publish | Probe | Echo | Forward | Answer | bytes
+class Table(_Operation, tag=20):
+    """A version of the table of homes. This and the following votes are of format 2; `Terms` explains the votes."""
+
+    version: int
+    homes: list[tuple[bytes, str]]
+    flags: list[tuple[bytes, str]]
+    """The `--home` that was last taken over."""
+    seeder: str
+    """The site that took it over."""
+    epoch: int = 0
+    """That of its batch."""
+
+
+class Entry(_Operation, tag=21):
+    """Writes and answers of a home, which take effect once a majority has them."""
+
+    log: LogId
+    position: Position
+    parent: Position
+    content: bytes
+
+
+class Have(_Operation, tag=22):
+    """A vote for an entry."""
+
+    log: LogId
+    position: Position
+
+
+class Fence(_Operation, tag=23):
+    """A claim to a term, or the promise to vote for no entry of a lower one."""
+
+    log: LogId
+    term: Term
+
+
+class Doubt(_Operation, tag=24):
+    """Its author has waited too long for the entry after `applied`."""
+
+    log: LogId
+    term: Term
+    applied: Position
+
+
+class Offer(_Operation, tag=25):
+    """A request that `successor` take a home over. From that site itself, it asks for the home."""
+
+    log: LogId
+    term: Term
+    successor: str
+
+
+Vote: TypeAlias = Entry | Have | Fence | Doubt | Offer
+Operation: TypeAlias = Put | Write | Flush | Publish | Probe | Echo | Forward | Answer | Table | Vote
+Signal: TypeAlias = Publish | Probe | Echo | Forward | Answer | Table | Vote | bytes
 """An operation that changes no data, or the note of a batch."""
 
 

@@ -17,7 +17,7 @@ from causalcast.store.data.values import String
 from causalcast.store.errors import StoreError, TooLargeError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from causalcast import State, Tag
     from causalcast.datatypes.timeline import Context
@@ -66,7 +66,9 @@ class Replica:
         self.repairs: list[Repair] = []
         self.replayed: Name | None = None
         """The key whose late patches a read has last replayed."""
-        self._state = state
+        self._state = self.own_rows = state
+        """The rows that begin with `!`."""
+        self._due_rows: dict[str, Callable[[], bytes] | None] = {}
         self._replayed = Replayed(state)
         self._replays: list[LostId] = []
         """Those of the open batch."""
@@ -97,6 +99,18 @@ class Replica:
             raise TooLargeError(self.value_limit)
         self._count += 1
         return self.context or self.begin()
+
+    def mark(self) -> tuple[int, int]:
+        """The present end of the batch, for `since`."""
+        return len(self.batch), self._count
+
+    def since(self, mark: tuple[int, int]) -> bytes:
+        """The operations behind a mark, as an array in MessagePack."""
+        return b"\xdd" + (self._count - mark[1]).to_bytes(4) + self.batch[mark[0] :]
+
+    def store_later(self, name: str, dump: Callable[[], bytes] | None) -> None:
+        """Have one of `own_rows` written, or deleted, once the open batch is sent."""
+        self._due_rows[name] = dump
 
     def put_all(self, puts: list[Put]) -> None:
         """Apply own puts and add them to the batch. They must be small together, and replace no `Key` or counter."""
@@ -209,6 +223,12 @@ class Replica:
     def save(self) -> None:
         """Bring the rows up to date."""
         self.keyspace.storage.save()
+        while self._due_rows:
+            name, dump = self._due_rows.popitem()
+            if dump:
+                self._state[name] = dump()
+            else:
+                self._state.pop(name, None)
         if self._timeline_changed:
             self._state[rows.TIMELINE_ROW] = self.timeline.dump()
             self._timeline_changed = False

@@ -4,6 +4,7 @@
 |---|---|
 | `!format`, `!store`, `!timeline` | the format, the random ID of the store, its `Timeline` |
 | `!replayed:`, a number, `:`, an origin | lost batches that were replayed: see `Replayed`. Earlier releases ignore it |
+| `!homes`, `!home:` and a log, `!clocks` | in format 2: see `Placement` and `Staging` |
 | a key's `Name` | a compact string: offset of the value (1 byte), deadline flag (1), deadline (8 or 0), stamp, value |
 | `#` name | `Key.row` |
 | kind, length of the name, `:`, name, field | `Value.row` |

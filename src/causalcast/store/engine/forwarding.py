@@ -55,8 +55,8 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
             return block
         if not engine.homes.reachable(home):
             return _until_return(client, home, block)
-    elif not engine.homes.reachable(home) and not engine.homes.awaited(home):
-        raise ReplyError(f"HOMEDOWN {home} is the home of this key and cannot be reached; nothing was written")
+    elif not engine.homes.reachable(home) and not engine.homes.expected(home):
+        raise ReplyError(f"HOMEDOWN {engine.homes.absence(home)}")
     engine.require_writable()
     commands, watched = [_portable(client, *step) for step in steps], None
     if client.queued is not None:

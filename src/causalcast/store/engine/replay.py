@@ -164,6 +164,8 @@ class Replayer:
             if not db.live(name):
                 stopped.setdefault(name, ENDED)
             return b""
+        if db is client.db and engine.homes.stages(key):
+            return FAILED  # only the entries of its home may write it
         field = args[_FIELD_AT[command]] if command in _FIELD_AT else None
         of_key = self._age(db, key, None, clock)
         of_field = of_key and self._age(db, key, field, clock)

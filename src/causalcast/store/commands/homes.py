@@ -1,0 +1,141 @@
+"""These commands show, change and move homes, and empty a database in which only a home may write some keys."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.data.operations import Forward, key_of
+from causalcast.store.engine.client import Wait
+from causalcast.store.engine.handover import move, present, until
+from causalcast.store.engine.placement import TABLE_FORMAT, check_home, is_staged
+from causalcast.store.errors import NotRunError, ReplyError, UnansweredError, shown, wrong_arity
+from causalcast.store.patterns import matcher
+from causalcast.store.resp import Encoded
+from causalcast.store.table import NO_KEYS, command
+
+if TYPE_CHECKING:
+    from causalcast.store.data.database import Database
+    from causalcast.store.engine.client import Client
+    from causalcast.store.engine.terms import Terms
+    from causalcast.store.resp import Arguments, Reply
+
+CHANGE_S: Final = 30.0
+"""How long CAUSAL HOME waits for its table to come into force."""
+FLUSHED_AT_ONCE: Final = 1000
+_ADMIN: Final = "admin noscript no_multi"
+
+
+@command("causal|homes", 2, _ADMIN, NO_KEYS)
+def _homes(client: Client, _args: Arguments) -> Reply:
+    homes, placement = client.engine.homes, client.engine.homes.placement
+    return [
+        {
+            b"pattern": pattern,
+            b"sites": home.encode(),
+            b"home": None if placement.changing else placement.site_of(home).encode(),
+            b"term": placement.current[home].log.promised.number if home in placement.current else 0,
+            b"reachable": int(homes.reachable(home)),
+        }
+        for pattern, home in (placement.table.homes if placement.table else placement.patterns)
+    ]
+
+
+@command("causal|home", 4, _ADMIN, NO_KEYS)
+def _home(client: Client, args: Arguments) -> Reply:
+    engine, pattern = client.engine, args[2]
+    placement = engine.homes.placement
+    matcher(pattern)
+    try:
+        home = check_home(args[3].decode()) if args[3] else ""
+    except ValueError as error:
+        raise ReplyError(f"ERR {error}") from None
+    if not engine.sites.has_room():
+        raise ReplyError(engine.sites.refusal() or "TRYAGAIN this site cannot send now")
+    placement.change(pattern, home)
+    engine.sites.soon()
+
+    async def in_force() -> Reply:
+        if not await until(lambda: not placement.changing, time.monotonic() + CHANGE_S):
+            raise ReplyError("TIMEOUT the change takes effect once every site has it; until then homed writes wait")
+        if placement.table and dict(placement.table.homes).get(pattern, "") != home:
+            raise ReplyError("ERR another site has changed the table at the same time; see CAUSAL HOMES, and repeat")
+        return "OK"
+
+    return Wait(in_force, finite=True)
+
+
+@command("causal|handover", -3, _ADMIN, NO_KEYS)
+def _handover(client: Client, args: Arguments) -> Reply:
+    engine, successor = client.engine, args[2][:256].decode(errors="replace")
+    placement = engine.homes.placement
+    if len(args) > 4:
+        raise wrong_arity("causal|handover")
+    if engine.formats.lagging(TABLE_FORMAT):
+        engine.formats.require(TABLE_FORMAT, "CAUSAL HANDOVER")
+    placement.require_members([successor])
+    if placement.changing or (placement.patterns and not placement.table):
+        raise ReplyError("TRYAGAIN the table of homes is changing")
+    if args[3:]:
+        if (home := dict(reversed(placement.patterns)).get(args[3])) is None:
+            raise ReplyError(f"ERR '{shown(args[3])}' is no pattern of the table; CAUSAL HOMES lists them")
+        moving = [placement.current[home]]
+    else:
+        moving = [terms for terms in placement.current.values() if terms.log.promised.site == engine.name]
+    for terms in moving:
+        if not terms.single and successor not in terms.sites:
+            raise ReplyError(f"ERR {successor} is not among {terms.log.id.home}; CAUSAL HOME changes the list")
+    if successor not in present(engine):
+        raise ReplyError(f"ERR {successor} cannot be reached; nothing was moved")
+    return Wait(partial(_moved, client, moving, successor), finite=True)
+
+
+async def _moved(client: Client, moving: list[Terms], successor: str) -> Reply:
+    engine = client.engine
+    limit = time.monotonic() + engine.config.home_timeout / 1000
+    if not all(await asyncio.gather(*(move(engine, terms, successor, limit) for terms in moving))):
+        raise ReplyError(f"TIMEOUT {successor} has not taken over yet; CAUSAL HOMES shows where the homes are")
+    return len(moving)
+
+
+def flush_apart(client: Client, databases: list[Database]) -> Reply:
+    """Return the wait for FLUSHDB or FLUSHALL where a home has several sites. Raises `ReplyError` within `atomic`."""
+    if client.engine.replica.keyspace.undo is not None:
+        raise ReplyError("CROSSHOME a transaction or script cannot flush while a home has several sites; send it alone")
+    return Wait(partial(_flush_apart, client, databases), finite=True)
+
+
+async def _flush_apart(client: Client, databases: list[Database]) -> Reply:
+    """Delete the keys that this site has now: each home's there, then the others here."""
+    engine, homes = client.engine, client.engine.homes
+    for db in databases:
+        keys = list(map(key_of, db.values))
+        for at in range(0, len(keys), FLUSHED_AT_ONCE):
+            if not await until(lambda: not homes.placement.changing, time.monotonic() + CHANGE_S):
+                raise ReplyError("TIMEOUT the table of homes is changing; some keys are left")
+            staged: dict[str, Arguments] = {}
+            while not engine.sites.has_room_to_remove():
+                await asyncio.sleep(0.005)
+            engine.sites.read_clock()
+            engine.pass_backlog(not engine.sites.has_room())
+            for key in keys[at : at + FLUSHED_AT_ONCE]:
+                if (home := homes.of(key)) and is_staged(home):
+                    staged.setdefault(home, [b"del"]).append(key)
+                else:
+                    engine.make_way()
+                    db.delete(key)
+            engine.follow_up()
+            engine.sites.soon()
+            for home, args in staged.items():
+                try:
+                    request = Forward(home, 0, 0, db.number, False, [b"allkeys", b"+del"], [args], None)
+                    reply = (await homes.ask(client, request)).reply or b""
+                except (NotRunError, UnansweredError) as error:
+                    raise ReplyError(f"LOADING some keys are left, since {error}") from None
+                if reply.startswith(b"-"):
+                    return Encoded(reply)
+            await asyncio.sleep(0)
+    client.wrote = True
+    return "OK"

@@ -1,0 +1,304 @@
+"""This module keeps the one table of homes, and says for each home which site acts as it.
+
+A *home* is a list of sites, written `paris,london,tokyo`; patterns with the same list share it. A new version of the
+table stops all homes at each site that delivers it. It comes *into force* once the timeline's horizon has passed it:
+every site then has all that was written under earlier versions, and so has every site that hears from this one. Each
+version therefore begins with empty logs. Of concurrent versions the highest wins.
+
+Without a table, which needs format 2, each site goes by its own `--home`, as the first release did.
+"""
+
+from __future__ import annotations
+
+import difflib
+import logging
+import zlib
+from functools import partial
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+import msgspec
+
+from causalcast import member_name
+from causalcast.store.data.operations import LogId, Table, Term
+from causalcast.store.engine.terms import Log, Terms, sites_of
+from causalcast.store.errors import ReplyError, shown
+from causalcast.store.patterns import matcher
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.store.engine.engine import Engine
+
+logger = logging.getLogger("causalcast")
+
+TABLE_FORMAT: Final = 2
+MAX_TABLE_BYTES: Final = 128 * 1024
+MAX_LISTED: Final = 9
+CHANGING: Final = "none, while the table of homes changes"
+"""The home of all homed keys while a table is not in force. No list of sites is spelt so."""
+GRACE_MS: Final = 2000
+"""How long after its start a site keeps quiet about listed sites that have not joined."""
+_TABLE_ROW: Final = "!homes"
+_LOG_ROW: Final = "!home:"
+
+Patterns: TypeAlias = list[tuple[bytes, str]]
+
+
+def check_home(home: str) -> str:
+    """Return a list of sites as it was given. Raises `ValueError` if it is none."""
+    sites = sites_of(home)
+    if not all(sites) or len(set(sites)) < len(sites) or len(sites) > MAX_LISTED or home.split() != [home]:
+        raise ValueError(
+            f"{home!r:.100} is not a list of 1 to {MAX_LISTED} different sites, such as paris,london,tokyo"
+        )
+    return home
+
+
+def is_staged(home: str | None) -> bool:
+    """Whether only entries may write the keys of a home."""
+    return home is not None and "," in home
+
+
+class _Stored(msgspec.Struct, array_like=True):
+    table: Table
+    in_force: int
+    """The version that last came into force here, or 0."""
+    closed: list[bytes]
+    """The patterns of that version and of all later ones."""
+    voter: tuple[str, int]
+    """The identity whose rows these are, and the epoch that the horizon must pass before it votes."""
+
+
+class Placement:
+    """The table and the terms of its homes at one site, and their rows."""
+
+    def __init__(self, engine: Engine, flags: Sequence[tuple[bytes, str]]) -> None:
+        self._engine, self._replica = engine, engine.replica
+        self.flags = list(flags)
+        self.patterns: Patterns = []
+        """What `of` goes by."""
+        self.announced: dict[str, Patterns] = {}
+        """The `--home` of other sites, by identity."""
+        self.logs: dict[LogId, Terms] = {}
+        self.current: dict[str, Terms] = {}
+        """By home, those of the newest table, if that is in force."""
+        self.ending = False
+        self._stored: _Stored | None = None
+        self._warned: set[object] = set()
+        self._load()
+
+    def _load(self) -> None:
+        replica, rows = self._replica, self._replica.own_rows
+        for name in [each for each in rows if each.startswith(_LOG_ROW)]:
+            self._open(msgspec.msgpack.decode(rows[name], type=Log))
+        if row := rows.get(_TABLE_ROW):
+            self._stored = msgspec.msgpack.decode(row, type=_Stored)
+            if self._stored.voter[0] != replica.identity:
+                self._stored.voter = self._new_voter()
+                self._save()
+        elif self.flags and not replica.timeline.seen and not self._engine.sites.others():
+            # The founder's table is in force at once, and joiners copy it.
+            replica.raise_format(TABLE_FORMAT)
+            table = Table(self._next_version(), self.flags, self.flags, self._engine.name)
+            self._stored = _Stored(table, table.version, [], (replica.identity, replica.timeline.horizon))
+            self._save()
+        self._arrange()
+
+    def _new_voter(self) -> tuple[str, int]:
+        """A later identity of a name votes once its join is stable: it then has all that the earlier ones knew."""
+        identity, timeline = self._replica.identity, self._replica.timeline
+        # The contact may be an epoch behind others, and this site's first batch may be in the next.
+        return identity, timeline.horizon if identity == self._engine.name else timeline.epoch + 1
+
+    def _save(self) -> None:
+        self._replica.store_later(_TABLE_ROW, partial(msgspec.msgpack.encode, self._stored))
+
+    def _save_log(self, log: Log) -> None:
+        dump = partial(msgspec.msgpack.encode, log) if log.id in self.logs else None
+        self._replica.store_later(f"{_LOG_ROW}{log.id.version}:{log.id.home}", dump)
+
+    def _open(self, log: Log) -> Terms:
+        terms = self.logs[log.id] = Terms(self._engine.name, log, self._replica.emit, self._save_log)
+        return terms
+
+    def terms(self, log: LogId) -> Terms:
+        """Return a log's state. That of a version which never came into force here only follows the others' votes."""
+        return self.logs.get(log) or self._open(Log(log, Term(0, sites_of(log.home)[0])))
+
+    def _arrange(self) -> None:
+        stored, self.current = self._stored, {}
+        if stored is None:
+            self.patterns = [(pattern, sites_of(home)[0]) for pattern, home in self.flags]
+        elif self.changing:
+            self.patterns = [(pattern, CHANGING) for pattern in stored.closed]
+        else:
+            self.patterns = stored.table.homes
+            self.current = {home: self.terms(LogId(stored.in_force, home)) for _, home in self.patterns}
+        self._admit_votes()
+
+    def _admit_votes(self) -> None:
+        for log, terms in self.logs.items():
+            terms.votes = self.current.get(log.home) is terms and not self._is_new
+            terms.willing = not self.ending
+
+    @property
+    def table(self) -> Table | None:
+        """The newest table."""
+        return self._stored.table if self._stored else None
+
+    @property
+    def in_force(self) -> int:
+        """The version that last came into force here, or 0."""
+        return self._stored.in_force if self._stored else 0
+
+    @property
+    def changing(self) -> bool:
+        """Whether the newest table is not in force yet."""
+        return self._stored is not None and self._stored.in_force != self._stored.table.version
+
+    @property
+    def _is_new(self) -> bool:
+        return self._stored is not None and self._replica.timeline.horizon < self._stored.voter[1]
+
+    @property
+    def awaits_horizon(self) -> bool:
+        """Whether epochs must pass, for which they need batches."""
+        return self.changing or self._is_new
+
+    def of(self, key: bytes) -> str | None:
+        """Return the home of a key: that of the first pattern that matches."""
+        for pattern, home in self.patterns:
+            if matcher(pattern)(key):
+                return home
+        return None
+
+    def site_of(self, home: str) -> str:
+        """Return the site that is, or is about to be, a home."""
+        return terms.log.promised.site if (terms := self.current.get(home)) else home
+
+    def shown(self, home: str) -> str:
+        """Return the patterns of a home, for people."""
+        return ", ".join(repr(shown(pattern)) for pattern, listed in self.patterns if listed == home)
+
+    def is_direct(self, home: str) -> bool:
+        """Whether this site may now write the keys of a home as it writes ordinary ones."""
+        if self._stored is None:
+            return home == self._engine.name
+        terms = self.current.get(home)
+        return terms is not None and terms.single and terms.leads
+
+    # Changes
+
+    def take(self, table: Table) -> None:
+        """Take a version of the table."""
+        stored = self._stored
+        if stored is None:
+            stored = self._stored = _Stored(table, 0, [], self._new_voter())
+        elif table.version > stored.table.version:
+            stored.table = table
+        stored.closed = list(dict.fromkeys(pattern for pattern, _ in (*self.patterns, *table.homes)))
+        self._save()
+        self._arrange()
+        self._engine.configure()
+
+    def enforce(self) -> None:
+        """Put the newest table into force, and let this site vote, if the horizon allows it."""
+        stored = self._stored
+        if stored and self.changing and self._replica.timeline.horizon >= stored.table.epoch:
+            stored.in_force, stored.closed = stored.table.version, []
+            for log in [each for each in self.logs if each.version < stored.in_force]:
+                self._save_log(self.logs.pop(log).log)
+            self._save()
+            self._arrange()
+            self._engine.configure()
+            logger.info("the homes are now: %s", _listed(self.patterns))
+        self._admit_votes()
+
+    def change(self, pattern: bytes, home: str) -> int:
+        """Send a table in which a pattern has that home, or none; returns its version. Raises `ReplyError`."""
+        engine = self._engine
+        engine.formats.require(TABLE_FORMAT, "CAUSAL HOME")
+        self.require_members(sites_of(home) if home else [])
+        if absent := set(engine.sites.others()) - set(engine.sites.connected()):
+            raise ReplyError(
+                f"ERR a change of homes needs every site, and {', '.join(sorted(map(member_name, absent)))} cannot be "
+                "reached: bring it back, or use CAUSAL EVICT"
+            )
+        table = self.table or Table(0, self.flags, self.flags, engine.name)
+        homes: dict[bytes, str] = {}
+        for each, listed in table.homes:
+            # A single home that has left for good lives on at its successor.
+            homes.setdefault(each, listed if is_staged(listed) or listed in self._members() else self.site_of(listed))
+        if home:
+            homes[pattern] = home
+        elif homes.pop(pattern, None) is None:
+            raise ReplyError(f"ERR '{shown(pattern)}' is no pattern of the table; CAUSAL HOMES lists them")
+        if len(msgspec.msgpack.encode(list(homes.items()))) > MAX_TABLE_BYTES:
+            raise ReplyError(f"ERR the table of homes has at most {MAX_TABLE_BYTES} bytes; use fewer, wider patterns")
+        return self._send(list(homes.items()), table.flags, table.seeder)
+
+    def _send(self, homes: Patterns, flags: Patterns, seeder: str) -> int:
+        self._engine.make_way()
+        table = Table(self._next_version(), homes, flags, seeder, self._replica.begin().epoch)
+        self._replica.emit(table)
+        self.take(table)
+        return table.version
+
+    def _next_version(self) -> int:
+        count = self.table.version >> 32 if self.table else 0
+        return count + 1 << 32 | zlib.crc32(self._replica.identity.encode())
+
+    def _members(self) -> list[str]:
+        return sorted({self._engine.name, *map(member_name, self._engine.sites.others())})
+
+    def require_members(self, names: list[str]) -> None:
+        """Raise `ReplyError` unless these are sites of the group."""
+        for name in names:
+            if name not in self._members():
+                raise ReplyError(f"ERR {self._unknown(name)}")
+
+    def _unknown(self, name: str) -> str:
+        members = self._members()
+        guess = "".join(f" (is it {each}?)" for each in difflib.get_close_matches(name, members, 1))
+        return f"'{name:.128}' is no site of this store{guess}; its sites are {', '.join(members)}"
+
+    # The command line
+
+    def follow_flags(self) -> None:
+        """Make a table of `--home` if there is none, or if all sites were restarted with the same other flags."""
+        engine, table, others = self._engine, self.table, self._engine.sites.others()
+        if self.ending or not all(each in self.announced for each in others):
+            return
+        flags = {engine.name: self.flags, **{member_name(each): self.announced[each] for each in others}}
+        if table is None:
+            due = engine.name == min((name for name in flags if flags[name]), default=None)
+        else:
+            agreed = all(each == self.flags != table.flags for each in flags.values())
+            # Sites that joined without flags do not end the homes by outliving the one that gave them.
+            due = agreed and engine.name == min(flags) and bool(self.flags or table.seeder in flags)
+        if due and set(others) <= set(engine.sites.connected()) and engine.formats.adopt(TABLE_FORMAT):
+            self._send(self.flags, self.flags, engine.name)
+
+    def warn(self) -> None:
+        """Log, once each, what in `--home` or the table is probably a mistake."""
+        engine, table = self._engine, self.table
+        if not 0 <= self._replica.now - engine.started < GRACE_MS:
+            for pattern, home in table.homes if table else self.flags:
+                for name in set(sites_of(home)).difference(self._members(), self._warned):
+                    self._warned.add(name)
+                    logger.warning("the home of '%s' is %s, but %s", shown(pattern), home, self._unknown(name))
+            if table and self.flags and self.flags not in (table.flags, table.homes):
+                self._warn_once(
+                    f"--home has no effect until all sites have the same; the homes are: {_listed(table.homes)}"
+                )
+            elif table is None and any(is_staged(home) for _, home in self.flags):
+                self._warn_once("a home stays at its first site, and cannot fail over, until all sites are upgraded")
+
+    def _warn_once(self, text: str) -> None:
+        if text not in self._warned:
+            self._warned.add(text)
+            logger.warning("%s", text)
+
+
+def _listed(patterns: Patterns) -> str:
+    return " ".join(f"{shown(pattern)!r}={home}" for pattern, home in patterns) or "none"

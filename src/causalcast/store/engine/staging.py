@@ -1,0 +1,265 @@
+"""This module makes and applies the content of a home's entries.
+
+The home runs its waiting requests, keeps their operations and replies, and rolls them back. Every site, the home too,
+applies them once a majority has the entry, with the stamp of the entry's batch. Nothing else writes these keys, so
+nothing is concurrent with an entry, and one that is dropped leaves no trace.
+
+A successor's first entry moves the deadlines from its predecessor's clock to its own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import heapq
+import logging
+from collections import deque
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import msgspec
+
+from causalcast.datatypes.timeline import context_of
+from causalcast.store.data.keyspace import DATABASES
+from causalcast.store.data.operations import (
+    Answer,
+    Flush,
+    Forward,
+    Name,
+    Operation,
+    Publish,
+    Put,
+    Write,
+    database_of,
+    key_of,
+)
+from causalcast.store.data.replica import BATCH_BYTES
+from causalcast.store.errors import AbortError, TooLargeError, shown
+from causalcast.store.patterns import matcher
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from causalcast.store.data.operations import Entry
+    from causalcast.store.engine.engine import Engine
+    from causalcast.store.engine.placement import Placement
+    from causalcast.store.engine.terms import Terms
+
+logger = logging.getLogger("causalcast")
+
+DRIFT: Final = 1000
+"""A deadline is left as it is if the clocks differ by less than one part in so many of its time to go."""
+MAX_MOVED_DEADLINES: Final = 50_000
+"""The nearest so many are moved."""
+_RESERVE: Final = Publish(b"", bytes(4096))
+"""Holds the room in the batch that an entry needs beside its operations."""
+_CLOCKS_ROW: Final = "!clocks"
+
+
+class Request(NamedTuple):
+    """A request that waits at its home."""
+
+    forward: Forward
+    origin: str
+    tried: bool
+
+
+class _Content(msgspec.Struct, array_like=True):
+    origin: str
+    counter: int
+    clock: int
+    epoch: int
+    wall_ms: int
+    operations: msgspec.Raw
+
+
+class _Clocks(msgspec.Struct, array_like=True):
+    owner: str
+    """The identity whose clock `leads` is about."""
+    leads: dict[str, tuple[int, int]] = {}
+    """By identity: its last time that was heard, and at least as much as this site's clock is ahead of its."""
+    masters: dict[bytes, str] = {}
+    """By pattern, the identity by whose clock the deadlines stand."""
+
+
+class _RollBack(Exception):  # noqa: N818 - no error
+    pass
+
+
+_decode_content: Final = msgspec.msgpack.Decoder(_Content).decode
+_decode_operations: Final = msgspec.msgpack.Decoder(list[Operation]).decode
+
+
+class Inbox:
+    """What waits for the next entry of one term."""
+
+    def __init__(self) -> None:
+        self.requests: deque[Request] = deque()
+        self.expired: dict[Name, None] = {}
+
+
+class Staging:
+    """The entries of all homes at one site."""
+
+    def __init__(self, engine: Engine, placement: Placement) -> None:
+        self._engine, self._replica, self._placement = engine, engine.replica, placement
+        self.home: str | None = None
+        """That for which an entry is being made."""
+        self.has_memory = True
+        """Whether eviction could make room for it. Within an entry no ordinary key may go."""
+        identity, row = self._replica.identity, self._replica.own_rows.get(_CLOCKS_ROW)
+        self._clocks = msgspec.msgpack.decode(row, type=_Clocks) if row else _Clocks(identity)
+        if self._clocks.owner != identity:  # for a joiner, all has arrived just now
+            leads = {each: (then, self._replica.now - then) for each, (then, _) in self._clocks.leads.items()}
+            self._clocks = _Clocks(identity, leads, self._clocks.masters)
+            self._save()
+
+    def _save(self) -> None:
+        self._replica.store_later(_CLOCKS_ROW, partial(msgspec.msgpack.encode, self._clocks))
+
+    def heard(self, origin: str, wall_ms: int, *, afresh: bool = False) -> None:
+        """Note the time of a batch. The quickest since the last one that was `afresh` bounds the clocks' difference."""
+        leads, lead = self._clocks.leads, self._replica.now - wall_ms
+        if origin not in leads:
+            entries = (staged.entry for terms in self._placement.logs.values() for staged in terms.log.staged.values())
+            needed = {*self._engine.sites.others(), *self._clocks.masters.values(), self._replica.identity}
+            for gone in leads.keys() - needed - {_decode_content(each.content).origin for each in entries}:
+                del leads[gone]
+        elif not afresh:
+            lead = min(lead, leads[origin][1])
+        leads[origin] = wall_ms, lead
+        self._save()
+
+    # Making
+
+    def begin(self, terms: Terms) -> None:
+        """Send the first entry of this site's term."""
+        self._engine.make_way()
+        if terms.single:
+            self._move_deadlines(terms.log.id.home, None)
+            terms.append(self._content(self._replica.mark()))
+            return
+        chain = terms.chain(terms.highest)
+        with self._entry(terms, chain):
+            self._move_deadlines(terms.log.id.home, _decode_content(chain[-1].content).origin if chain else None)
+
+    def append(self, terms: Terms, inbox: Inbox, run: Callable[[Request], object]) -> None:
+        """Send an entry with as much of an inbox as fits."""
+        engine, batch = self._engine, self._replica.batch
+        self.has_memory = not engine.config.maxmemory or (not engine.sites.refusal() and engine.eviction.make_room())
+        engine.make_way()
+        with self._entry(terms, []):
+            full = len(batch) + BATCH_BYTES // 2
+            while inbox.expired and len(batch) < full:
+                name, _ = inbox.expired.popitem()
+                if (db := engine.holder(name)).deadlines.get(name, self._replica.now) < self._replica.now:
+                    db.remove_expired(key_of(name))
+            while inbox.requests and len(batch) < full + BATCH_BYTES // 4:
+                run(inbox.requests.popleft())
+
+    @contextlib.contextmanager
+    def _entry(self, terms: Terms, ancestors: list[Entry]) -> Iterator[None]:
+        """A block whose operations are sent as an entry instead of taking effect. It sees those of `ancestors`."""
+        engine, replica, held = self._engine, self._replica, self._engine.pubsub.outbox.held
+        self.home, waiting = terms.log.id.home, len(held)
+        try:
+            with contextlib.suppress(_RollBack), engine.atomic():
+                for entry in ancestors:
+                    self._write(_decode_content(entry.content))
+                replica.emit(_RESERVE)
+                mark = replica.mark()
+                yield
+                with contextlib.suppress(TooLargeError):
+                    for at in range(waiting, len(held)):
+                        replica.emit(held[at][1])
+                content = self._content(mark)
+                raise _RollBack
+        finally:
+            self.home = None
+        terms.append(content)
+
+    def _content(self, mark: tuple[int, int]) -> bytes:
+        replica, batch = self._replica, self._replica.begin()
+        self.heard(replica.identity, replica.now)
+        stamp = batch.origin, batch.counter, batch.clock, batch.epoch
+        return msgspec.msgpack.encode(_Content(*stamp, replica.now, msgspec.Raw(replica.since(mark))))
+
+    def require_own(self, mark: tuple[int, int]) -> None:
+        """Raise `AbortError` if an entry is being made, and another home's key or an ordinary one was written."""
+        if self.home is None:
+            return
+        for each in _decode_operations(self._replica.since(mark)):
+            if isinstance(each, Put | Write):
+                if database_of(each.name) < DATABASES and self._placement.of(key_of(each.name)) == self.home:
+                    continue
+                other = f"'{shown(key_of(each.name))}'"
+            elif isinstance(each, Flush):
+                other = "other keys"
+            else:
+                continue
+            raise AbortError(
+                f"CROSSHOME keys of the home {self.home} cannot be written together with {other}: "
+                "write them apart, or give all that home"
+            )
+
+    def _move_deadlines(self, home: str, master: str | None) -> None:
+        """Make the time to go of a home's keys at least what it was by the clock of their last home."""
+        engine, replica, clocks = self._engine, self._replica, self._clocks
+        nearest: list[tuple[int, Name, int]] = []
+        patterns = [pattern for pattern, _ in self._placement.patterns]
+        by_origin: dict[str, set[bytes]] = {}
+        for pattern, listed in self._placement.patterns:
+            if listed == home and (origin := master or clocks.masters.get(pattern)) and origin != replica.identity:
+                by_origin.setdefault(origin, set()).add(pattern)
+        for origin, own in by_origin.items():
+            then, lead = clocks.leads.get(origin, (0, 0))
+            far = then + DRIFT * abs(lead)
+            for db in engine.databases[:DATABASES] if lead else ():
+                for name, at in [(name, at) for name, at in db.deadlines.items() if at < far]:
+                    if next((each for each in patterns if matcher(each)(key_of(name))), None) in own:
+                        nearest.append((at, name, lead))
+        if len(nearest) > MAX_MOVED_DEADLINES:
+            logger.warning("of %d deadlines, only the nearest are moved to the clock of %s", len(nearest), engine.name)
+        replica.begin()
+        now, replica.now = replica.now, 0  # this site's clock may hide keys that have not expired
+        try:
+            with contextlib.suppress(TooLargeError):
+                for at, name, lead in heapq.nsmallest(MAX_MOVED_DEADLINES, nearest):
+                    if len(replica.batch) < replica.value_limit:
+                        engine.holder(name).expire(key_of(name), max(at + lead, 1))
+        finally:
+            replica.now = now
+
+    # Applying
+
+    def apply(self, entry: Entry) -> tuple[int, list[Answer]]:
+        """Apply a decided entry; returns its author's time, and the answers for this site."""
+        engine, content = self._engine, _decode_content(entry.content)
+        answers, names = [], []
+        for each in self._write(content):
+            if isinstance(each, Put | Write):
+                names.append(each.name)
+            elif isinstance(each, Publish):
+                engine.pubsub.hear(each, content.origin, content.wall_ms)
+            elif isinstance(each, Answer) and each.to == self._replica.identity:
+                answers.append(each)
+        if names:
+            engine.sites.applied(names)
+        if entry.position.term != entry.parent.term and (table := self._placement.table):
+            masters = self._clocks.masters
+            self._clocks.masters = {
+                pattern: content.origin if home == entry.log.home else masters[pattern]
+                for pattern, home in table.homes
+                if home == entry.log.home or pattern in masters
+            }
+            self._save()
+        return content.wall_ms, answers
+
+    def _write(self, content: _Content) -> list[Operation]:
+        keyspace, operations = self._replica.keyspace, _decode_operations(content.operations)
+        context = context_of(content.origin, content.counter, content.clock, content.epoch, {})
+        for each in operations:
+            if type(each) is Put:
+                keyspace.put(each, context)
+            elif type(each) is Write:
+                keyspace.write(each, context)
+        return operations

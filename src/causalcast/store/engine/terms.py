@@ -1,0 +1,229 @@
+"""This module decides which site acts as a home, and which of its entries count. It is the protocol, without I/O.
+
+The writes of a home form a log inside the causal broadcast. The listed sites vote, by name. The rules are those of
+Viewstamped Replication and Raft, but no log is transferred: a vote arrives after all that its author has.
+
+1. The home sends one `Entry` at a time. A voter answers `Have`, unless it has seen a higher term.
+2. With a majority of these, counting the author, every site applies the entry and its ancestors, and drops lower ones.
+3. `Fence` claims a term, and voters repeat the highest. With a majority of these, the successor continues from the
+   highest entry that it has delivered.
+4. A site that has waited too long says `Doubt`, which a living home answers with an entry. When a majority doubts, the
+   doubters claim in the order of the list. Time decides only who claims when, never what is applied.
+5. A site never goes on with a term that an earlier process of its name may have used. It claims the next.
+6. A home with one listed site is its own majority, so only it may claim, for itself or for a successor that has asked.
+
+Invariants: the entries that any two sites apply are prefixes of one sequence, and a site has applied all that the
+author of a delivered message had. An entry costs one message of each voter. The state is O(undecided entries).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.store.data.operations import Doubt, Entry, Fence, Have, LogId, Offer, Position, Term, Vote
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+NO_ENTRY: Final = Position(Term(0, ""), 0)
+MAX_DOUBLINGS: Final = 3
+"""Of the patience, which doubles with each term that fails to begin, so that slow links do not prevent all."""
+
+
+def sites_of(home: str) -> list[str]:
+    """Return the sites that a home lists."""
+    return home.split(",")
+
+
+class Staged(msgspec.Struct, array_like=True):
+    """An entry that is neither applied nor dropped, and the voters that have it."""
+
+    entry: Entry
+    haves: set[str]
+
+
+class Log(msgspec.Struct, array_like=True):
+    """What a site must not forget of one home. It is a function of the delivered messages, so a joiner may copy it."""
+
+    id: LogId
+    promised: Term
+    applied: Position = NO_ENTRY
+    fences: set[str] = set()
+    """The voters that have fenced `promised`."""
+    doubts: set[str] = set()
+    """The sites that have doubted since `promised` or `applied` last changed."""
+    staged: dict[Position, Staged] = {}
+
+
+class Terms:
+    """One site's part in one home.
+
+    The host passes each delivered vote to `take`, and then calls `decide`. `send` must broadcast a vote after all that
+    was taken. `store` is told of each change of the log, which must reach the disk together with the votes so far.
+    """
+
+    def __init__(self, me: str, log: Log, send: Callable[[Vote], object], store: Callable[[Log], object]) -> None:
+        self.log, self.sites = log, sites_of(log.id.home)
+        self.single = len(self.sites) == 1
+        self.votes = False
+        """Whether this site takes part. The host sets it once no earlier identity of its name can be heard any more."""
+        self.willing = True
+        """Whether it takes the home over; a site that is ending does not."""
+        self._me, self._send, self._store = me, send, store
+        self._spent = log.promised
+        """No term up to this one may be begun here."""
+        self._tip: Position | None = None
+        """This site's last entry, while its term is the highest."""
+        self._asked: Term | None = None
+        self._returns = self.sites == [me]
+        """It is the one listed site, and has not been the home since it started."""
+        self._waited = self._deserted = 0.0
+
+    @property
+    def leads(self) -> bool:
+        """Whether this site has begun the highest term that it knows."""
+        return self._tip is not None
+
+    @property
+    def term(self) -> Term | None:
+        """The term that requests name: that of the last applied entry, unless a higher one is known."""
+        return self.log.promised if self.log.applied.term == self.log.promised else None
+
+    @property
+    def asks(self) -> bool:
+        """Whether this site has asked for the home, and may still get it."""
+        return self._asked == self.log.promised
+
+    @property
+    def may_begin(self) -> bool:
+        """Whether this site is to send the first entry of its term, whose parent is `highest`."""
+        term = self.log.promised
+        mine = self.votes and term.site == self._me and term > self._spent
+        return mine and (self.single or self.is_majority(self.log.fences))
+
+    @property
+    def may_append(self) -> bool:
+        """Whether this site leads, and all its entries are applied."""
+        return self._tip == self.log.applied
+
+    @property
+    def highest(self) -> Position:
+        """The position of the highest entry that is delivered here."""
+        return max(self.log.staged, default=self.log.applied)
+
+    def chain(self, position: Position) -> list[Entry]:
+        """Return the staged entries that lead up to a position, oldest first."""
+        entries = []
+        while staged := self.log.staged.get(position):
+            entries.append(staged.entry)
+            position = staged.entry.parent
+        return entries[::-1]
+
+    def append(self, content: bytes) -> None:
+        """Send the next entry. Call it only if `may_begin` or `may_append`."""
+        parent, self._spent = self.highest, self.log.promised
+        self._tip = Position(self.log.promised, parent.place + 1)
+        self._say(Entry(self.log.id, self._tip, parent, content))
+
+    def offer(self, successor: str) -> None:
+        """Ask a site to take the home over. If it does not, nothing changes."""
+        if successor == self._me:
+            self._asked = self.log.promised
+        self._say(Offer(self.log.id, self.log.promised, successor))
+
+    def claim(self, site: str) -> None:
+        """Claim the next term for a site. With several sites any voter may, at any time."""
+        self._say(Fence(self.log.id, Term(self.log.promised.number + 1, site)))
+
+    def take(self, vote: Vote, author: str) -> None:
+        """Take a vote of the site of that name."""
+        log = self.log
+        match vote:
+            case Entry() if vote.position > log.applied:
+                log.staged[vote.position] = Staged(vote, {author})
+            case Have() if vote.position in log.staged:
+                log.staged[vote.position].haves.add(author)
+            case Fence() if vote.term > log.promised:
+                log.promised, log.fences, self._tip = vote.term, {author}, None
+                self._trust()
+            case Fence(term=log.promised):
+                log.fences.add(author)
+            case Doubt(term=log.promised, applied=log.applied):
+                log.doubts.add(author)
+            case Offer(term=log.promised) if self.votes and vote.successor != log.promised.site:
+                self._consider(vote.successor, author)
+        self._store(log)
+
+    def _consider(self, successor: str, author: str) -> None:
+        # A single home cannot take its fence back, so it waits to hear that the successor is there.
+        if self.single and author == successor:
+            if self.leads:
+                self.claim(successor)
+        elif successor == self._me and self.willing:
+            if self.single:
+                self.offer(successor)
+            elif successor in self.sites:
+                self.claim(successor)
+
+    def decide(self) -> list[Entry]:
+        """Send the votes that are due, and return the entries that the host must apply now, in order."""
+        log = self.log
+        if self.votes:
+            self._vote()
+        else:
+            self._spent = log.promised
+        decided = [at for at, staged in log.staged.items() if self.single or self.is_majority(staged.haves)]
+        if not decided:
+            return []
+        log.applied = max(decided)
+        entries = self.chain(log.applied)
+        log.staged = {at: staged for at, staged in log.staged.items() if at > log.applied}
+        self._trust()
+        self._store(log)
+        return entries
+
+    def _vote(self) -> None:
+        log, me = self.log, self._me
+        if log.promised.site == me and log.promised <= self._spent and not self.leads:
+            self.claim(me)
+        if self.single:
+            self._returns &= log.promised.site != me
+            if self._returns and self.willing and not self.asks:
+                self.offer(me)
+        elif me in self.sites:
+            if log.fences and me not in log.fences:
+                self._say(Fence(log.id, log.promised))
+            for position, staged in log.staged.items():
+                if position.term == log.promised and me not in staged.haves:
+                    self._say(Have(log.id, position))
+
+    def tick(self, elapsed: float, patience: int, *, waits: bool) -> None:
+        """Let time pass. `waits` says that this site misses the home: it has a request there, or no link to it."""
+        log, me = self.log, self._me
+        if self.single or not (waits or log.doubts or self.term is None):
+            self._waited = 0
+            return
+        patience <<= min(max(log.promised.number - log.applied.term.number - 1, 0), MAX_DOUBLINGS)
+        self._waited += elapsed
+        if self._waited >= patience and me not in log.doubts:
+            self._say(Doubt(log.id, log.promised, log.applied))
+        if self.is_majority(log.doubts):
+            heirs = [site for site in self.sites if site in log.doubts and site != log.promised.site]
+            if self.votes and self.willing and me in heirs and self._deserted >= heirs.index(me) * patience:
+                self.claim(me)
+            else:
+                self._deserted += elapsed
+
+    def _trust(self) -> None:
+        self.log.doubts.clear()
+        self._waited = self._deserted = 0
+
+    def is_majority(self, names: set[str]) -> bool:
+        """Whether more than half of the listed sites are among these."""
+        return 2 * len(names.intersection(self.sites)) > len(self.sites)
+
+    def _say(self, vote: Vote) -> None:
+        self._send(vote)
+        self.take(vote, self._me)
