@@ -14,6 +14,7 @@ from causalcast.cli.console import stdout_console
 from causalcast.cli.errors import CommandError
 from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_found, ask_to_leave, ask_to_resync, confirm_move
 from causalcast.daemon.health import why_not_ready
+from causalcast.printable import printable
 from causalcast.runtime import Status
 from causalcast.runtime.journal.database import forget_address
 
@@ -60,7 +61,7 @@ def _show(state: Status) -> None:
     console = stdout_console()
 
     def say(label: str, value: object) -> None:
-        console.print(f"{label:<11} {value}", markup=False, highlight=False, soft_wrap=True)
+        console.print(printable(f"{label:<11} {value}"), markup=False, highlight=False, soft_wrap=True)
 
     say("member", f"{state.identity or state.name} of {state.group}, {state.stack}, at {state.address}")
     say("version", state.version or "unknown")
@@ -109,7 +110,7 @@ def members(path: ControlSocket, *, json: AsJson = False) -> None:
     console = stdout_console()
     for name in state.members:
         shown = "this node" if name == (state.identity or state.name) else "up" if up.get(name) else "down"
-        console.print(f"{name}  {shown}", markup=False, highlight=False, soft_wrap=True)
+        console.print(f"{printable(name)}  {shown}", markup=False, highlight=False, soft_wrap=True)
 
 
 def _links(state: Status) -> Table:
@@ -117,7 +118,11 @@ def _links(state: Status) -> Table:
     for link in state.links:
         shown = "up" if link.connected else "down"
         table.add_row(
-            Text(link.peer), shown, f"{link.unacknowledged:,}", f"{link.resend_bytes:,}", Text(link.reason or "")
+            Text(printable(link.peer)),
+            shown,
+            f"{link.unacknowledged:,}",
+            f"{link.resend_bytes:,}",
+            Text(printable(link.reason or "")),
         )
     return table
 

@@ -6,6 +6,7 @@ import contextlib
 import os
 import sys
 from collections import UserDict
+from functools import partial
 from pkgutil import resolve_name
 from typing import Annotated, Any, Final
 
@@ -14,9 +15,11 @@ from typer.core import TyperGroup
 
 from causalcast.cli.console import forget_stdout, open_standard_streams
 from causalcast.cli.errors import EXIT_NO_NODE, CommandError
+from causalcast.cli.passwords import hide_from_ps, without_passwords
 from causalcast.daemon.errors import ControlError
 from causalcast.extras import MissingExtraError
 from causalcast.model import CausalcastError
+from causalcast.printable import printable
 from causalcast.version import __version__
 
 EXIT_UNUSABLE: Final = 2
@@ -100,6 +103,7 @@ def _options(
 
 def main() -> None:
     """The entry point; ends the process."""
+    hide_from_ps(sys.argv[1:])
     open_standard_streams()
     code = _run(sys.argv[1:] or ["--help"])
     try:
@@ -110,32 +114,35 @@ def main() -> None:
 
 
 def _run(arguments: list[str]) -> int:
+    complain = partial(
+        _complain, [*arguments, *(os.environ[each] for each in os.environ if each.startswith("CAUSALCAST_"))]
+    )
     try:
         return app(arguments, prog_name="causalcast", standalone_mode=False) or 0
     except typer.TyperException as error:
         context = getattr(error, "ctx", None)
         command = context.command_path if context is not None else "causalcast"
-        return _complain(f"{error.format_message().rstrip('.')}; see '{command} --help'", EXIT_UNUSABLE)
+        return complain(f"{error.format_message().rstrip('.')}; see '{command} --help'", EXIT_UNUSABLE)
     except (KeyboardInterrupt, typer.Abort):
         return EXIT_INTERRUPTED
     except BrokenPipeError:
         forget_stdout()
         return 0
     except CommandError as error:
-        return _complain(str(error), error.exit_code, error.below)
+        return complain(str(error), error.exit_code, error.below)
     except ControlError as error:
-        return _complain(str(error), EXIT_NO_NODE)
+        return complain(str(error), EXIT_NO_NODE)
     except MissingExtraError as error:
-        return _complain(str(error), EXIT_ENVIRONMENT)
+        return complain(str(error), EXIT_ENVIRONMENT)
     except CausalcastError as error:
-        return _complain(str(error), EXIT_UNUSABLE)
+        return complain(str(error), EXIT_UNUSABLE)
     except OSError as error:
         where = f"{error.filename}: " if error.filename else ""
-        return _complain(f"{where}{error.strerror or error}", EXIT_UNUSABLE)
+        return complain(f"{where}{error.strerror or error}", EXIT_UNUSABLE)
     except Exception as error:
         if os.environ.get(TRACEBACK_VARIABLE):
             raise
-        return _complain(
+        return complain(
             f"internal error: {_named(error)} (this is a defect; {TRACEBACK_VARIABLE}=1 shows where)",
             EXIT_DEFECT,
         )
@@ -148,9 +155,10 @@ def _named(error: Exception) -> str:
         return type(error).__name__
 
 
-def _complain(text: str, code: int, below: str = "") -> int:
+def _complain(given: list[str], text: str, code: int, below: str = "") -> int:
+    line = printable(" ".join(without_passwords(text, given).split()))
     with contextlib.suppress(BrokenPipeError):
-        print(f"causalcast: {' '.join(text.split())}", file=sys.stderr)
+        print(f"causalcast: {line}", file=sys.stderr)
         if below:
             print(f"\n{below}", end="", file=sys.stderr)
     return code

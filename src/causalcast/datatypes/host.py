@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import random
 import time
@@ -32,6 +31,7 @@ from causalcast.model import (
     NoRoomError,
     Stable,
 )
+from causalcast.printable import logger_named
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -45,7 +45,7 @@ TIDY_DELAY_S = 0.1
 
 _REMEDY = "Call resync() at the replica that is wrong, or write these values again"
 
-_log = logging.getLogger("causalcast.datatypes")
+_log = logger_named("causalcast.datatypes")
 
 
 class GroupHost:

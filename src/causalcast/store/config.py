@@ -154,6 +154,11 @@ class Config:
         """`refuse` or `evict`, as the command line has decided."""
         return self.fixed.get("backlog-policy", "refuse")
 
+    @staticmethod
+    def has_effect(name: str) -> bool:
+        """Whether this setting can be changed, and is more than remembered."""
+        return name in _PARSERS
+
     def texts(self) -> dict[str, str]:
         """All settings by name."""
         live = {name: str(getattr(self, name.replace("-", "_"))).replace(_ALL_EVENTS, "A") for name in _PARSERS}

@@ -82,7 +82,7 @@ def _portable(client: Client, entry: Command, args: Arguments) -> Arguments:
 
 def request_for(client: Client, home: str, commands: list[Arguments], watched: dict[Name, bytes] | None) -> Forward:
     """Return a client's request that a site run a command, or with `watched` a transaction."""
-    return Forward(home, 0, 0, client.db.number, client.resp3, client.user.rights(), commands, watched)
+    return Forward(home, 0, 0, client.db.number, client.resp3, client.user.rights(client.db.number), commands, watched)
 
 
 # Blocking pops
@@ -218,7 +218,7 @@ def _units(pipeline: Iterator[Arguments]) -> Iterator[list[Arguments]]:
 def _may_travel(client: Client, entry: Command, args: Arguments) -> bool:
     if entry.local or "blocking" in entry.flags or "no_multi" in entry.flags:
         return False
-    return client.user.unrestricted or client.user.objection(entry, args) is None
+    return client.user.unrestricted or client.user.objection(entry, args, client.db.number) is None
 
 
 def _is_read(entry: Command, args: Arguments) -> bool:

@@ -39,8 +39,7 @@ class Loading(asyncio.Protocol):
 
     def __init__(self, users: Users, group: Callable[[], Group] | None, connections: set[Loading]) -> None:
         self._users, self._group, self._connections = users, group, connections
-        default = users.default
-        self._user: User | None = default if default.enabled and default.nopass else None
+        self._user: User | None = None
         self._resp3 = False
         self._parser = RequestParser()
         self._received = 0
@@ -49,6 +48,9 @@ class Loading(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
+        self._address = "{}:{}".format(*(transport.get_extra_info("peername") or ("?", 0)))
+        if self._users.is_open_to(self._address):
+            self._user = self._users.default
         self._connections.add(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -111,10 +113,7 @@ class Loading(asyncio.Protocol):
         self._transport.close()
 
     def _log_in(self, name: bytes, password: bytes) -> None:
-        user = self._users.by_name.get(name)
-        if user is None or not user.accepts(password):
-            raise ReplyError("WRONGPASS invalid username-password pair or user is disabled.")
-        self._user = user
+        self._user = self._users.log_in(name, password, self._address)
 
     def _hello(self, args: Arguments) -> None:
         if len(args) > 4 and args[2].lower() == b"auth":

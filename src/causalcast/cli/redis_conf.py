@@ -1,0 +1,146 @@
+"""This module reads a `redis.conf` as settings of `causalcast store`."""
+
+from __future__ import annotations
+
+import glob
+import os
+import re
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from causalcast.cli.errors import CommandError
+from causalcast.cli.settings import text_of
+from causalcast.secret_files import read_private
+from causalcast.store.config import Config
+from causalcast.store.errors import ReplyError
+from causalcast.store.resp import words
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    import typer
+
+    from causalcast.store.resp import Arguments
+
+KEY: Final = __name__
+INCLUDED_FILES: Final = 256
+JOURNAL: Final = "causalcast.journal"
+_OPTIONS: Final = frozenset(("port", "maxmemory", "maxmemory-policy"))
+_TLS_FILES: Final = {
+    "tls-cert-file": "client-tls-certificate",
+    "tls-key-file": "client-tls-key",
+    "tls-ca-cert-file": "client-tls-authority",
+}
+_SYNONYMS: Final = {"min-slaves-to-write": "min-replicas-to-write"}
+_DURABILITIES: Final = {"always": "every-message", "everysec": "interval", "no": "none"}
+_REDIS_OWN: Final = frozenset(("save", "dbfilename", "dir"))
+"""They name the files of the Redis that may still be running, which a site must not write."""
+
+
+@dataclass
+class RedisConf:
+    """What a site takes from the file."""
+
+    options: dict[str, str] = field(default_factory=dict)
+    settings: list[str] = field(default_factory=list)
+    """As `--set` takes them."""
+    users: list[Arguments] = field(default_factory=list)
+    """Each is a name and its rules."""
+    ignored: list[str] = field(default_factory=list)
+    """The names of the other directives."""
+
+
+def load(context: typer.Context, path: Path) -> dict[str, str]:
+    """Return the options in the file, and leave all of `RedisConf` in `context.meta`. Raises as `read`."""
+    conf = context.meta[KEY] = read(path)
+    return conf.options
+
+
+def read(path: Path) -> RedisConf:
+    """Read the file and those that it includes. Raises `CommandError`, `SecretError` and `OSError`."""
+    conf, given, password = RedisConf(), dict[str, list[str]](), b""
+    for file, name, arguments in _directives(path):
+        if name in {"requirepass", "user"} and any(arguments):
+            read_private(file)  # for its refusal of a file that all can read
+        if name == "requirepass":
+            password = b"".join(arguments)
+        elif name == "user" and arguments:
+            conf.users.append(arguments)
+        else:
+            given[_SYNONYMS.get(name, name)] = list(map(os.fsdecode, arguments))
+    if password:
+        conf.users.insert(0, [b"default", b"on", b">" + password, b"~*", b"&*", b"+@all"])
+    texts = {name: " ".join(arguments) for name, arguments in given.items()}
+    _take_port(conf, texts)
+    _take_files(conf, texts)
+    if hosts := [host for host in texts.pop("bind", "").split() if not host.startswith("-")]:
+        host = next((each for each in hosts if each not in {"127.0.0.1", "::1", "localhost"}), hosts[0])
+        conf.options["bind"] = {"*": "0.0.0.0", "::*": "::"}.get(host, host)
+        conf.ignored += [f"bind {each}" for each in hosts if each != host]
+    for name, text in texts.items():
+        if name in _OPTIONS:
+            conf.options[name] = text
+        elif Config.has_effect(name) and name not in _REDIS_OWN:
+            conf.settings.append(f"{name}={text}")
+        else:
+            conf.ignored.append(name)
+    return conf
+
+
+def _take_port(conf: RedisConf, texts: dict[str, str]) -> None:
+    """A site has one port for clients. Of two, it takes that with TLS."""
+    if texts.get("tls-port", "0") != "0":
+        if "tls-cert-file" not in texts:
+            raise CommandError("tls-port needs tls-cert-file", 2)
+        if texts.get("port", "0") != "0":
+            conf.ignored.append("port")
+        texts["port"] = texts.pop("tls-port")
+        if texts.pop("tls-auth-clients", "yes").lower() != "yes":
+            texts.pop("tls-ca-cert-file", None)
+        elif "tls-ca-cert-file" not in texts:
+            raise CommandError("tls-auth-clients, which is on by default, needs tls-ca-cert-file here", 2)
+        folder = Path(texts.get("dir", ""))
+        conf.options |= {option: str(folder / texts.pop(name)) for name, option in _TLS_FILES.items() if name in texts}
+    elif texts.get("port") == "0":
+        del texts["port"]
+        conf.ignored.append("port 0")
+
+
+def _take_files(conf: RedisConf, texts: dict[str, str]) -> None:
+    """A Redis that keeps its data in either way becomes a site with a journal."""
+    folder = Path(texts.pop("dir", ""))
+    if acl_file := texts.pop("aclfile", ""):
+        conf.options["acl-file"] = str(folder / acl_file)
+    if texts.pop("appendonly", "no").lower() == "yes" or texts.get("save") != "":
+        conf.options["journal"] = str(folder / JOURNAL)
+        pace = texts.pop("appendfsync", "everysec").lower()
+        conf.options["durability"] = _DURABILITIES.get(pace, pace)
+
+
+def _directives(path: Path) -> Iterator[tuple[Path, str, Arguments]]:
+    """Yield the file, name and arguments of each directive, with included files in their places."""
+    reading, count = [_lines(path)], 0
+    while reading:
+        if (directive := next(reading[-1], None)) is None:
+            reading.pop()
+        elif directive[1] != "include":
+            yield directive
+        else:
+            pattern = os.fsdecode(b" ".join(directive[2]))
+            files = sorted(glob.glob(pattern)) if re.search(r"[*?\[]", pattern) else [pattern]
+            if (count := count + len(files)) > INCLUDED_FILES:
+                raise CommandError(f"{path} includes more than {INCLUDED_FILES} files, or itself", 2)
+            reading += [_lines(Path(file)) for file in reversed(files)]
+
+
+def _lines(path: Path) -> Iterator[tuple[Path, str, Arguments]]:
+    for number, line in enumerate(text_of(path).splitlines(), 1):
+        if line.strip() and not line.lstrip().startswith(b"#"):
+            try:
+                name, *arguments = words(line)
+            except ReplyError:
+                raise CommandError(f"{path}, line {number}: a quote is not closed", 2) from None
+            if not (arguments and re.fullmatch(rb"[\w.-]{1,64}", name)):
+                raise CommandError(f"{path}, line {number}: write a directive and its arguments", 2)
+            yield path, name.decode().lower(), arguments

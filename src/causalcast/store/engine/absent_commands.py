@@ -1,0 +1,36 @@
+"""These commands and categories of Redis 6 to 8 and Valkey 9 may stand in ACL rules, although the store lacks them.
+
+Any other unknown name is refused, since a mistyped `-flushall` would otherwise leave FLUSHALL allowed.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+_NAMES: Final = """
+    arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop
+    arring arscan arseek arset client|caching client|capa client|getredir client|import-source client|no-touch
+    client|setinfo client|tracking client|trackinginfo clusterscan cluster|addslots cluster|addslotsrange
+    cluster|bumpepoch cluster|cancelslotmigrations cluster|count-failure-reports cluster|countkeysinslot
+    cluster|delslots cluster|delslotsrange cluster|failover cluster|flushslot cluster|flushslots cluster|forget
+    cluster|getkeysinslot cluster|getslotmigrations cluster|help cluster|info cluster|keyslot cluster|links
+    cluster|meet cluster|migrateslots cluster|migration cluster|myid cluster|myshardid cluster|nodes cluster|replicas
+    cluster|replicate cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|shards
+    cluster|slaves cluster|slot-stats cluster|slots cluster|syncslots commandlog commandlog|get commandlog|help
+    commandlog|len commandlog|reset command|docs delex delifeq digest function|dump function|restore function|stats
+    geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch
+    geosearchstore hexpire hexpireat hexpiretime hgetdel hgetex hotkeys hotkeys|get hotkeys|help hotkeys|reset
+    hotkeys|start hotkeys|stop hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl increx latency|doctor
+    latency|graph latency|histogram memory|doctor msetex pfadd pfcount pfdebug pfmerge pfselftest restore-asking
+    script|debug script|show stralgo trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange
+    vrem vsetattr vsim waitaof xack xackdel xautoclaim xcfgset xclaim xdelex xgroup xgroup|create
+    xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|help xgroup|setid xidmprecord xinfo|consumers
+    xinfo|groups xnack xpending xreadgroup xsetid
+    @array @bloom @cms @cuckoo @json @search @tdigest @timeseries @topk
+"""
+_ABSENT: Final = frozenset(_NAMES.split())
+
+
+def exists_elsewhere(name: str) -> bool:
+    """Whether `name` is one of these, or has the form of a module's command, such as `json.get`."""
+    return name in _ABSENT or "." in name.partition("|")[0].strip(".")

@@ -1,0 +1,151 @@
+"""The store takes settings as people and platforms give them, and shows no password."""
+
+from __future__ import annotations
+
+import logging
+import subprocess
+import sys
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from causalcast import CausalcastError
+from causalcast.cli.passwords import without_passwords
+from causalcast.printable import logger_named
+from tests.cli.in_process import invoke
+
+
+@pytest.fixture
+def started(tmp_path, monkeypatch):
+    """Run `causalcast store paris` up to where it would serve; gives its result, and what the site was given."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    monkeypatch.setattr(logging.getLogger("causalcast"), "filters", [*logging.getLogger("causalcast").filters])
+
+    def start(*flags, **files):
+        for name, text in files.items():
+            Path(name).touch(0o600)
+            Path(name).write_text(text)
+        with mock.patch("causalcast.store.server.server.Server") as server, mock.patch("gc.set_threshold"):
+            server().serve = serve = mock.AsyncMock(side_effect=CausalcastError("served"))
+            done = invoke("store", "paris", *flags)
+        if not serve.called:
+            assert (done.returncode, done.stderr.count("\n")) == (2, 1)
+            return done.stderr
+        open_group, config, users = server.call_args.args[:3]
+        return open_group.keywords | config.texts() | {"clients": serve.call_args.args, "users": users}
+
+    return start
+
+
+def test_the_variables_of_a_kubernetes_service_and_empty_values_are_no_settings(started, monkeypatch):
+    monkeypatch.setenv("CAUSALCAST_PORT", "tcp://10.0.0.7:6379")
+    monkeypatch.setenv("CAUSALCAST_PORT_6379_TCP", "tcp://10.0.0.7:6379")
+    monkeypatch.setenv("CAUSALCAST_ACL_FILE", " ")
+    site = started("--config=site", site='journal = ""\njoin = [""]\nmaxmemory = ""\nport = 7000\nhome = []')
+    assert (site["journal"], site["join"], site["clients"][1]) == (None, (), 7000)
+
+
+@pytest.mark.parametrize("flag", ["--journal=", "--password-file=", "--secret-file=", "--config=site"])
+def test_a_file_that_is_named_by_nothing_or_by_false_is_refused(started, flag):
+    assert "leave" in started(flag, site="journal = false")
+
+
+def test_a_tilde_is_the_home_folder_unless_a_journal_lies_under_that_name(started, tmp_path, monkeypatch):
+    assert started("--journal=~/j")["journal"] == tmp_path / "home/j"
+    assert started("--config=site", site='journal = "~/j"')["journal"] == tmp_path / "home/j"
+    monkeypatch.setenv("CAUSALCAST_JOURNAL", "~/j")
+    assert started()["journal"] == tmp_path / "home/j"
+    (tmp_path / "~").mkdir()
+    (tmp_path / "~/j").touch()
+    assert started()["journal"] == Path("~/j")
+
+
+REDIS_CONF = """
+# comment
+bind 127.0.0.1 10.0.0.7 -::1
+port 7000
+daemonize yes
+dir /var/lib/redis
+dbfilename dump.rdb
+appendonly yes
+appendfsync always
+maxmemory 1gb
+include mor*
+requirepass "a b\\x21"
+user app on >pw ~app:* +@read +cluster|info
+notify-keyspace-events ""
+rename-command FLUSHALL ""
+"""
+
+
+def test_a_redis_conf_gives_what_the_store_supports_and_the_rest_is_listed(started, caplog):
+    site = started("--config=conf", "--set=timeout=7", conf=REDIS_CONF, more="MAXMEMORY 2gb\ntimeout 5\nmaxclients 9")
+    assert site["clients"] == ("10.0.0.7", 7000, None)
+    assert (site["journal"], site["durability"]) == (Path("/var/lib/redis/causalcast.journal"), "every-message")
+    assert (site["maxmemory"], site["timeout"], site["maxclients"]) == (str(2 * 2**30), "7", "9")
+    assert site["users"].log_in(b"default", b"a b!", "10.0.0.8:1").unrestricted
+    assert not site["users"].log_in(b"app", b"pw", "10.0.0.8:1").unrestricted
+    assert "no effect here: bind 127.0.0.1, daemonize, dbfilename, rename-command\n" in caplog.text
+
+
+@pytest.mark.parametrize(("text", "journaled"), [("port 1", True), ("save 60 1", True), ('save ""', False)])
+def test_a_redis_that_kept_its_data_becomes_a_site_that_does(started, text, journaled):
+    assert (started("--config=conf", conf=text)["journal"] is not None) == journaled
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("include conf", "or itself"), ("include gone", "No such file"), ("port many", "port in conf"),
+        ('requirepass "hunter2', "line 1"), ("port 1\nhunter2", "line 2"), ("maxclients lots", "maxclients"),
+        ("bind *\nprotected-mode no", "no password"), ("tls-port 1\ntls-cert-file c", "tls-ca-cert-file"),
+        ("tls-port 1\ntls-cert-file c\ntls-auth-clients no", "cannot use c"), ("user app >my hunter2", "user 'app'"),
+    ],
+)  # fmt: skip
+def test_a_redis_conf_that_cannot_be_used_is_one_line(started, text, said):
+    assert said in (line := started("--config=conf", conf=text))
+    assert "hunter2" not in line
+
+
+def test_a_redis_conf_with_a_password_must_be_private(started):
+    Path("open").write_text("requirepass hunter2")
+    Path("open").chmod(0o644)
+    assert "chmod 600 open" in started("--config=conf", conf="include open")
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "redis://:hunter2@host", "redis://hunter2@host", "rediss://app:hun/ter2@host", "redis://:hun@ter2#x@host:1/0",
+        "app:hunter2@host", "redis:/:hunter2@host", "redis://host?password=hunter2", "--sight=redis://:hunter2@host",
+        "--set=requirepass=hunter2", "--set masterauth=hunter2", "--port redis://:hun\\ter2@host",
+        "x redis://:hunter2@host",
+    ],
+)  # fmt: skip
+def test_no_refusal_shows_a_password(started, words):
+    line = started(*words.split())
+    assert "hun" not in line
+    assert "ter2" not in line
+
+
+def test_other_urls_stay_readable():
+    for url in ("abfss://logs@account.example/day", "s3://bucket/a@b", "redis://host:6379/0"):
+        assert without_passwords(f"{url} is empty", [url]) == f"{url} is empty"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process change it")
+def test_a_password_leaves_the_command_line_that_other_users_see():
+    program = (
+        "import sys; from causalcast.cli.passwords import hide_from_ps; hide_from_ps(sys.argv);"
+        "print(open('/proc/self/cmdline').read().split(chr(0))[3], sys.argv[1])"
+    )
+    said = subprocess.check_output([sys.executable, "-c", program, "redis://app:hunter2@host"], text=True)
+    assert said == "redis://app:*******@host redis://app:hunter2@host\n"
+
+
+def test_control_characters_reach_neither_a_log_nor_a_terminal(started, caplog):
+    logger_named("causalcast").warning("%s: 100%% of %s", "a\nforged", "é\x1b[2J\x9b\u202e")
+    assert caplog.messages == [r"a\nforged: 100% of é\x1b[2J\x9b\u202e"]
+    assert "\x1b" not in started("--password-file=\x1b[2J")
