@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from causalcast.datatypes.batch import parse
 from causalcast.datatypes.crdts.container import Container
+from causalcast.datatypes.crdts.items import ItemSequence
 from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.document import Document
 from causalcast.model import PayloadTooLargeError, Roster, Tag
@@ -155,9 +156,24 @@ class Network:
 
 
 def assert_plain(state: Any) -> None:
-    for metadata in ("tagged", "assigned", "sums", "base", "patches", "added", "removed", "inserts", "tombstones"):
+    for metadata in (
+        "tagged",
+        "assigned",
+        "sums",
+        "base",
+        "patches",
+        "added",
+        "removed",
+        "inserts",
+        "tombstones",
+        "seeds",
+    ):
         assert not getattr(state, metadata, None), (metadata, state)
     assert all(run.size for run in getattr(state, "runs", ()))
+    if isinstance(state, ItemSequence) and state.items is not None:
+        assert {place: item for item, place in state.items.places.items()} == state.items.owners
+        assert all(map(state._has, state.items.values.plain))
+        assert_plain(state.items.values)
     if isinstance(state, Container):
         for key in state.plain:
             assert state.peek(key).exists()

@@ -85,21 +85,45 @@ def sorted_set(operations: list[Operation]) -> list[tuple[str, Any]]:
 
 def sequence(operations: list[Operation], live: list[Operation]) -> list[Any]:
     places: dict[tuple[str, int], tuple[int, ...]] = {("", 0): ()}
-    visible = {}
+    items: dict[tuple[str, int], tuple[str, int]] = {}  # of each element
+    visible, standing = {}, {}  # by item: its content, and the element at which it is
+    seeds = [one for one in operations if one.data[2:] == [False, "", 0] and not one.left_out]
     for one in operations:
         if len(one.data) > 1:
-            first, content, is_right, *parent = one.data
+            first, content, is_right, *parent = one.data[:5]
+            beaten = one in seeds and any(other < one and not one.saw(other) for other in seeds)
             for number, item in enumerate(content, first):
+                element = one.origin, number
                 distance = 10**9 - len(places)  # later siblings are nearer to their parent, which is at 0
-                places[one.origin, number] = (*places[tuple(parent)], distance if is_right else -distance)
-                is_right, parent = True, [one.origin, number]
-                if one in live:
-                    visible[one.origin, number] = item
+                offset = distance if is_right else -distance if parent[0] else 10**10 - distance  # seeds come last
+                places[element] = (*places[tuple(parent)], offset)
+                is_right, parent = True, list(element)
+                items[element] = tuple(one.data[5]) if one.data[5:] else element
+                if not one.left_out:
+                    standing[items[element]] = element
+                if one in live and not (beaten or one.data[5:]):
+                    visible[element] = item
         elif not one.left_out:
             for author, start, end in one.data[0]:
                 for number in range(start, end):
-                    visible.pop((author, number), None)
-    return [visible[element] for element in sorted(visible, key=lambda element: (*places[element], 0))]
+                    visible.pop(items[author, number], None)
+    return [visible[item] for item in sorted(visible, key=lambda item: (*places[standing[item]], 0))]
+
+
+def items_of(operations: list[Operation], live: list[Operation], depth: int) -> list[Any]:
+    """The value of a sequence whose key is at `depth`. A reset above it takes whole items or nothing."""
+    inner = value_of([one for one in operations if len(one.path) > depth + 1], depth + 1)
+    return [
+        inner.get(item[3:].decode(), {} if item[2:3] == b"m" else "") if item.startswith(b"\xc1\xc1") else decode(item)
+        for item in sequence([one for one in operations if len(one.path) == depth + 1], live)
+    ]
+
+
+def counter(operations: list[Operation]) -> int:
+    seeds = [one for one in operations if isinstance(one.data, list)]
+    live = unseen(operations, seeds)
+    start = next((one.data[1] for one in reversed(live) if one in seeds), 0)
+    return start + sum(one.data for one in live if one not in seeds)
 
 
 def leaf(code: str, operations: list[Operation], live: list[Operation]) -> Any:
@@ -110,13 +134,12 @@ def leaf(code: str, operations: list[Operation], live: list[Operation]) -> Any:
         "g": lambda: {one.data[1] for one in live} or None,
         "e": lambda: bool(add_wins(live)) or None,
         "d": lambda: bool(remove_wins(live)) or None,
-        "n": lambda: sum(one.data for one in live) if live else None,
+        "n": lambda: counter(live) if live else None,
         "r": lambda: decode(unseen(live, live)[-1].data) if live else None,
         "v": lambda: [decode(one.data) for one in unseen(live, live)] or None,
         "c": lambda: cell(live),
         "z": lambda: sorted_set(live) or None,
         "t": lambda: "".join(sequence(operations, live)) or None,
-        "s": lambda: [decode(item) for item in sequence(operations, live)] or None,
     }[code]()
 
 
@@ -133,7 +156,8 @@ def value_of(operations: list[Operation], depth: int = 0, resets: tuple[Operatio
         if key[0] == "m":
             value = value_of(inner, depth + 1, tuple(above)) or None
         else:
-            value = leaf(key[0], inner, unseen([one for one in inner if not one.left_out], above))
+            live = unseen([one for one in inner if not one.left_out], above)
+            value = (items_of(inner, live, depth) or None) if key[0] == "s" else leaf(key[0], inner, live)
         if value is not None:
             shown.setdefault(key[1:], value)
     return shown

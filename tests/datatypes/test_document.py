@@ -127,8 +127,8 @@ def test_a_damaged_batch_changes_nothing() -> None:
         with pytest.raises(FormatError):
             b.document.receive(sent.tag, payload)
         assert b.value == {}
-    with pytest.raises(VersionError, match="format version 2"):
-        b.document.receive(sent.tag, sent.payload[:3] + b"\2" + sent.payload[4:])
+    with pytest.raises(VersionError, match="format version 3"):
+        b.document.receive(sent.tag, sent.payload[:3] + b"\3" + sent.payload[4:])
     b.restart()
     assert b.value == {}
 
@@ -149,8 +149,8 @@ def test_a_damaged_state_is_refused() -> None:
         with pytest.raises(FormatError):
             a.restart()
         assert a.rows == before
-    a.rows = {**whole, "head": b"\2" + whole["head"][1:]}
-    with pytest.raises(VersionError, match="format version 2"):
+    a.rows = {**whole, "head": b"\3" + whole["head"][1:]}
+    with pytest.raises(VersionError, match="format version 3"):
         a.restart()
 
 

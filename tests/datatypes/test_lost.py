@@ -21,12 +21,13 @@ def batches(network):
     return [lost_batch(Lost(Dot(*sent.tag.dot), sent.payload)) for sent in network.log]
 
 
-@pytest.mark.parametrize("kind", sorted(WRITES.keys() - {"text", "sequence", "map"}))
+@pytest.mark.parametrize("kind", sorted(WRITES.keys() - {"text", "seeded text", "sequence", "moves", "items", "map"}))
 def test_the_calls_that_it_names_make_the_same_values(kind):
+    writes, kind = WRITES[kind], kind.removeprefix("seeded ")
     (loser,), (other,) = (network := Network(1)).members, Network(1).members
     handle = HANDLES.get(kind, lambda values, name: getattr(values, kind.replace(" ", "_").replace("-", "_"))(name))
     for number in range(60):
-        attempt(WRITES[kind][number * 7 % 11 % len(WRITES[kind])], loser.map("outer"), number)
+        attempt(writes[number * 7 % 11 % len(writes)], loser.map("outer"), number)
         for write in (write for batch in batches(network) for write in batch.writes):
             assert (write.path, write.type) == (("outer", "x"), kind)
             if write.method == "clear":

@@ -222,8 +222,8 @@ async def test_a_stray_message_is_ignored_and_a_newer_batch_stops_the_replica(ca
         assert "FormatError" in caplog.text
         a["still"] = "works"
         await plain(a)
-        other.send(b"\xc1DT\x02")
-        with pytest.raises(VersionError, match="format version 2"):
+        other.send(b"\xc1DT\x03")
+        with pytest.raises(VersionError, match="format version 3"):
             await anext(a.changes())
         await other.close(0)
 

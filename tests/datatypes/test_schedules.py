@@ -34,6 +34,26 @@ def cut(items: Any, n: int) -> None:
     del items[start : start + 1 + n % 3]
 
 
+def move(values: Any, n: int) -> None:
+    items = values.sequence("x")
+    if len(items) < 2:
+        items.extend([n, -n - 1])
+    else:
+        items.move(n // 10 % len(items), -1 - n % 10 % (len(items) - 1))
+
+
+def within_an_item(values: Any, n: int) -> None:
+    items = values.sequence("x")
+    if not items:
+        items.append_map({"y": n})
+    elif isinstance(items[index := n % len(items)], str):
+        items.text(index).clear() if n % 7 == 0 else items.text(index).insert(n % 3, str(n))
+    elif n % 11 == 10:
+        items.map(index).clear()
+    else:
+        NESTED[n % len(NESTED)](items.map(index), n)
+
+
 # Each write takes a map and a number. The exploration takes the first three of a type, with numbers below 10.
 WRITES: dict[str, list[Callable[[Any, int], object]]] = {
     "enable-wins flag": [lambda m, n: m.flag("x").enable(), lambda m, n: m.flag("x").disable(), remove],
@@ -79,6 +99,25 @@ WRITES: dict[str, list[Callable[[Any, int], object]]] = {
         lambda m, n: cut(m.sequence("x"), n),
     ],
 }
+WRITES["seeded counter"] = [lambda m, n: m.counter("x").seed(100 * n), *WRITES["counter"]]
+WRITES["seeded text"] = [lambda m, n: m.text("x").seed(f"<{n}>"), *WRITES["text"][1:], remove, remove]
+WRITES["moves"] = [
+    move,
+    lambda m, n: cut(m.sequence("x"), n),
+    remove,
+    move,
+    lambda m, n: m.sequence("x").seed([n, 1, 2]),
+]
+NESTED = [write for kind in ("counter", "register", "text", "moves", "add-wins set") for write in WRITES[kind]]
+WRITES["items"] = [
+    within_an_item,
+    lambda m, n: cut(m.sequence("x"), n),
+    move,
+    within_an_item,
+    lambda m, n: m.sequence("x").insert_map(n % 3, {"y": n} if n % 2 else None),
+    lambda m, n: m.sequence("x").append_text(str(n) * (n % 2)),
+    remove,
+]
 LEAVES = [write for writes in WRITES.values() for write in writes]
 WRITES["map"] = [
     lambda m, n: m.map("x").counter("x").increment(n + 1),
@@ -213,7 +252,7 @@ def test_every_order_of_a_few_operations(kind: str) -> None:
                 for sent in order:
                     observer.deliver(sent)
                     observer.check()
-                assert observer.document.root.settle(0)
+                assert observer.document.root.settle(1)  # what has lost against a rival is kept for one more epoch
                 observer.check()
 
 

@@ -127,7 +127,8 @@ def test_a_value_is_copied_on_the_way_in_and_out() -> None:
     a, mine = Network().members[0], [1]
     a["x"] = mine
     mine.append(2)
-    a["x"].append(3)
+    copy = a["x"]
+    copy.append(3)
     assert a["x"] == [1]
 
 

@@ -12,13 +12,17 @@ from causalcast.datatypes.changes import Change
 from causalcast.datatypes.crdts.cell import SharedCell
 from causalcast.datatypes.crdts.counter import SharedCounter
 from causalcast.datatypes.crdts.flag import SharedFlag
+from causalcast.datatypes.crdts.items import SharedSequence
 from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.crdts.register import SharedMultiValueRegister, SharedRegister
-from causalcast.datatypes.crdts.sequence import Edit, SharedSequence, SharedText
+from causalcast.datatypes.crdts.sequence import Edit
 from causalcast.datatypes.crdts.sets import SharedGrowOnlySet, SharedSet
 from causalcast.datatypes.crdts.sorted_set import SharedSortedSet
+from causalcast.datatypes.crdts.text import SharedText
 from causalcast.datatypes.errors import (
     BatchError,
+    CopyError,
+    DeletedItemError,
     FormatError,
     HistoryError,
     InvalidValueError,
@@ -34,6 +38,8 @@ from causalcast.datatypes.replica import Replica, open
 __all__ = [
     "BatchError",
     "Change",
+    "CopyError",
+    "DeletedItemError",
     "Edit",
     "ExpiringMap",
     "FormatError",

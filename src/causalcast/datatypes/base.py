@@ -17,6 +17,10 @@ if TYPE_CHECKING:
 
     from causalcast.datatypes.timeline import Context
 
+VERSION = 2
+"""The latest format of batches and stored states. Each has the lowest version that can express it, so that replicas of
+earlier releases take part until a program uses what they lack. Version 2 added dates, UUIDs and decimals, seeds, moves,
+values within sequences, and maps in pieces."""
 PACKED_ENTRIES = 16
 """A value of up to so many entries is kept as bytes while it is not in use."""
 
@@ -37,6 +41,8 @@ class DataType(msgspec.Struct, array_like=True):
     """The type's name in messages."""
     positional: ClassVar[bool] = False
     """Whether concurrent operations may refer to settled content, so that a reset cannot simply drop it."""
+    saved_whole: ClassVar[bool] = False
+    """Whether undoing the first operation of a batch undoes its later ones too."""
 
     def apply(self, operation: Any, context: Context) -> None:
         """Apply an operation, in causal order. Never fails for what a correct member sent."""
@@ -52,6 +58,14 @@ class DataType(msgspec.Struct, array_like=True):
 
     def skip(self, operation: Any, context: Context) -> None:
         """Leave an operation out of a clone, keeping only what later ones may refer to."""
+
+    def saving(self, operation: Any) -> Any:
+        """What `undo` needs of the state before an operation of this member, at about the cost of that operation."""
+        raise NotImplementedError
+
+    def undo(self, operation: Any, saved: Any, context: Context) -> None:
+        """Take back this member's latest operation. The state may have been dumped and loaded since."""
+        raise NotImplementedError
 
     def settle(self, horizon: int) -> bool:
         """Drop the stamps up to the epoch `horizon`, and return whether none is left. Never changes any value."""

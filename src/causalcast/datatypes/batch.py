@@ -8,21 +8,19 @@ from zlib import crc32
 
 import msgspec
 
-from causalcast.datatypes.base import encode
+from causalcast.datatypes.base import VERSION, encode
 from causalcast.datatypes.errors import FormatError, VersionError
 from causalcast.datatypes.timeline import MAX_CLOCK, MAX_EPOCH
 from causalcast.datatypes.values import MAX_DEPTH
 
-VERSION = 1
-"""Of batches and stored states. A new type or operation needs a new version."""
-
 ANCHOR = b"\xc1A"
 """The note of an empty batch that a token may name. No later batch replaces it in the log."""
 
+
 _MARKER = b"\xc1DT"  # neither UTF-8 nor MessagePack begins with 0xC1
-_PREFIX = _MARKER + bytes([VERSION])
-_BODY_AT = len(_PREFIX) + 4
-_header = struct.Struct(f">{len(_PREFIX)}sI").pack
+VERSION_AT = len(_MARKER)
+_BODY_AT = VERSION_AT + 5
+_header = struct.Struct(f">{VERSION_AT}sBI").pack
 
 
 class Batch(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
@@ -36,10 +34,10 @@ class Batch(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     note: bytes = b""
     """For the `Comparison`. A reader ignores elements after those it knows, so older replicas see an empty batch."""
 
-    def payload(self) -> bytes:
+    def payload(self, version: int = 1) -> bytes:
         """The message."""
         body = encode(self)
-        return _header(_PREFIX, crc32(body)) + body
+        return _header(_MARKER, version, crc32(body)) + body
 
 
 _decode = msgspec.msgpack.Decoder(Batch).decode
@@ -47,15 +45,13 @@ _decode = msgspec.msgpack.Decoder(Batch).decode
 
 def parse(payload: bytes) -> Batch:
     """The batch in a message. Raises `FormatError`."""
-    body = payload[_BODY_AT:]
-    if payload[:_BODY_AT] != _header(_PREFIX, crc32(body)):
-        if payload.startswith(_PREFIX):
-            raise FormatError(
-                f"a batch of {len(payload):,} bytes is cut short or damaged; check the member that sent it"
-            )
-        if payload.startswith(_MARKER) and len(payload) >= len(_PREFIX):
-            raise VersionError("a batch", payload[len(_MARKER)], VERSION)
+    if len(payload) <= VERSION_AT or not payload.startswith(_MARKER):
         raise FormatError(f"the message {payload[:20]!r} is not a batch; only replicas may send in this group")
+    version, body = payload[VERSION_AT], payload[_BODY_AT:]
+    if not 1 <= version <= VERSION:
+        raise VersionError("a batch", version, VERSION)
+    if payload[:_BODY_AT] != _header(_MARKER, version, crc32(body)):
+        raise FormatError(f"a batch of {len(payload):,} bytes is cut short or damaged; check the member that sent it")
     try:
         return _decode(body)
     except (ValueError, RecursionError, msgspec.DecodeError) as error:

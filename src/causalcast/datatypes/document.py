@@ -19,6 +19,8 @@ from causalcast.datatypes.comparing.digests import Digests
 from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.errors import BatchError, FormatError, VersionError
 from causalcast.datatypes.storage import Storage, top_keys
+from causalcast.datatypes.undo import Undo
+from causalcast.datatypes.versions import Versions
 from causalcast.model import Dot
 
 if TYPE_CHECKING:
@@ -53,14 +55,19 @@ class Host(Protocol):
 class _Draft:
     """A batch of this member that is not sent yet."""
 
-    __slots__ = ("batch", "context", "ended", "recorder", "targets")
+    __slots__ = ("batch", "context", "ended", "recorder", "targets", "undo", "version")
 
-    def __init__(self, context: Context, recorder: ChangeRecorder | None) -> None:
+    def __init__(self, context: Context, recorder: ChangeRecorder | None, undo: Undo) -> None:
         self.context = context
         self.batch = Batch(context.clock, context.epoch, 0, [])
         self.recorder = recorder
-        self.targets: dict[Path, tuple[DataType, list[Any]]] = {}
-        """The open values with their operations since the last removal; those on different values commute."""
+        self.undo = undo
+        self.targets: dict[Path, tuple[DataType, list[Any], bool]] = {}
+        """The open values, their operations since the last removal, and whether `undo` has all that it needs of them.
+
+        Operations on different values commute.
+        """
+        self.version = 1
         self.ended = False
 
 
@@ -73,6 +80,9 @@ class Document:
         self.root = self.storage.root
         self.timeline = self.storage.timeline
         self.on_change: Callable[[Change], None] | None = None
+        self.utf16 = False
+        """Whether changes carry their edits in UTF-16 too, at the cost of reading each edited text."""
+        self.versions = Versions(origin, self.storage)
         self.comparison = Comparison(origin, Digests(self.root), self.timeline, self.send_empty)
         self._host = host
         self._draft: _Draft | None = None
@@ -84,6 +94,12 @@ class Document:
     def in_batch(self) -> bool:
         """Whether the caller is inside a batch."""
         return self._current() is not None
+
+    @property
+    def in_writing_batch(self) -> bool:
+        """Whether the caller is inside a batch that has written."""
+        draft = self._current()
+        return draft is not None and bool(draft.batch.steps)
 
     def read(self, path: Path) -> Any:
         """The state at a path, for reading only."""
@@ -99,23 +115,37 @@ class Document:
             value = value.tagged[key] if key in value.opened else value.peek(key)
         return value
 
-    def write(self, path: Path, operation: Any) -> None:
-        """Apply an operation in the caller's batch, or in one of its own."""
+    def write(self, path: Path, operation: Any, version: int = 1) -> None:
+        """Apply an operation in the caller's batch, or in one of its own. `version` is the first format that has it."""
         draft, host = self._callers_draft.get(), self._host
         if draft is not self._draft:
             self._current()
         elif draft is None:
             host.check_read()
         else:
-            value, operations = draft.targets.get(path) or self._add_step(draft, path)
+            value, operations, saved = draft.targets.get(path) or self._add_step(draft, path, operation)
+            if not saved:
+                draft.undo.operation(path, value, operation)
             operations.append(operation)
             value.apply(operation, draft.context)
+            if version > 1:
+                draft.version = max(draft.version, version)
             return
         host.check_write()
         context = self.timeline.begin(self.origin, host.now_us())
-        recorder = ChangeRecorder() if self.on_change else None
-        self._open(path, recorder).apply(operation, context)
-        self._send(context, Batch(context.clock, context.epoch, self.storage.serial, [(path, [operation])]), recorder)
+        value = self._open(path)
+        batch = Batch(context.clock, context.epoch, self.storage.serial, [(path, [operation])])
+        payload = batch.payload(version)
+        try:
+            host.send(payload)  # first, so that a refusal leaves nothing to undo
+        except BaseException:
+            self._settled_to = None
+            raise
+        recorder = self._recorder()
+        if recorder:
+            recorder.writing(path, value)
+        value.apply(operation, context)
+        self._record(context, batch, payload, recorder)
 
     def reset(self, path: Path) -> None:
         """Remove what is at a path, in the caller's batch or in one of its own."""
@@ -125,12 +155,21 @@ class Document:
         draft = self._draft or self._begin()
         if not draft.batch.steps:
             self._host.check_write()
-        operations = [(path[-1], parent.peek(path[-1]).observed())]
+        step = path[:-1], [(path[-1], parent.peek(path[-1]).observed())]
         draft.targets.clear()
-        draft.batch.steps.append((path[:-1], operations))
-        self._apply([(path[:-1], operations)], draft.context, draft.recorder)
-        if draft is not self._draft:
-            self._commit(draft)
+        draft.batch.steps.append(step)
+        if draft is self._draft:
+            draft.undo.removal(path)
+            self._apply([step], draft.context, draft.recorder)
+        else:
+            payload = self._send(draft)
+            self._apply([step], draft.context, draft.recorder)
+            self._record(draft.context, draft.batch, payload, draft.recorder)
+
+    def close_steps(self) -> None:
+        """Note that an operation may have removed values that the caller's batch has opened."""
+        if self._draft is not None:
+            self._draft.targets.clear()
 
     @contextmanager
     def batch(self) -> Iterator[None]:
@@ -157,7 +196,7 @@ class Document:
         """Undo the open batch, if there is one. Its owner gets `BatchError`."""
         if self._draft is not None:
             draft, self._draft = self._draft, None
-            self._undo(top_keys(draft.batch))
+            self._undo(draft)
 
     def receive(self, tag: Tag, payload: bytes) -> bytes:
         """Apply another member's batch, and return its note for the comparison.
@@ -167,14 +206,15 @@ class Document:
         """
         if self._draft is not None:
             self.interrupt()
-        recorder = ChangeRecorder() if self.on_change else None
+        recorder = self._recorder()
         try:
             batch = parse(payload)
             context = self.timeline.context(tag, batch.clock, batch.epoch)
             try:
                 self._apply(batch.steps, context, recorder)
             except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
-                self._undo(top_keys(batch))
+                self.storage.restore(top_keys(batch))
+                self._settled_to = None
                 raise FormatError(
                     f"batch {context.origin}:{context.counter} has an operation that no replica sends "
                     f"({error!r:.120}); check that member"
@@ -185,10 +225,7 @@ class Document:
             empty = Batch(0, self.timeline.recent.get(tag.origin, 0), 0, [])
             self.storage.append(self.timeline.context(tag, empty.clock, empty.epoch), empty, empty.payload())
             raise
-        self.storage.append(context, batch, payload)
-        self.comparison.record(context.origin, context.counter, payload)
-        if recorder and batch.steps:
-            self._publish(context, recorder)
+        self._record(context, batch, payload, recorder)
         return batch.note
 
     def stable(self, dot: RawDot) -> bool:
@@ -240,46 +277,62 @@ class Document:
 
     def _begin(self) -> _Draft:
         context = self.timeline.begin(self.origin, self._host.now_us())
-        return _Draft(context, ChangeRecorder() if self.on_change else None)
+        return _Draft(context, self._recorder(), Undo(self.root))
 
-    def _open(self, path: Path, recorder: ChangeRecorder | None) -> Any:
+    def _recorder(self) -> ChangeRecorder | None:
+        return ChangeRecorder(utf16=self.utf16) if self.on_change else None
+
+    def _open(self, path: Path, undo: Undo | None = None) -> Any:
         value: Any = self.root
-        for key in path:
+        for depth, key in enumerate(path, 1):
             if key in value.opened and (value.codes == key[0] or value.tagged[key].exists()):
                 value = value.tagged[key]
             else:
                 value.require(key)
+                if undo is not None:
+                    undo.opening(path[:depth], value)
                 value = value.open(key)
-        if recorder:
-            recorder.writing(path, value)
         return value
 
-    def _add_step(self, draft: _Draft, path: Path) -> tuple[DataType, list[Any]]:
+    def _add_step(self, draft: _Draft, path: Path, operation: Any) -> tuple[DataType, list[Any], bool]:
         if not draft.batch.steps:
             self._host.check_write()
+        value = self._open(path, draft.undo)
+        if draft.recorder:
+            draft.recorder.writing(path, value)
+        saved = draft.undo.covers(path)
+        if not saved and value.saved_whole:
+            draft.undo.operation(path, value, operation)
         operations: list[Any] = []
-        target = draft.targets[path] = self._open(path, draft.recorder), operations
+        target = draft.targets[path] = value, operations, saved or value.saved_whole
         draft.batch.steps.append((path, operations))
         return target
 
     def _commit(self, draft: _Draft) -> None:
-        draft.batch.serial = self.storage.serial
-        self._send(draft.context, draft.batch, draft.recorder)
+        self._record(draft.context, draft.batch, self._send(draft), draft.recorder)
 
-    def _send(self, context: Context, batch: Batch, recorder: ChangeRecorder | None) -> None:
+    def _send(self, draft: _Draft) -> bytes:
+        draft.batch.serial = self.storage.serial
         try:
-            payload = batch.payload()
+            payload = draft.batch.payload(draft.version)
             self._host.send(payload)
         except BaseException:
-            self._undo(top_keys(batch))
+            self._undo(draft)
             raise
+        return payload
+
+    def _record(self, context: Context, batch: Batch, payload: bytes, recorder: ChangeRecorder | None) -> None:
         self.storage.append(context, batch, payload)
         self.comparison.record(context.origin, context.counter, payload)
         if recorder and batch.steps:
-            self._publish(context, recorder)
+            change = recorder.finish(Dot(context.origin, context.counter), local=context.origin == self.origin)
+            if self.on_change:
+                self.on_change(change)
 
-    def _undo(self, keys: set[str]) -> None:
-        self.storage.restore(keys)
+    def _undo(self, draft: _Draft) -> None:
+        if draft.recorder:
+            draft.recorder.stop()
+        draft.undo.run(draft.context)
         self._settled_to = None
 
     def _apply(self, steps: list[tuple[Path, list[Any]]], context: Context, recorder: ChangeRecorder | None) -> None:
@@ -287,7 +340,7 @@ class Document:
             value: Any = self.root
             for key in path:
                 value = value.tagged[key] if key in value.opened else value.open(key)
-            if type(value) is Map:
+            if isinstance(value, Map):
                 ((key, _),) = operations
                 if recorder:
                     recorder.removing((*path, key), value)
@@ -295,8 +348,3 @@ class Document:
                 recorder.writing(path, value)
             for operation in operations:
                 value.apply(operation, context)
-
-    def _publish(self, context: Context, recorder: ChangeRecorder) -> None:
-        change = recorder.finish(Dot(context.origin, context.counter), local=context.origin == self.origin)
-        if self.on_change:
-            self.on_change(change)

@@ -11,6 +11,14 @@ class WrongTypeError(CausalcastError, TypeError):
     """A name that holds a value of another data type; nothing was changed."""
 
 
+class CopyError(CausalcastError, TypeError):
+    """A write to a plain copy that nobody keeps, as in `replica["cart"]["tea"] = 5`; nothing was changed."""
+
+
+class DeletedItemError(CausalcastError, LookupError):
+    """A write to a map or text whose item is not in its sequence; nothing was changed."""
+
+
 class BatchError(CausalcastError, RuntimeError):
     """A batch that gave up control before its end, or in which an inner batch failed; it was undone."""
 
@@ -28,10 +36,10 @@ class VersionError(FormatError):
 
     def __init__(self, subject: str, found: int, known: int) -> None:
         super().__init__(
-            f"{subject} has format version {found}, but this release of causalcast reads version {known}; "
+            f"{subject} has format version {found}, but this release of causalcast reads up to version {known}; "
             "run the release that wrote it, or a later one"
         )
 
 
 class HistoryError(CausalcastError, LookupError):
-    """A clone that needs batches which this replica does not have."""
+    """A clone, or a version of a text, that needs batches which this replica does not have."""

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import weakref
 from collections import deque
+from contextlib import suppress
 from typing import TYPE_CHECKING, Self
 
 from causalcast.model import NoRoomError
@@ -13,7 +14,7 @@ from causalcast.model import NoRoomError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.datatypes.changes import Change
+    from causalcast.datatypes.changes import Change, Selection
 
 MAX_WAITING_CHANGES = 65_536
 """An iterator that is so far behind is ended: the replica never waits for a reader."""
@@ -24,7 +25,8 @@ _log = logging.getLogger("causalcast.datatypes")
 class Changes:
     """The changes since this iterator was made."""
 
-    def __init__(self) -> None:
+    def __init__(self, selection: Selection) -> None:
+        self.selection = selection
         self._waiting: deque[Change] = deque()
         self._ready = asyncio.Event()
         self._end: Exception | None = None
@@ -57,24 +59,38 @@ class Feed:
     """All listeners of a replica. Each gets the changes in the order in which they were applied."""
 
     def __init__(self) -> None:
-        self.callbacks: dict[object, Callable[[Change], object]] = {}
+        self.callbacks: dict[object, tuple[Selection, Callable[[Change], object]]] = {}
         self.iterators: weakref.WeakSet[Changes] = weakref.WeakSet()  # leaving an `async for` unsubscribes
         self._untold: deque[Change] = deque()
 
     def publish(self, change: Change) -> None:
         """Tell everybody. A change that a callback makes waits until all have heard of the current one."""
         for iterator in self.iterators:
-            iterator.put(change)
+            if wanted := iterator.selection.narrow(change):
+                iterator.put(wanted)
         self._untold.append(change)
         if len(self._untold) > 1:
             return
         try:
             while self._untold:
-                for callback in list(self.callbacks.values()):
-                    try:
-                        callback(self._untold[0])
-                    except Exception:
-                        _log.exception("the subscriber %r failed at batch %s", callback, self._untold[0].dot)
+                for key, (selection, callback) in list(self.callbacks.items()):
+                    if key in self.callbacks and (wanted := selection.narrow(self._untold[0])):
+                        _call(callback, wanted)
                 self._untold.popleft()
         finally:
             self._untold.clear()
+
+
+def _call(callback: Callable[[Change], object], change: Change) -> None:
+    """Nothing that a subscriber raises may reach the writer or the group: the batch is applied and sent."""
+    try:
+        callback(change)
+    except BaseException as error:
+        _log.exception("the subscriber %r failed at batch %s", callback, change.dot)
+        if isinstance(error, KeyboardInterrupt):  # it was meant for the program, which gets it between two batches
+            with suppress(RuntimeError):
+                asyncio.get_running_loop().call_soon(_interrupt)
+
+
+def _interrupt() -> None:
+    raise KeyboardInterrupt

@@ -165,6 +165,7 @@ class GroupHost:
         self.loop, self._thread, self._process = asyncio.get_running_loop(), get_ident(), os.getpid()
         self.group_id = f"{self.group.status().group}/{self.group.id}"
         self.document = Document(self.group.identity, self.group.state, self, self._history)
+        self.document.versions.group = self.group_id
         self._comparer = Comparer(self.group, self.document.comparison, self._end_batch, _shown, _REMEDY)
         self._comparer.interval = self._compare_every
         self.document.comparison.send = self._send_note

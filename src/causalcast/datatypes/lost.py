@@ -9,14 +9,16 @@ import msgspec
 
 from causalcast.datatypes.batch import parse
 from causalcast.datatypes.crdts.cell import ASSIGN, Cell
+from causalcast.datatypes.crdts.counter import Counter
 from causalcast.datatypes.crdts.flag import DisableWinsFlag, EnableWinsFlag
+from causalcast.datatypes.crdts.items import MOVE_LENGTH, NESTED, ItemSequence
 from causalcast.datatypes.crdts.map import TYPES, Map
 from causalcast.datatypes.crdts.register import MultiValueRegister, Register
-from causalcast.datatypes.crdts.sequence import Sequence
+from causalcast.datatypes.crdts.sequence import Sequence, position_of
 from causalcast.datatypes.crdts.sorted_set import SortedSet
 from causalcast.datatypes.errors import FormatError
 from causalcast.datatypes.shared import names
-from causalcast.datatypes.values import unpack
+from causalcast.datatypes.values import plain_element, unpack
 from causalcast.model import Dot
 
 if TYPE_CHECKING:
@@ -34,7 +36,8 @@ class LostWrite(NamedTuple):
     """That of the value, such as `counter` or `add-wins set`."""
     method: str
     """That of the value's handle. Any removal of the whole value is `clear`. Edits of a text or sequence are `insert`
-    with the content and `delete` with the number of elements; their positions cannot be told."""
+    with the content and `delete` with the number of elements; their indices cannot be told. `move`, `insert_map` and
+    `insert_text` have the item's position, which is its name in the paths of writes within it."""
     arguments: tuple[Any, ...]
 
 
@@ -75,12 +78,12 @@ def _write(path: Path, operation: Any) -> LostWrite:
 def _call(kind: type[DataType], operation: Any) -> tuple[Any, ...]:
     if kind in (Register, MultiValueRegister):
         return "set", unpack(operation)
+    if kind is Counter and not isinstance(operation, int):
+        return "seed", operation[1]
     if issubclass(kind, Cell):
         return _on_a_cell(operation)
     if issubclass(kind, Sequence):
-        if len(operation) == 1:
-            return "delete", sum(end - first for _, first, end in operation[0])
-        return "insert", kind.joined([operation[1]])
+        return _on_a_sequence(kind, operation)
     if kind is SortedSet:
         member, is_removal, argument = operation
         method, *score = ("discard",) if is_removal else _on_a_cell(argument)
@@ -88,7 +91,19 @@ def _call(kind: type[DataType], operation: Any) -> tuple[Any, ...]:
     is_add, element = operation
     if kind in (EnableWinsFlag, DisableWinsFlag):
         return ("enable" if is_add else "disable",)
-    return "add" if is_add else "discard", tuple(element) if isinstance(element, list) else element
+    return "add" if is_add else "discard", plain_element(tuple(element)) if isinstance(element, list) else element
+
+
+def _on_a_sequence(kind: type[Sequence], operation: Any) -> tuple[Any, ...]:
+    if len(operation) == 1:
+        return "delete", sum(end - first for _, first, end in operation[0])
+    if len(operation) == MOVE_LENGTH:
+        return "move", position_of(operation[5])
+    _, content, is_right, parent_author, _ = operation
+    if kind is ItemSequence and content[0].startswith(NESTED):
+        key = content[0].removeprefix(NESTED).decode()
+        return f"insert_{TYPES[key[0]].title}", key[1:]
+    return "insert" if is_right or parent_author else "seed", kind().joined([content])
 
 
 def _on_a_cell(operation: Any) -> tuple[Any, ...]:

@@ -6,6 +6,7 @@ import asyncio
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, Unpack, cast
 
+from causalcast.datatypes.changes import Selection
 from causalcast.datatypes.comparing.comparer import COMPARE_S
 from causalcast.datatypes.comparing.digests import path_of
 from causalcast.datatypes.crdts.map import SharedMap
@@ -19,6 +20,7 @@ from causalcast.datatypes.shared import names
 from causalcast.datatypes.termination import entering
 from causalcast.datatypes.timeline import Token
 from causalcast.datatypes.tokens import TOKEN_CHARACTERS, expanded, shortened
+from causalcast.datatypes.versions import token_of
 from causalcast.model import CausalcastError, NotAMemberError
 from causalcast.runtime import member_name
 
@@ -196,7 +198,7 @@ class Replica(SharedMap):
         return text
 
     async def wait_for(self, token: str, timeout: float | None = None) -> None:
-        """Wait until this replica has all that a token of any member stands for.
+        """Wait until this replica has all that a token of any member, or a version of a text, stands for.
 
         Raises `TokenError`, `GroupClosedError`, and `TimeoutError` after `timeout` seconds. Set one: the last writes
         of an evicted member may never come.
@@ -229,28 +231,32 @@ class Replica(SharedMap):
         await asyncio.sleep(0)  # such a loop would otherwise keep the member from sending and receiving
         await self.group.wait_for_room()
 
-    def changes(self) -> AsyncIterator[Change]:
+    def changes(self, path: str | Iterable[str] = (), *, utf16: bool = False) -> AsyncIterator[Change]:
         """The batches applied from this call on, own ones too. Iteration ends at `close`.
 
-        It raises `NoRoomError` when it is 65,536 changes behind.
+        `path` and `utf16` are as for `subscribe`. It raises `NoRoomError` when it is 65,536 changes behind.
         """
-        self._listen("changes")
-        changes = Changes()
+        changes = Changes(Selection(path, utf16=utf16))
+        self._listen("changes", utf16=utf16)
         self._host.feed.iterators.add(changes)
         return changes
 
-    def subscribe(self, callback: Callable[[Change], object]) -> Callable[[], None]:
-        """Call `callback` right after each batch; it may read and write, and its exceptions are logged.
+    def subscribe(
+        self, callback: Callable[[Change], object], path: str | Iterable[str] = (), *, utf16: bool = False
+    ) -> Callable[[], None]:
+        """Call `callback` right after each batch; it may read and write, and whatever it raises is logged.
 
-        Returns the function that unsubscribes.
+        With `path`, a name or the names from the top, it hears only what changes that value or one within it. With
+        `utf16` the edits of texts count as JavaScript does. Returns the function that unsubscribes.
         """
         require_plain(callback)
-        self._listen("subscribe")
+        selection = Selection(path, utf16=utf16)
+        self._listen("subscribe", utf16=utf16)
 
         def unsubscribe() -> None:
             self._host.feed.callbacks.pop(unsubscribe, None)
 
-        self._host.feed.callbacks[unsubscribe] = callback
+        self._host.feed.callbacks[unsubscribe] = selection, callback
         return unsubscribe
 
     def clone(self, at: str | None = None, *, without: Iterable[str] = (), since: str | None = None) -> dict[str, Any]:
@@ -292,13 +298,14 @@ class Replica(SharedMap):
         await self._host.stop(timeout, leave=True)
 
     def _cut(self, token: str) -> Token:
-        cut = Token.parse(token, self._host.group_id)
+        cut = Token.parse(token_of(token), self._host.group_id)
         self._document.timeline.check(cut, self._document.origin)
         return cut
 
-    def _listen(self, method: str) -> None:
+    def _listen(self, method: str, *, utf16: bool) -> None:
         self._require_no_batch(method)
         self._host.check_open()
+        self._document.utf16 |= utf16
         self._document.on_change = self._host.publish
 
     def _require_no_batch(self, method: str) -> None:

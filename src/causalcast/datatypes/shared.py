@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
 from causalcast.datatypes.base import DataType
 
@@ -21,7 +21,10 @@ def names(path: Path) -> tuple[str, ...]:
 
 
 class Shared(Generic[State]):
-    """A named value of a replica. It holds no data, so it stays valid when the value is removed and written again."""
+    """A named value of a replica. It holds no data, so it stays valid when the value is removed and written again.
+
+    `==`, `bool`, `str` and `format` are those of its `value`. Only two replicas are compared by identity.
+    """
 
     __slots__ = ("_document", "_path")
 
@@ -29,8 +32,40 @@ class Shared(Generic[State]):
         self._document = document
         self._path = path
 
+    @property
+    def value(self) -> Any:
+        """A plain copy."""
+        raise NotImplementedError
+
+    @property
+    def path(self) -> tuple[str, ...]:
+        """The names from the top down to this value, as `Change` has them and `subscribe` takes them."""
+        return names(self._path)
+
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {'/'.join(names(self._path))!r}>"
+        return f"<{type(self).__name__} {'/'.join(self.path)!r}>"
+
+    def __str__(self) -> str:
+        return str(self.value) if self._path else repr(self)
+
+    def __format__(self, specification: str) -> str:
+        return format(self.value, specification) if specification else str(self)
+
+    def __bool__(self) -> bool:
+        return bool(self.value)
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, Shared):
+            return bool(self.value == other)
+        return bool(self.value == other.value) if self._path or other._path else self is other
+
+    def __hash__(self) -> int:
+        return id(self)  # so a dict of handles finds each by its identity, whatever is written
+
+    @property
+    def _is_item(self) -> bool:
+        """Whether it lies directly in a sequence, which has no operation that resets one item."""
+        return len(self._path) > 1 and self._path[-2][0] == "s"
 
     def _state(self) -> State:
         state: State = self._document.read(self._path)

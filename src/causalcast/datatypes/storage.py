@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from causalcast.datatypes.base import encode
-from causalcast.datatypes.batch import ANCHOR, VERSION, parse
+from causalcast.datatypes.base import VERSION, encode
+from causalcast.datatypes.batch import ANCHOR, VERSION_AT, parse
 from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.errors import FormatError, HistoryError, VersionError
 from causalcast.datatypes.timeline import Context, Timeline, context_of
@@ -86,6 +86,7 @@ class Storage:
         self._rows = rows
         self.history = history
         self._head = _read_head(rows) if rows else Head()
+        self._version = rows[_HEAD][0] if rows else 1
         self._end = self._head.position.first
         self._dirty: set[str] = set()
         self._large: dict[str, int] = {}
@@ -113,6 +114,9 @@ class Storage:
         row = f"{_LOG}{self._end}"
         if batch.steps or batch.note == ANCHOR:
             self._empty_rows.clear()
+            if payload[VERSION_AT] > self._version:
+                self._version = payload[VERSION_AT]
+                self._write_head()
         else:
             payload = msgspec.structs.replace(batch, note=b"").payload()
             if earlier := self._empty_rows.get(context.origin):
@@ -203,8 +207,11 @@ class Storage:
         for context, batch in self._log(self._head.position.first):
             _replay(self.root, context, batch, keys)
 
-    def clone(self, at: Token, without: Collection[str], since: Token | None) -> Map:
-        """The values at a cut, less the batches of `without` that are not in `since`. Raises `HistoryError`."""
+    def clone(self, at: Token, without: Collection[str], since: Token | None, only: str | None = None) -> Map:
+        """The values at a cut, less the batches of `without` that are not in `since`; or `only` one of them.
+
+        They keep the tombstones of all deletions in the log. Raises `HistoryError`.
+        """
         position = self._head.previous or self._head.position
         oldest = Timeline.load(position.timeline)
         for origin, count in oldest.seen.items():
@@ -214,15 +221,17 @@ class Storage:
                     f"the batches up to {origin}:{count} are merged into the values and cannot be left out; "
                     f"give a later token as at= or since=, or keep more than history={self.history} batches"
                 )
-        stored: dict[str, bytes | None] = {row[1:]: self._get(row) for row in self._rows if row[0] in _PLAIN + _TAGGED}
-        if self._head.previous:
-            stored.update(_decoded(self._get(_PREVIOUS), dict[str, bytes | None]))
-        root = Map(tagged={key: value for key, value in stored.items() if value is not None})
+        keys = None if only is None else {only}
+        before = _decoded(self._get(_PREVIOUS), dict[str, bytes | None]) if self._head.previous else {}
+        root = Map()
+        for key in keys or {*before, *(row[1:] for row in self._rows if row[0] in _PLAIN + _TAGGED)}:
+            if (stored := before[key] if key in before else self._stored(key)) is not None:
+                root.tagged[key] = stored
         for context, batch in self._log(position.first):
             place = context.origin, context.counter, context.epoch
             if at.includes(*place):
                 skipped = context.origin in without and not (since and since.includes(*place))
-                _replay(root, context, batch, skipped=skipped)
+                _replay(root, context, batch, keys, skipped=skipped)
         return root
 
     def past_of(self, origin: str, counter: int) -> dict[str, int]:
@@ -234,6 +243,19 @@ class Storage:
                 return seen | dict(context.missed)
             seen[context.origin] = context.counter
         return {}
+
+    @property
+    def end(self) -> int:
+        """The number of the log's next record."""
+        return self._end
+
+    def advance(self, root: Map, key: str, first: int) -> bool:
+        """Apply the records from `first` on to a clone of one value, and return whether the log still has them."""
+        if first < self._end - len(self._log_rows):
+            return False
+        for context, batch in self._log(first):
+            _replay(root, context, batch, {key})
+        return True
 
     def _load(self) -> None:
         checksum = 0
@@ -305,7 +327,7 @@ class Storage:
         self._head.checksum = checksum
 
     def _write_head(self) -> None:
-        self._rows[_HEAD] = bytes([VERSION]) + encode(self._head)
+        self._rows[_HEAD] = bytes([self._version]) + encode(self._head)
 
 
 def top_keys(batch: Batch) -> set[str]:
@@ -330,7 +352,7 @@ def _read_head(rows: MutableMapping[str, bytes]) -> Head:
     content = rows.get(_HEAD)
     if not content:
         raise FormatError("the state was not written by a replica; use a group and a journal of the replicas' own")
-    if content[0] != VERSION:
+    if not 1 <= content[0] <= VERSION:
         raise VersionError("the state", content[0], VERSION)
     return _decoded(content[1:], Head)
 

@@ -1,23 +1,54 @@
-"""Checks of what users pass in. They run at the author, so that applying an operation cannot fail elsewhere."""
+"""This module checks and packs what users pass in. It runs at the author, so that applying cannot fail elsewhere."""
 
 from __future__ import annotations
 
 import math
 import reprlib
-from typing import Any, TypeAlias
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from uuid import UUID
 
 import msgspec
 
 from causalcast.datatypes.base import encode
 from causalcast.datatypes.errors import InvalidValueError
 
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
 MAX_DEPTH = 64
 """Levels of maps within maps, and of lists and dicts within one value."""
 MIN_INTEGER, MAX_INTEGER = -(2**63), 2**63 - 1
 
-Element: TypeAlias = str | bytes | int | tuple[str | bytes | int, ...]
+EXTENDED = b"\xc1"
+"""Begins a packed value that needs format 2. No MessagePack does, so an earlier release cannot misread it."""
 
-unpack = msgspec.msgpack.Decoder().decode
+Element: TypeAlias = str | bytes | int | UUID | date | tuple[str | bytes | int, ...]
+
+
+class _Extension(NamedTuple):
+    """A type that is stored as text in a MessagePack extension."""
+
+    kind: type
+    write: Callable[[Any], str]
+    read: Callable[[str], Any]
+
+
+_EXTENSIONS = (  # the index is the extension's code; a datetime is a date too
+    _Extension(datetime, datetime.isoformat, datetime.fromisoformat),
+    _Extension(date, date.isoformat, date.fromisoformat),
+    _Extension(time, time.isoformat, time.fromisoformat),
+    _Extension(
+        timedelta,
+        lambda span: str(span // timedelta.resolution),
+        lambda text: timedelta(microseconds=int(text)),
+    ),
+    _Extension(UUID, lambda value: value.hex, UUID),
+    _Extension(Decimal, Decimal.__str__, Decimal),
+)
+_EXTENSION_TYPES = tuple(each.kind for each in _EXTENSIONS)
+_decode = msgspec.msgpack.Decoder(ext_hook=lambda code, text: _EXTENSIONS[code].read(str(text, "ascii"))).decode
 
 
 def refusal(value: object, role: str, wanted: str) -> InvalidValueError:
@@ -55,16 +86,32 @@ def checked_number(value: object, role: str) -> float:
     raise refusal(value, role, "an int or a float other than NaN")
 
 
-def checked_element(value: object) -> Element:
-    """An element of a set. Floats and booleans are refused: members would differ on which of 1 and 1.0 they hold."""
+def checked_element(value: object) -> Any:
+    """An element of a set as it is stored: a UUID or a date becomes `(None, code, text)`.
+
+    Floats, booleans, decimals and datetimes are refused: members would differ on which of 1 and 1.0 they hold.
+    """
     if type(value) is str and value.isascii():
         return value
+    if isinstance(value, UUID | date) and not isinstance(value, datetime):
+        return None, *_extension(value)
     return tuple(map(_atom, value)) if isinstance(value, tuple) else _atom(value)
+
+
+def is_extended(element: Any) -> bool:
+    """Whether a stored element is a UUID or a date."""
+    return type(element) is tuple and len(element) == 3 and element[0] is None
+
+
+def plain_element(element: Any) -> Any:
+    """The inverse of `checked_element`."""
+    return _EXTENSIONS[element[1]].read(element[2]) if is_extended(element) else element
 
 
 def pack(value: object) -> bytes:
     """A plain value as bytes, out of reach of later changes by the caller. Tuples become lists."""
     waiting: list[tuple[Any, int]] = [(value, 0)]
+    extended = False
     while waiting:
         item, depth = waiting.pop()
         if depth > MAX_DEPTH:
@@ -74,11 +121,47 @@ def pack(value: object) -> bytes:
         elif isinstance(item, (list, tuple)):
             waiting += [(part, depth + 1) for part in item]
         elif item is not None and not isinstance(item, (int, float, str, bytes)):
-            raise refusal(item, "a value", "None, bool, int, float, str, bytes, or lists and dicts of these")
+            if not isinstance(item, _EXTENSION_TYPES):
+                wanted = "None, bool, int, float, str, bytes, dates, times, UUID, Decimal, or lists and dicts of these"
+                raise refusal(item, "a value", wanted)
+            extended = True
     try:
-        return encode(value)
+        return _pack_extended(value) if extended else encode(value)
     except (TypeError, OverflowError, UnicodeEncodeError) as error:
         raise InvalidValueError(f"the value cannot be sent ({error}); use plain types, and ints of 64 bits") from None
+
+
+def unpack(packed: bytes) -> Any:
+    """The inverse of `pack`."""
+    return _decode(packed.removeprefix(EXTENDED))
+
+
+def version_of(packed: bytes) -> int:
+    """The first format that has a packed value."""
+    return 2 if packed.startswith(EXTENDED) else 1
+
+
+def _pack_extended(value: object) -> bytes:
+    """The encoder has no hook for these types: it would write them as strings."""
+    parts, waiting = [EXTENDED], [value]
+    while waiting:
+        item = waiting.pop()
+        if isinstance(item, dict):
+            parts.append(b"\xdf" + len(item).to_bytes(4))  # map 32
+            waiting += reversed([part for entry in item.items() for part in entry])
+        elif isinstance(item, (list, tuple)):
+            parts.append(b"\xdd" + len(item).to_bytes(4))  # array 32
+            waiting += reversed(item)
+        elif isinstance(item, _EXTENSION_TYPES):
+            code, text = _extension(item)
+            parts.append(encode(msgspec.msgpack.Ext(code, text.encode())))
+        else:
+            parts.append(encode(item))
+    return b"".join(parts)
+
+
+def _extension(value: object) -> tuple[int, str]:
+    return next((code, each.write(value)) for code, each in enumerate(_EXTENSIONS) if isinstance(value, each.kind))
 
 
 def _atom(value: object) -> str | bytes | int:
@@ -88,4 +171,4 @@ def _atom(value: object) -> str | bytes | int:
         return checked_text(value, "an element")
     if type(value) is bytes:
         return value
-    raise refusal(value, "an element", "a str, bytes, an int, or a tuple of these")
+    raise refusal(value, "an element", "a str, bytes, an int, a tuple of these, a UUID or a date")

@@ -16,6 +16,7 @@ from causalcast.datatypes.comparing import comparison
 from causalcast.datatypes.comparing.comparison import Written, terms_of_bytes
 from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.crdts.container import Container
+from causalcast.datatypes.crdts.items import ItemSequence
 from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.crdts.register import MultiValueRegister
 from causalcast.datatypes.crdts.sequence import Sequence, Text
@@ -47,7 +48,7 @@ class Digests:
         root, names = self._root, []
         for count, top in enumerate([*root.plain, *root.tagged], 1):
             inner = root.peek(top) if top[0] == Map.code else None
-            for field in [""] if inner is None else [*inner.plain, *inner.tagged]:
+            for field in [""] if inner is None else inner.held():
                 names.append(_name(top, field))
                 if len(names) == comparison.AT_ONCE:
                     yield names
@@ -68,8 +69,10 @@ class Digests:
             key = keys.pop()
             value, seed = parent.peek(key), crc32(key.encode(), seed)
             if isinstance(value, Container):
-                waiting.append((value, [*value.plain, *value.tagged], seed))
+                waiting.append((value, list(value.held()), seed))
             elif value.exists():
+                if isinstance(value, ItemSequence) and value.items is not None:
+                    waiting.append((value, list(value.items.values.held()), seed))
                 terms = _terms(value, seed)
                 total += next(terms, 0)
                 yield from terms
@@ -85,7 +88,7 @@ class Digests:
             if top[0] == Map.code and not rest:
                 owners.append(top)
             else:
-                names.append(_name(top, *rest[:1]))
+                names.append(_name(top, rest[0]) if top[0] == Map.code else _name(top))
         return Written(names, owners)
 
     def owner(self, name: str) -> str:

@@ -71,6 +71,7 @@ class Cell(DataType):
 
     code: ClassVar[str] = "c"
     title: ClassVar[str] = "cell"
+    saved_whole: ClassVar[bool] = True
 
     cached: Any = None
     """The value, or `_STALE`. A settled cell has nothing else."""
@@ -246,6 +247,15 @@ class Cell(DataType):
         """An independent cell with the same state."""
         sums = {series: msgspec.structs.replace(running) for series, running in self.sums.items()}
         return msgspec.structs.replace(self, assigned=self.assigned[:], sums=sums, patches=self.patches[:])
+
+    def saving(self, operation: Any) -> Any:
+        sums = {series: msgspec.structs.replace(running) for series, running in self.sums.items()}
+        return self.cached, self.assigned[:], sums, self.base, self.patches, len(self.patches)
+
+    def undo(self, operation: Any, saved: Any, context: Context) -> None:
+        self.cached, self.assigned, self.sums, self.base, self.patches, count = saved
+        del self.patches[count:]  # a member's own operations only append to the list, or replace it
+        self.checkpoints = ()
 
     def dump(self) -> bytes:
         if not (self.assigned or self.sums or self.patches):

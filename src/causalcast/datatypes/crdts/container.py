@@ -9,7 +9,7 @@ import msgspec
 from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode, is_sparse
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from causalcast.datatypes.timeline import Context
 
@@ -39,6 +39,10 @@ class Container(DataType):
     def holds(self, key: str) -> bool:
         """Whether a key has any state, visible or not."""
         return key in self.tagged or key in self.plain
+
+    def held(self) -> Iterable[str]:
+        """The keys that have any state. Anything may be written while they are iterated."""
+        return [*self.plain, *self.tagged]
 
     def shows(self, key: str) -> bool:
         """Whether a key has a value that is not empty."""
@@ -78,6 +82,16 @@ class Container(DataType):
         self.plain.pop(key, None)
         self.tagged.pop(key, None)
         self.opened.discard(key)
+
+    def holder(self, key: str) -> Container:
+        """The container whose tables have a key."""
+        return self
+
+    def put(self, key: str, value: DataType | bytes | None, *, settled: bool) -> None:
+        """Replace all state of a key."""
+        self.drop(key)
+        if value is not None:
+            (self.plain if settled else self.tagged)[key] = value
 
     def observed(self) -> Any:
         return {key: observed for key in self.tagged if (observed := self.peek(key).observed())} or None

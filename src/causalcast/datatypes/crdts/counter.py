@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Self
 
-from causalcast.datatypes.crdts.cell import Cell
+from causalcast.datatypes.crdts.cell import ASSIGN, Cell
 from causalcast.datatypes.shared import Shared
 from causalcast.datatypes.values import checked_integer
 
 
 class Counter(Cell):
-    """A cell of additions only. The value is the sum of the additions that no reset has seen.
+    """A cell of additions and seeds. The value is the sum of the additions that no reset has seen, and of one seed.
+
+    A seed is an assignment by a member that saw no value. Of concurrent ones the last in arbitration order counts.
 
     Source: Younes 2023, figure 42, corrected (see the errata). Every operation is O(1) for each author.
     """
 
     code: ClassVar[str] = "n"
     title: ClassVar[str] = "counter"
-
-    apply = Cell.add  # type: ignore[assignment]  # the operation is the amount
 
 
 class SharedCounter(Shared[Counter]):
@@ -31,6 +31,29 @@ class SharedCounter(Shared[Counter]):
         """The exact sum, which may exceed 64 bits."""
         return self._state().value or 0
 
+    def __index__(self) -> int:
+        return self.value
+
+    def __lt__(self, other: float | SharedCounter) -> bool:
+        return self.value < _number(other)
+
+    def __le__(self, other: float | SharedCounter) -> bool:
+        return self.value <= _number(other)
+
+    def __gt__(self, other: float | SharedCounter) -> bool:
+        return self.value > _number(other)
+
+    def __ge__(self, other: float | SharedCounter) -> bool:
+        return self.value >= _number(other)
+
+    def __iadd__(self, amount: int) -> Self:
+        self.increment(amount)
+        return self
+
+    def __isub__(self, amount: int) -> Self:
+        self.decrement(amount)
+        return self
+
     def increment(self, amount: int = 1) -> None:
         """Add `amount`."""
         self._document.write(self._path, checked_integer(amount, "an amount"))
@@ -39,6 +62,21 @@ class SharedCounter(Shared[Counter]):
         """Subtract `amount`."""
         self._document.write(self._path, -checked_integer(amount, "an amount"))
 
+    def seed(self, amount: int) -> bool:
+        """Begin at `amount`, if the counter has no value, and return whether it had none.
+
+        Of concurrent seeds one counts, and all increments are added to it.
+        """
+        amount, state = checked_integer(amount, "an amount"), self._state()
+        if state.exists():
+            return False
+        self._document.write(self._path, (ASSIGN, amount, state.observed()), 2)
+        return True
+
     def reset(self) -> None:
         """Return to 0. Concurrent increments stay."""
         self._reset()
+
+
+def _number(other: float | SharedCounter) -> float:
+    return other.value if isinstance(other, SharedCounter) else other

@@ -38,9 +38,6 @@ class SharedFlag(Shared[AddWinsSet]):
         """Whether the flag is on."""
         return self._state().exists()
 
-    def __bool__(self) -> bool:
-        return self.value
-
     def enable(self) -> None:
         """Turn the flag on."""
         self._document.write(self._path, (True, None))

@@ -7,6 +7,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from causalcast.datatypes.base import encode
 from causalcast.datatypes.timeline import Context, Stamp, epoch_of
 
 Insert: TypeAlias = tuple[int, Stamp, bool, str, int]
@@ -55,6 +56,18 @@ class Inserts:
             self._last = chunk
         _encode_into(insert, chunk.data, -1)
         chunk.count += 1
+
+    def remove_last(self, insert: Insert) -> bool:
+        """Undo the latest `add`, and return whether no insert is left."""
+        if not self._chunks:
+            self._decoded.pop()
+        elif (chunk := self._chunks[-1]).count > 1:
+            del chunk.data[-len(encode(insert)) :]
+            chunk.count -= 1
+        else:
+            self._chunks.pop()
+            self._last = _NO_CHUNK
+        return not (self._decoded or self._chunks)
 
     def read(self) -> list[Insert]:
         """All inserts. Each is decoded once."""

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, ClassVar
+from collections.abc import MutableMapping
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Any, ClassVar, Self
 
+from causalcast.datatypes.copies import check_use
 from causalcast.datatypes.crdts.cell import Cell, SharedCell
 from causalcast.datatypes.crdts.container import Container
 from causalcast.datatypes.crdts.counter import Counter, SharedCounter
 from causalcast.datatypes.crdts.flag import DisableWinsFlag, EnableWinsFlag, SharedFlag
+from causalcast.datatypes.crdts.items import ItemSequence, SharedSequence
 from causalcast.datatypes.crdts.register import MultiValueRegister, Register, SharedMultiValueRegister, SharedRegister
-from causalcast.datatypes.crdts.sequence import Sequence, SharedSequence, SharedText, Text
+from causalcast.datatypes.crdts.sequence import Text
 from causalcast.datatypes.crdts.sets import AddWinsSet, GrowOnlySet, RemoveWinsSet, SharedGrowOnlySet, SharedSet
 from causalcast.datatypes.crdts.sorted_set import SharedSortedSet, SortedSet
+from causalcast.datatypes.crdts.text import SharedText, SharedUtf16Text
 from causalcast.datatypes.errors import WrongTypeError
 from causalcast.datatypes.shared import Shared
 from causalcast.datatypes.values import MAX_DEPTH, checked_text, refusal
@@ -47,6 +52,10 @@ class Map(Container):
         if self.codes is not None and key[0] not in self.codes:
             self.codes = "".join(filter((self.codes + key[0]).__contains__, TYPES))
         return Container.open(self, key)
+
+    def put(self, key: str, value: DataType | bytes | None, *, settled: bool) -> None:
+        self.open(key)  # for `codes`
+        super().put(key, value, settled=settled)
 
     def descend(self, path: Path) -> Any:
         """Open the value at a path below this map."""
@@ -95,7 +104,7 @@ TYPES: dict[str, type[DataType]] = {
     for kind in (
         Map,
         Text,
-        Sequence,
+        ItemSequence,
         SortedSet,
         AddWinsSet,
         RemoveWinsSet,
@@ -110,6 +119,11 @@ TYPES: dict[str, type[DataType]] = {
 }
 
 
+_MISSING = object()
+_ADVICE = "write through a handle, as in map(name)[key] = value or set(name).add(x), or assign the whole changed value"
+
+
+@MutableMapping.register
 class SharedMap(Shared[Map]):
     """Named values of any type. A value exists from its first write until it is empty or deleted.
 
@@ -123,7 +137,8 @@ class SharedMap(Shared[Map]):
     @property
     def value(self) -> dict[str, Any]:
         """A copy of all values as plain data, sorted by name."""
-        return self._state().read()
+        check_use(values := self._state().read(), _ADVICE)
+        return values
 
     def __contains__(self, name: object) -> bool:
         return isinstance(name, str) and self._state().shown_key(name) is not None
@@ -141,11 +156,10 @@ class SharedMap(Shared[Map]):
         return self._state().exists()
 
     def __getitem__(self, name: str) -> Any:
-        state = self._state()
-        key = state.shown_key(checked_text(name, "a name"))
-        if key is None:
+        if (value := self._read(name, _MISSING)) is _MISSING:
             raise KeyError(name)
-        return state.peek(key).read()
+        check_use(value, _ADVICE, subscript=True)
+        return value
 
     def __setitem__(self, name: str, value: object) -> None:
         self.register(name).set(value)
@@ -155,12 +169,30 @@ class SharedMap(Shared[Map]):
             raise KeyError(name)
         self.discard(name)
 
+    def __ior__(self, values: Mapping[str, object]) -> Self:
+        self.update(values)
+        return self
+
+    def __reversed__(self) -> Iterator[str]:
+        return reversed(self.keys())
+
     def get(self, name: str, default: Any = None) -> Any:
         """The plain value of a name, or `default`."""
-        try:
-            return self[name]
-        except KeyError:
-            return default
+        check_use(value := self._read(name, default), _ADVICE)
+        return value
+
+    def setdefault(self, name: str, default: object = None) -> Any:
+        """The plain value of a name, which is first assigned `default` if it has none."""
+        check_use(self._read(name, default), _ADVICE)
+        if name not in self:
+            self[name] = default
+        return self[name]
+
+    def popitem(self) -> tuple[str, Any]:
+        """Remove the last name, and return it with its value. Raises `KeyError` if there is none."""
+        if not self:
+            raise KeyError("the map is empty")
+        return (name := self.keys()[-1]), self.pop(name)
 
     def keys(self) -> list[str]:
         """The names, sorted."""
@@ -193,11 +225,10 @@ class SharedMap(Shared[Map]):
 
     def clear(self) -> None:
         """Remove all values. Concurrent operations stay."""
-        if self._path:
+        if self._path and not self._is_item:
             self._reset()
         else:
-            state = self._state()
-            self._remove([*state.plain, *state.tagged])
+            self._remove(list(self._state().held()))
 
     def flag(self, name: str, *, disable_wins: bool = False) -> SharedFlag:
         """A boolean. An enable wins over a concurrent disable, unless `disable_wins`."""
@@ -232,12 +263,12 @@ class SharedMap(Shared[Map]):
         return SharedSortedSet(self._document, self._field(SortedSet, name))
 
     def sequence(self, name: str) -> SharedSequence:
-        """A list of plain values."""
-        return SharedSequence(self._document, self._field(Sequence, name))
+        """A list of plain values, maps and texts."""
+        return SharedSequence(self._document, self._field(ItemSequence, name))
 
-    def text(self, name: str) -> SharedText:
-        """A string for collaborative editing."""
-        return SharedText(self._document, self._field(Text, name))
+    def text(self, name: str, *, utf16: bool = False) -> SharedText:
+        """A string for collaborative editing. With `utf16` this handle counts as JavaScript does."""
+        return (SharedUtf16Text if utf16 else SharedText)(self._document, self._field(Text, name))
 
     def map(self, name: str) -> SharedMap:
         """A map within this one."""
@@ -245,12 +276,17 @@ class SharedMap(Shared[Map]):
             raise refusal(name, "a map here", f"at most {MAX_DEPTH} levels of maps")
         return SharedMap(self._document, self._field(Map, name))
 
+    def _read(self, name: str, default: object) -> Any:
+        state = self._state()
+        key = state.shown_key(checked_text(name, "a name"))
+        return default if key is None else state.peek(key).read()
+
     def _field(self, kind: type[DataType], name: str) -> Path:
         key = kind.code + checked_text(name, "a name")
         self._document.read(self._path).require(key)
         return (*self._path, key)
 
     def _remove(self, keys: list[str]) -> None:
-        with self._document.batch():
+        with self._document.batch() if len(keys) > 1 else nullcontext():
             for key in keys:
                 self._document.reset((*self._path, key))

@@ -8,13 +8,16 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import msgspec
 
 from causalcast.datatypes.base import DataType
+from causalcast.datatypes.copies import check_use
 from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.shared import Shared
 from causalcast.datatypes.timeline import Stamp, epoch_of
-from causalcast.datatypes.values import pack, unpack
+from causalcast.datatypes.values import pack, unpack, version_of
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context
+
+_ADVICE = "keep the copy in a variable, change it, and pass it to set()"
 
 
 class Register(Cell):
@@ -38,6 +41,7 @@ class MultiValueRegister(DataType):
 
     code: ClassVar[str] = "v"
     title: ClassVar[str] = "multi-value register"
+    saved_whole: ClassVar[bool] = True
 
     plain: list[bytes] = msgspec.field(default_factory=list)
     tagged: list[tuple[Stamp, bytes]] = msgspec.field(default_factory=list)
@@ -49,6 +53,12 @@ class MultiValueRegister(DataType):
     def reset(self, observed: None, context: Context) -> None:
         self.plain = []
         self.tagged = [entry for entry in self.tagged if not context.saw(entry[0])]
+
+    def saving(self, operation: bytes) -> Any:
+        return self.plain, self.tagged  # an assignment replaces both lists
+
+    def undo(self, operation: bytes, saved: Any, context: Context) -> None:
+        self.plain, self.tagged = saved
 
     def settle(self, horizon: int) -> bool:
         if self.tagged and all(epoch_of(stamp) <= horizon for stamp, _ in self.tagged):
@@ -73,11 +83,12 @@ class SharedRegister(Shared[Register]):
     @property
     def value(self) -> Any:
         """A copy of the value, or None."""
-        return self._state().read()
+        check_use(value := self._state().read(), _ADVICE)
+        return value
 
     def set(self, value: object) -> None:
-        """Assign None, a bool, int, float, str or bytes, or lists and dicts of these."""
-        self._document.write(self._path, pack(value))
+        """Assign None, a bool, number, str, bytes, date, time, timedelta or UUID, or lists and dicts of these."""
+        self._document.write(self._path, packed := pack(value), version_of(packed))
 
     def clear(self) -> None:
         """Remove the value. A concurrent assignment stays."""
@@ -92,11 +103,12 @@ class SharedMultiValueRegister(Shared[MultiValueRegister]):
     @property
     def value(self) -> list[Any]:
         """The concurrent values, the latest last."""
-        return self._state().read()
+        check_use(value := self._state().read(), _ADVICE)
+        return value
 
     def set(self, value: object) -> None:
         """Replace all values seen here by one."""
-        self._document.write(self._path, pack(value))
+        self._document.write(self._path, packed := pack(value), version_of(packed))
 
     def clear(self) -> None:
         """Remove all values seen here."""

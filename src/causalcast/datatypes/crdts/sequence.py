@@ -1,4 +1,4 @@
-"""Sequences and texts."""
+"""This module has the order of elements that texts and sequences share, and the common part of their handles."""
 
 from __future__ import annotations
 
@@ -10,22 +10,37 @@ from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Self, TypeAlias
 import msgspec
 
 from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
+from causalcast.datatypes.copies import check_use
 from causalcast.datatypes.crdts.inserts import Insert, Inserts
 from causalcast.datatypes.crdts.runs import PAGE, Run, Runs
 from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.timeline import MAX_EPOCH, Stamp
-from causalcast.datatypes.values import checked_integer, checked_text, pack, refusal, unpack
+from causalcast.datatypes.timeline import MAX_EPOCH, Stamp, epoch_of
+from causalcast.datatypes.values import checked_integer, refusal
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from causalcast.datatypes.timeline import Context
 
+Identifier: TypeAlias = tuple[str, int]
+"""An element's author, and its number there."""
 Span: TypeAlias = tuple[str, int, int]
 """An author, and the first and the end of a range of its numbers."""
 
+_ADVICE = "assign the whole changed item, or insert items with insert_map() and write through map(index)"
 _first = itemgetter(0)
-_decode = msgspec.msgpack.Decoder(tuple[list[tuple[str, int, int, Any]], dict[str, list[Insert]]]).decode
+
+
+class _Stored(msgspec.Struct, array_like=True, gc=False):
+    """Format 1 has only the first two fields."""
+
+    runs: list[tuple[str, int, int, Any]]
+    inserts: dict[str, list[Insert]]
+    seeds: list[tuple[Stamp, Span]] = []
+    items: bytes = b""
+
+
+_decode = msgspec.msgpack.Decoder(_Stored).decode
 
 
 class _StoredRun(msgspec.Struct, array_like=True, gc=False):
@@ -37,12 +52,25 @@ class _StoredRun(msgspec.Struct, array_like=True, gc=False):
     content: Any
 
 
-class Edit(NamedTuple):
-    """A change to a sequence or text: `value[position : position + deleted] = inserted`."""
-
+class _Splice(NamedTuple):
     position: int
     deleted: int
     inserted: Any
+
+
+class Edit(_Splice):
+    """A change to a sequence or text: `value[position : position + deleted] = inserted`.
+
+    It is a tuple of these three. In a `Change` it also has `removed`, the text or the items that were deleted.
+    """
+
+    removed: Any = None
+
+    def __new__(cls, position: int, deleted: int, inserted: Any, removed: Any = None) -> Self:
+        """Make an edit."""
+        edit = tuple.__new__(cls, (position, deleted, inserted))
+        edit.removed = removed
+        return edit
 
 
 class Sequence(DataType):
@@ -54,12 +82,13 @@ class Sequence(DataType):
     arbitration order is nearer to the parent, as in RGA (Roh et al. 2011). An insert therefore lands next to its parent
     and passes concurrent inserts only: settled elements need no tree, and settled deletions no tombstone.
 
+    A *seed* is an insert as a left child of the root. These come after everything else, the earliest first. A seed is
+    deleted as a whole if a concurrent one is earlier in arbitration order.
+
     An insert is `(number, content, is_right_child, parent's author, parent's number)`, a deletion `(spans,)`. Each
     costs O(log runs), plus one pass over what was inserted concurrently at the same spot.
     """
 
-    code: ClassVar[str] = "s"
-    title: ClassVar[str] = "sequence"
     positional: ClassVar[bool] = True
 
     runs: Runs = msgspec.field(default_factory=Runs)
@@ -69,13 +98,14 @@ class Sequence(DataType):
     """By the epoch of their deletion."""
     trails: dict[tuple[bool, str, int], list[tuple[Stamp, Run]]] = msgspec.field(default_factory=dict)
     """By side and parent, the runs that the last insert passed. Without it, merging two queues would be quadratic."""
+    seeds: list[tuple[Stamp, Span]] = msgspec.field(default_factory=list)
+    """The unsettled ones."""
     edits: list[Edit] | None = None
     """Receives the changes by position, while somebody asks for them."""
 
-    @staticmethod
-    def joined(contents: Iterable[Any]) -> Any:
+    def joined(self, contents: Iterable[Any]) -> Any:
         """The plain value of the contents of some runs."""
-        return [unpack(item) for content in contents for item in content]
+        raise NotImplementedError
 
     def insertion(self, index: int, content: Any, author: str, number: int) -> Any:
         """The operation that inserts at `index`. The parent is the neighbour that the author inserted last."""
@@ -105,6 +135,28 @@ class Sequence(DataType):
         """The identifiers of the visible elements from `start` to `stop`."""
         return [(run.author, run.start + low, run.start + high) for run, low, high in self.parts(start, stop)]
 
+    def visible(self, span: Span) -> list[Span]:
+        """The parts of a span that are visible here."""
+        author, start, end = span
+        return [
+            (author, max(start, run.start), min(end, run.end))
+            for page in range(start // PAGE, (end - 1) // PAGE + 1)
+            for run in self.runs.pages.get((author, page), ())
+            if run.size and run.start < end and start < run.end
+        ]
+
+    def run_of(self, element: Identifier) -> Run | None:
+        """The run of an element, unless it has not arrived or its deletion is settled."""
+        try:
+            return self.runs.find(*element)
+        except KeyError:
+            return None
+
+    def index_of(self, element: Identifier) -> int | None:
+        """The index of an element, if it is visible."""
+        run = self.run_of(element)
+        return self.runs.index(run) + element[1] - run.start if run and run.size else None
+
     def apply(self, operation: Any, context: Context) -> None:
         if len(operation) == 1:
             self._delete(operation[0], context.epoch)
@@ -129,6 +181,8 @@ class Sequence(DataType):
             runs.size += 1
         else:
             self._insert(insert, content, context)
+            if not (is_right or author):
+                self._seed((context.origin, number, number + len(content)), context)
         try:
             inserts = self.inserts[context.origin]
         except KeyError:
@@ -147,7 +201,7 @@ class Sequence(DataType):
         if context.missed:
             run = self._pass_later_siblings(run, insert)
         if self.edits is not None:
-            self.edits.append(Edit(runs.index(run) + run.size, 0, self.joined([content])))
+            self.edits.append(Edit(runs.index(run) + run.size, 0, self.joined([content]), self.joined(())))
         # Within a run each element is the right child of the one before it.
         continues = run.end == number == parent + 1 and is_right and run.author == author == origin
         done = 0
@@ -163,10 +217,67 @@ class Sequence(DataType):
             done += size
             number += size
 
+    def _seed(self, span: Span, context: Context) -> None:
+        for stamp, rival in self.seeds:
+            if not context.saw(stamp):
+                self._delete([rival if context.stamp < stamp else span], epoch_of_rivals(context))
+        self.seeds.append((context.stamp, span))
+
     def skip(self, operation: Any, context: Context) -> None:
         if len(operation) > 1:
-            self.apply(operation, context)
-            self._delete([(context.origin, operation[0], operation[0] + len(operation[1]))], MAX_EPOCH)
+            self._insert_deleted(operation, context, MAX_EPOCH)
+
+    def _insert_deleted(self, operation: Any, context: Context, epoch: int) -> None:
+        """Make the elements of an insert or a move as tombstones, to which later inserts may refer."""
+        number, content, is_right, author, parent = operation[:5]
+        insert = number, context.stamp, is_right, author, parent
+        edits, self.edits = self.edits, None
+        self._insert(insert, content, context)
+        self._bury([(context.origin, number, number + len(content))], epoch)
+        self.inserts.setdefault(context.origin, Inserts([])).add(insert, context)
+        self.edits = edits
+
+    def saving(self, operation: Any) -> Any:
+        return self._contents(operation[0]) if len(operation) == 1 else None
+
+    def undo(self, operation: Any, saved: Any, context: Context) -> None:
+        if len(operation) == 1:
+            self._revive(saved, context.epoch)
+            return
+        number, content, is_right, author, parent = operation[:5]
+        for run in self._isolated([(context.origin, number, number + len(content))]):
+            self.runs.resize(run, -run.size)
+            self.runs.unlink(run)
+        if self.inserts[context.origin].remove_last((number, context.stamp, is_right, author, parent)):
+            del self.inserts[context.origin]
+        if self.seeds and self.seeds[-1][1][:2] == (context.origin, number):
+            self.seeds.pop()
+
+    def _contents(self, spans: list[Span]) -> list[tuple[Span, Any]]:
+        """Spans as `parts` gave them, each with its content."""
+        runs = [self.runs.find(author, start) for author, start, _ in spans]
+        return [
+            (span, run.content[span[1] - run.start : span[2] - run.start])
+            for span, run in zip(spans, runs, strict=True)
+        ]
+
+    def _revive(self, contents: list[tuple[Span, Any]], epoch: int) -> None:
+        """Undo the latest deletion, which was made in `epoch`."""
+        revived = set()
+        for span, content in contents:
+            for run in self._isolated([span]):
+                run.content = content[run.start - span[1] : run.end - span[1]]
+                self.runs.resize(run, run.end - run.start)
+                revived.add(run)
+        tombstones, others = self.tombstones.pop(epoch), []
+        while revived:  # they are at the end, unless the sequence was loaded since
+            if (run := tombstones.pop()) in revived:
+                revived.remove(run)
+            else:
+                others.append(run)
+        tombstones += others
+        if tombstones:
+            self.tombstones[epoch] = tombstones
 
     def reset(self, observed: None, context: Context) -> None:
         first_unseen = {}
@@ -175,10 +286,26 @@ class Sequence(DataType):
             seen = bisect_right(inserts, False, key=lambda insert: not context.saw(insert[1]))
             if seen < len(inserts):
                 first_unseen[author] = inserts[seen][0]
-        spans = self.spans(0, self.runs.size)
-        self._delete([(by, start, min(end, first_unseen.get(by, end))) for by, start, end in spans], context.epoch)
+        self._delete(self._seen(first_unseen), context.epoch)
 
-    def _delete(self, spans: list[Span], epoch: int) -> None:
+    def _seen(self, first_unseen: dict[str, int]) -> list[Span]:
+        spans = self.spans(0, self.runs.size)
+        return [(by, start, min(end, first_unseen.get(by, end))) for by, start, end in spans]
+
+    def _isolated(self, spans: list[Span]) -> Iterator[Run]:
+        """The runs of some spans, cut where they reach beyond them."""
+        for author, start, end in spans:
+            number = start
+            while number < end:
+                run = self.runs.find(author, number)
+                if run.start < number:
+                    run = self._split(run, number)
+                if end < run.end:
+                    self._split(run, end)
+                number = run.end
+                yield run
+
+    def _bury(self, spans: list[Span], epoch: int) -> None:
         for author, start, end in spans:
             number = start
             while number < end:
@@ -189,14 +316,18 @@ class Sequence(DataType):
                     if end < run.end:
                         self._split(run, end)
                     if self.edits is not None:
-                        self.edits.append(Edit(self.runs.index(run), run.size, self.joined(())))
+                        removed = self.joined([run.content])
+                        self.edits.append(Edit(self.runs.index(run), run.size, self.joined(()), removed))
                     self.runs.resize(run, -run.size)
                     run.content = epoch
                     self.tombstones.setdefault(epoch, []).append(run)
                 number = run.end
 
+    _delete = _bury
+
     def settle(self, horizon: int) -> bool:
         self.trails = {}
+        self.seeds = [seed for seed in self.seeds if epoch_of(seed[0]) > horizon]
         for epoch in [epoch for epoch in self.tombstones if epoch <= horizon]:
             for run in self.tombstones.pop(epoch):
                 self.runs.unlink(run)
@@ -217,14 +348,24 @@ class Sequence(DataType):
         while run is not self.runs.head:
             runs.append(_StoredRun(run.author, run.start, run.end, run.content))
             run = run.next
-        return encode((runs, {author: inserts.dump() for author, inserts in self.inserts.items()}))
+        stored = runs, {author: inserts.dump() for author, inserts in self.inserts.items()}
+        items = self._dump_items()
+        return encode((*stored, self.seeds, items) if items or self.seeds else stored)
+
+    def _dump_items(self) -> bytes:
+        return b""
+
+    def _load_items(self, data: bytes) -> None:
+        raise NotImplementedError
 
     @classmethod
     def load(cls, data: bytes) -> Self:
-        stored, inserts = _decode(data)
-        sequence = cls(inserts={author: Inserts(each) for author, each in inserts.items()})
+        stored = _decode(data)
+        sequence = cls(inserts={author: Inserts(each) for author, each in stored.inserts.items()}, seeds=stored.seeds)
+        if stored.items:
+            sequence._load_items(stored.items)
         authors: dict[str, str] = {}  # one string for all runs of an author
-        for author, start, end, content in stored:
+        for author, start, end, content in stored.runs:
             run = Run(authors.setdefault(author, author), start, end, content, 0)
             sequence.runs.link(sequence.runs.head.previous, run)
             if isinstance(content, int):
@@ -286,19 +427,47 @@ class Text(Sequence):
     code: ClassVar[str] = "t"
     title: ClassVar[str] = "text"
 
-    @staticmethod
-    def joined(contents: Iterable[Any]) -> str:
+    def joined(self, contents: Iterable[Any]) -> str:
         return "".join(contents)
 
 
-class _SharedRuns(Shared[Sequence]):
+def epoch_of_rivals(context: Context) -> int:
+    """The last epoch in which a batch can be concurrent with this one.
+
+    An element that loses against a concurrent operation stays as a tombstone until all have seen that operation too.
+    """
+    return context.epoch + 1
+
+
+def position_of(element: Identifier) -> str:
+    """An identifier as users hold it."""
+    return f"{element[0]}:{element[1]}"
+
+
+def element_at(position: object) -> Identifier:
+    """The inverse of `position_of`. Raises `InvalidValueError`."""
+    author, colon, number = position.rpartition(":") if isinstance(position, str) else ("", "", "")
+    if not (colon and number.isascii() and number.isdigit() and len(number) < 20):
+        raise refusal(position, "a position", "what position() has returned")
+    return author, int(number)
+
+
+class SharedRuns(Shared[Sequence]):
+    """What the handles of texts and sequences have in common."""
+
     __slots__ = ()
 
     def __len__(self) -> int:
         return self._state().runs.size
 
+    def __bool__(self) -> bool:
+        return self._state().runs.size > 0
+
     def __iter__(self) -> Iterator[Any]:
         yield from self._state().read()
+
+    def __reversed__(self) -> Iterator[Any]:
+        yield from reversed(self._state().read())
 
     def __contains__(self, item: object) -> bool:
         return item in self._state().read()
@@ -307,8 +476,9 @@ class _SharedRuns(Shared[Sequence]):
         state = self._state()
         if isinstance(index, slice) and index.step not in (None, 1):
             return state.read()[index]
-        found = state.joined(run.content[low:high] for run, low, high in state.parts(*_bounds(state, index)))
-        return found if isinstance(index, slice) else found[0]
+        found = state.joined(run.content[low:high] for run, low, high in state.parts(*bounds(state, index)))
+        check_use(found := found if isinstance(index, slice) else found[0], _ADVICE, subscript=True)
+        return found
 
     def __delitem__(self, index: int | slice) -> None:
         state = self._document.read(self._path)
@@ -316,20 +486,35 @@ class _SharedRuns(Shared[Sequence]):
             run, offset = state.runs.at(index)
             number = run.start + offset
             self._document.write(self._path, (((run.author, number, number + 1),),))
-        elif spans := state.spans(*_bounds(state, index)):
+        elif spans := state.spans(*bounds(state, index)):
             self._document.write(self._path, (spans,))
 
     def clear(self) -> None:
         """Delete all elements seen here. Concurrent inserts stay."""
-        self._reset()
+        if self._is_item:
+            del self[:]
+        else:
+            self._reset()
 
-    def _replace(self, index: int | slice, content: Any) -> None:
-        start, stop = _bounds(self._state(), index)
+    def _replace(self, index: int | slice, content: Any, version: int = 1) -> None:
+        start, stop = bounds(self._state(), index)
         with self._document.batch():
             del self[start:stop]
-            self._insert(start, content)
+            self._insert(start, content, version)
 
-    def _insert(self, index: int, content: Any) -> None:
+    def _seed(self, content: Any) -> bool:
+        if self or not content:
+            return False
+        self._document.write(self._path, (self._numbers(len(content)), content, False, "", 0), 2)
+        return True
+
+    def _numbers(self, count: int) -> int:
+        """Reserve numbers for new elements, and return the first."""
+        storage = self._document.storage
+        storage.serial += count
+        return storage.serial - count
+
+    def _insert(self, index: int, content: Any, version: int = 1) -> None:
         document = self._document
         state = document.read(self._path)
         size = state.runs.size
@@ -339,72 +524,11 @@ class _SharedRuns(Shared[Sequence]):
             storage = document.storage
             number = storage.serial
             storage.serial = number + len(content)
-            document.write(self._path, state.insertion(index, content, document.origin, number))
+            document.write(self._path, state.insertion(index, content, document.origin, number), version)
 
 
-class SharedSequence(_SharedRuns):
-    """A list of plain values. Indices, slices and `del` work as on a list."""
-
-    __slots__ = ()
-
-    @property
-    def value(self) -> list[Any]:
-        """A copy of the list."""
-        items: list[Any] = self._state().read()
-        return items
-
-    def __setitem__(self, index: int | slice, value: Any) -> None:
-        """Delete and insert in one batch. Concurrent replacements of one item are all kept."""
-        self._replace(index, list(map(pack, value)) if isinstance(index, slice) else [pack(value)])
-
-    def insert(self, index: int, item: object) -> None:
-        """Insert before `index`."""
-        self._insert(index, [pack(item)])
-
-    def append(self, item: object) -> None:
-        """Insert at the end."""
-        self.insert(len(self), item)
-
-    def extend(self, items: Iterable[object]) -> None:
-        """Insert several items at the end, as one run."""
-        content = [pack(item) for item in items]
-        self._insert(len(self), content)
-
-    def pop(self, index: int = -1) -> Any:
-        """Delete an item and return it. Members that pop concurrently may get the same item."""
-        item = self[index]
-        del self[index]
-        return item
-
-
-class SharedText(_SharedRuns):
-    """A string that members edit together. Indices count code points; slices and `del` work as on a list."""
-
-    __slots__ = ()
-
-    @property
-    def value(self) -> str:
-        """The text."""
-        text: str = self._state().read()
-        return text
-
-    def __str__(self) -> str:
-        return self.value
-
-    def __setitem__(self, index: int | slice, text: str) -> None:
-        """Delete and insert in one batch. Concurrent replacements of one range are all kept."""
-        self._replace(index, checked_text(text, "text"))
-
-    def insert(self, index: int, text: str) -> None:
-        """Insert before `index`."""
-        self._insert(index, text if type(text) is str and text.isascii() else checked_text(text, "text"))
-
-    def append(self, text: str) -> None:
-        """Insert at the end."""
-        self.insert(len(self), text)
-
-
-def _bounds(state: Sequence, index: int | slice) -> tuple[int, int]:
+def bounds(state: Sequence, index: int | slice) -> tuple[int, int]:
+    """The range of an index or a slice. Raises `IndexError` and `InvalidValueError`."""
     size = state.runs.size
     if type(index) is int and 0 <= index < size:
         return index, index + 1

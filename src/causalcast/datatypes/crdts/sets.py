@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
+from collections.abc import MutableSet, Set
+from datetime import date
+from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeAlias
+from uuid import UUID
 
 import msgspec
 
 from causalcast.datatypes.base import PACKED_ENTRIES, DataType, is_sparse
+from causalcast.datatypes.copies import check_use
 from causalcast.datatypes.shared import Shared
 from causalcast.datatypes.timeline import Stamp, epoch_of
-from causalcast.datatypes.values import checked_element
+from causalcast.datatypes.values import checked_element, is_extended, plain_element
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -51,11 +55,24 @@ class AddWinsSet(DataType):
         for element in list(self.added):
             _supersede(self.added, element, context, False)
 
+    def saving(self, operation: Any) -> Any:
+        return operation[1] in self.plain, self.added.get(operation[1])
+
+    def undo(self, operation: Any, saved: Any, context: Context) -> None:
+        if saved[0]:
+            self.plain.add(operation[1])
+        _put(self.added, operation[1], saved[1])
+
     def settle(self, horizon: int) -> bool:
         self._make_plain(_settled(self.added, horizon))
         return not self.added
 
     def read(self) -> Any:
+        elements = self.elements()
+        return set(map(plain_element, elements)) if tuple in map(type, elements) else elements
+
+    def elements(self) -> set[Any]:
+        """The elements as they are stored."""
         return self.plain.union(self.added)
 
     def exists(self) -> bool:
@@ -110,6 +127,13 @@ class RemoveWinsSet(AddWinsSet):
         for element in list(self.removed):
             _supersede(self.removed, element, context, False)
 
+    def saving(self, operation: Any) -> Any:
+        return operation[1] in self.plain, self.added.get(operation[1]), self.removed.get(operation[1])
+
+    def undo(self, operation: Any, saved: Any, context: Context) -> None:
+        super().undo(operation, saved, context)
+        _put(self.removed, operation[1], saved[2])
+
     def settle(self, horizon: int) -> bool:
         # An add and the concurrent removal that hides it must go together.
         adds = _settled(self.added, horizon)
@@ -118,8 +142,8 @@ class RemoveWinsSet(AddWinsSet):
         self.added, self.removed = _without(self.added, gone), _without(self.removed, gone)
         return not (self.added or self.removed)
 
-    def read(self) -> Any:
-        return super().read().difference(self.removed)
+    def elements(self) -> set[Any]:
+        return super().elements().difference(self.removed)
 
     def exists(self) -> bool:
         return bool(self.plain) or any(element not in self.removed for element in self.added)
@@ -128,8 +152,8 @@ class RemoveWinsSet(AddWinsSet):
         return super().compact() and len(self.removed) <= PACKED_ENTRIES
 
 
-class SharedGrowOnlySet(Shared[AddWinsSet]):
-    """A set without removals. Elements are str, bytes, int, or tuples of these."""
+class SharedGrowOnlySet(Shared[AddWinsSet], Set[Any]):
+    """A set without removals. Elements are str, bytes, int, tuples of these, UUIDs and dates."""
 
     __slots__ = ()
 
@@ -137,10 +161,24 @@ class SharedGrowOnlySet(Shared[AddWinsSet]):
     def value(self) -> set[Any]:
         """A copy of the elements."""
         elements: set[Any] = self._state().read()
+        check_use(elements, "call that method on the handle, without .value")
         return elements
 
     def __contains__(self, element: object) -> bool:
+        if isinstance(element, UUID) or type(element) is date:
+            element = checked_element(element)
         return element in self._state()
+
+    def __bool__(self) -> bool:
+        return self._state().exists()
+
+    def __ior__(self, elements: Iterable[Element]) -> Self:  # type: ignore[misc, override]  # `|` gives a plain set
+        self.update(elements)
+        return self
+
+    @classmethod
+    def _from_iterable(cls, elements: Iterable[Any]) -> set[Any]:
+        return set(elements)
 
     def __len__(self) -> int:
         return len(self._state())
@@ -150,28 +188,44 @@ class SharedGrowOnlySet(Shared[AddWinsSet]):
 
     def add(self, element: Element) -> None:
         """Add an element. Adding one that is there still counts against concurrent removals."""
-        self._document.write(self._path, (True, checked_element(element)))
+        self._write(True, checked_element(element))
 
     def update(self, elements: Iterable[Element]) -> None:
         """Add several elements in one batch."""
         checked = [checked_element(element) for element in elements]
         with self._document.batch():
             for element in checked:
-                self._document.write(self._path, (True, element))
+                self._write(True, element)
+
+    def _write(self, is_add: bool, element: Any) -> None:
+        self._document.write(self._path, (is_add, element), 2 if type(element) is tuple and is_extended(element) else 1)
 
 
-class SharedSet(SharedGrowOnlySet):
+class SharedSet(SharedGrowOnlySet, MutableSet[Any]):
     """A set in which either the add or the removal wins when both are concurrent."""
 
     __slots__ = ()
 
+    def __isub__(self, elements: Iterable[Element]) -> Self:  # type: ignore[misc]
+        with self._document.batch():
+            for element in list(elements):
+                self.discard(element)
+        return self
+
+    def __iand__(self, elements: Iterable[Element]) -> Self:  # type: ignore[misc]
+        return self.__isub__(self.value.difference(elements))
+
+    def __ixor__(self, elements: Set[Any]) -> Self:  # type: ignore[misc]
+        with self._document.batch():
+            return super().__ixor__(elements)
+
     def discard(self, element: Element) -> None:
         """Remove an element, whether or not it is there."""
-        self._document.write(self._path, (False, checked_element(element)))
+        self._write(False, checked_element(element))
 
     def remove(self, element: Element) -> None:
         """Remove an element. Raises `KeyError` if it is not there."""
-        if checked_element(element) not in self:
+        if checked_element(element) not in self._state():
             raise KeyError(element)
         self.discard(element)
 
@@ -182,6 +236,13 @@ class SharedSet(SharedGrowOnlySet):
 
 def _each(stamps: Stamp | tuple[Stamp, ...]) -> tuple[Stamp, ...]:
     return (stamps,) if isinstance(stamps, bytes) else stamps
+
+
+def _put(table: Stamps, element: object, stamps: Stamp | tuple[Stamp, ...] | None) -> None:
+    if stamps is None:
+        table.pop(element, None)
+    else:
+        table[element] = stamps
 
 
 def _supersede(table: Stamps, element: object, context: Context, keep_own: bool) -> None:

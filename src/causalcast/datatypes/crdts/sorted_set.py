@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import msgspec
 from sortedcontainers import SortedList
 
+from causalcast.datatypes.copies import check_use
 from causalcast.datatypes.crdts.cell import ASSIGN, Cell
 from causalcast.datatypes.crdts.container import Container
 from causalcast.datatypes.shared import Shared
@@ -38,16 +39,26 @@ class SortedSet(Container):
 
     def apply(self, operation: Any, context: Context) -> None:
         member, is_removal, argument = operation
+        self._unrank(member)
+        if is_removal:
+            self.reset_key(member, argument, context)
+        else:
+            self.open(member).apply(argument, context)
+
+    def saving(self, operation: Any) -> Any:
+        return self.peek(operation[0]).saving(None)
+
+    def undo(self, operation: Any, saved: Any, context: Context) -> None:
+        self._unrank(operation[0])
+        self.open(operation[0]).undo(None, saved, context)
+
+    def _unrank(self, member: str) -> None:
         if self.index is not None and member not in self.moved:
             if (score := self.peek(member).value) is not None:
                 self.index.remove((score, member))
             self.moved.add(member)
             if len(self.moved) > len(self.index):
                 self.index, self.moved = None, set()
-        if is_removal:
-            self.reset_key(member, argument, context)
-        else:
-            self.open(member).apply(argument, context)
 
     def reset(self, observed: Any, context: Context) -> None:
         self.index, self.moved = None, set()
@@ -75,7 +86,11 @@ class SharedSortedSet(Shared[SortedSet]):
     @property
     def value(self) -> list[tuple[str, float]]:
         """The pairs (member, score), lowest score first."""
-        return self._state().read()
+        check_use(pairs := self._state().read(), "use add() and discard() of the handle")
+        return pairs
+
+    def __bool__(self) -> bool:
+        return self._state().exists()
 
     def __contains__(self, member: object) -> bool:
         return isinstance(member, str) and self._state().shows(member)

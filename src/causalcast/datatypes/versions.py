@@ -1,0 +1,256 @@
+"""This module finds the characters that a text had in an earlier version, for clients that are no replicas.
+
+A *version* is a token, and the edits that its client has made since. Its *outline* is the identifiers of its
+characters, in order. An edit against it deletes those of them that are still there, and inserts beside them.
+
+A member remembers the outlines that it has given out lately. Any other it rebuilds from a clone, which needs `history`.
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+import zlib
+from collections import OrderedDict
+from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeAlias
+
+import msgspec
+
+from causalcast.datatypes.base import encode
+from causalcast.datatypes.errors import HistoryError, TokenError
+from causalcast.datatypes.shared import names
+from causalcast.datatypes.timeline import Token
+from causalcast.datatypes.values import checked_integer, refusal
+
+if TYPE_CHECKING:
+    from causalcast.datatypes.crdts.map import Map
+    from causalcast.datatypes.crdts.sequence import Identifier, Sequence, Span
+    from causalcast.datatypes.shared import Path
+    from causalcast.datatypes.storage import Storage
+    from causalcast.model import ProcessId
+
+REMEMBERED_BYTES = 1 << 24
+"""Of the outlines that a member keeps. One takes some 20 bytes for each run of its text."""
+REMEMBERED_CLONES = 8
+"""Top-level values of which a member keeps a clone with its tombstones, to locate deleted characters."""
+MAX_VERSION_CHARACTERS = 1 << 20
+SEPARATOR = "~"
+"""Ends the token with which a version begins. That token stands for the client's own edits too."""
+
+_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
+Piece: TypeAlias = tuple[str, _Count, _Count, Literal[1, 2]]
+"""A span of characters, and the code units that each of them has in UTF-16."""
+_Splice: TypeAlias = tuple[_Count, _Count, list[Piece]]
+
+_WIDE = re.compile("([\U00010000-\U0010ffff]+)")
+_decode_pieces = msgspec.msgpack.Decoder(list[tuple]).decode  # type: ignore[type-arg]
+
+
+class _Version(msgspec.Struct, array_like=True, omit_defaults=True):
+    """What follows the separator."""
+
+    path: int
+    """The checksum of the text's path."""
+    base: str = ""
+    """The token to which `splices` apply, if there are any."""
+    splices: list[_Splice] = []
+
+
+class Outline:
+    """The characters of a text in one version."""
+
+    def __init__(self, pieces: list[Piece]) -> None:
+        self.pieces = pieces
+        self.splices: list[_Splice] = []
+        """The calls of `splice`."""
+
+    @property
+    def size(self) -> int:
+        """The number of characters."""
+        return sum(end - start for _, start, end, _ in self.pieces)
+
+    def index(self, offset: int, *, utf16: bool) -> int:
+        """The number of characters before an offset. Raises `IndexError` and `InvalidValueError`."""
+        left, index = checked_integer(offset, "an index"), 0
+        for _, start, end, width in self.pieces:
+            unit = width if utf16 else 1
+            if 0 <= left <= (end - start) * unit:
+                if left % unit:
+                    raise refusal(offset, "an index in UTF-16", "one that does not split a surrogate pair")
+                return index + left // unit
+            left, index = left - (end - start) * unit, index + end - start
+        if offset:
+            raise IndexError(f"index {offset} is outside a text of length {offset - left}")
+        return 0
+
+    def element(self, index: int) -> Identifier:
+        """The identifier of a character."""
+        author, start, _, _ = self.pieces[self._cut(index)]
+        return author, start
+
+    def gap(self, index: int, text: Sequence) -> int:
+        """Where an insert at `index` belongs in `text`: after its left neighbour, or else before what followed it."""
+        if not index:
+            return 0
+        if (left := text.index_of(self.element(index - 1))) is not None:
+            return left + 1
+        following = self._cut(index)
+        for piece in self.pieces[following:]:
+            if spans := text.visible(piece[:3]):
+                return text.index_of(spans[0][:2]) or 0
+        return text.runs.size
+
+    def splice(self, start: int, stop: int, first: Identifier, inserted: str) -> list[Span]:
+        """Replace characters by new ones that begin with the identifier `first`, and return those that were there."""
+        splice = start, stop, _pieces(*first, inserted)
+        self.splices.append(splice)
+        return [piece[:3] for piece in self.replace(*splice)]
+
+    def replace(self, start: int, stop: int, pieces: list[Piece]) -> list[Piece]:
+        """Replace characters, and return those that were there."""
+        low, high = self._cut(start), self._cut(stop)
+        replaced, self.pieces[low:high] = self.pieces[low:high], pieces
+        return replaced
+
+    def _cut(self, index: int) -> int:
+        """Let a piece begin at `index`, and return its number."""
+        for number, (author, start, end, width) in enumerate(self.pieces):
+            if index < end - start:
+                if index:
+                    middle = start + index
+                    self.pieces[number : number + 1] = (author, start, middle, width), (author, middle, end, width)
+                return number + bool(index)
+            index -= end - start
+        return len(self.pieces)
+
+
+class Versions:
+    """The versions of the texts at one member."""
+
+    def __init__(self, origin: ProcessId, storage: Storage) -> None:
+        self.group = ""
+        """As tokens name it."""
+        self._origin, self._storage = origin, storage
+        self._outlines: OrderedDict[str, bytes] = OrderedDict()
+        self._bytes = 0
+        self._clones: OrderedDict[str, tuple[Map, int]] = OrderedDict()
+        """By top-level key, a clone and the number of the first record that it lacks."""
+
+    @staticmethod
+    def of(text: Sequence) -> Outline:
+        """The outline of a text as it is."""
+        return Outline(
+            [piece for run in text.runs if run.size for piece in _pieces(run.author, run.start, run.content)]
+        )
+
+    def take(self, path: Path, text: Sequence) -> str:
+        """The present version of a text."""
+        version = _written(self._storage.timeline.token(self.group), _Version(zlib.crc32(encode(path))))
+        if version not in self._outlines:
+            self._remember(version, self.of(text))
+        return version
+
+    def extend(self, version: str, outline: Outline, *, sending: bool) -> str:
+        """The version after the splices of its outline. With `sending`, they are in this member's next batch."""
+        if not outline.splices:
+            return version
+        token, rest = self._parsed(version)
+        now = self._storage.timeline.token(self.group)
+        if sending:
+            now.counts[self._origin] = self._storage.timeline.seen.get(self._origin, 0) + 1
+        extended = _written(now, _Version(rest.path, rest.base or str(token), rest.splices + outline.splices))
+        self._remember(extended, outline)
+        return extended
+
+    def find(self, path: Path, version: str) -> Outline:
+        """The outline of a version, which the caller may change. Raises `TokenError` and `HistoryError`."""
+        token, rest = self._parsed(version)
+        storage, shown = self._storage, f"{'/'.join(names(path))!r:.80}"
+        if rest.path != zlib.crc32(encode(path)):
+            raise TokenError(f"the version belongs to another text than {shown}; pass it to the text that gave it")
+        if version in self._outlines:
+            self._outlines.move_to_end(version)
+            return Outline(_decode_pieces(self._outlines[version]))
+        storage.timeline.check(token, self._origin)
+        if not storage.timeline.covers(token):
+            raise HistoryError(f"that version of {shown} has not arrived here yet; await wait_for(version)")
+        try:
+            base = Token.parse(rest.base, self.group) if rest.base else token
+            outline = self.of(_at(storage.clone(base, (), None, path[0]), path))
+        except HistoryError:
+            raise HistoryError(
+                f"that version of {shown} is older than the last {storage.history:,} batches; let the client load the "
+                "text again, or open the replica with a greater history="
+            ) from None
+        for splice in rest.splices:
+            outline.replace(*splice)
+        self._remember(version, outline)
+        return outline
+
+    def locate_deleted(self, path: Path, text: Sequence, element: Identifier) -> int | None:
+        """The index in `text` at which a character was whose tombstone is gone, if the history has its deletion."""
+        if not self._storage.history:
+            return None
+        clone = _at(self._clone(path[0]), path)
+        if (run := clone.run_of(element)) is None:
+            return None
+        return min(int(clone.runs.index(run)), text.runs.size)
+
+    def _clone(self, key: str) -> Map:
+        storage = self._storage
+        root, first = self._clones.pop(key, (None, 0))
+        if root is None or not storage.advance(root, key, first):
+            root = storage.clone(storage.timeline.token(self.group), (), None, key)
+        self._clones[key] = root, storage.end
+        if len(self._clones) > REMEMBERED_CLONES:
+            self._clones.popitem(last=False)
+        return root
+
+    def _remember(self, version: str, outline: Outline) -> None:
+        if version not in self._outlines:
+            self._outlines[version] = packed = encode(outline.pieces)
+            self._bytes += len(version) + len(packed)
+        while self._bytes > REMEMBERED_BYTES and len(self._outlines) > 1:
+            self._bytes -= sum(map(len, self._outlines.popitem(last=False)))
+
+    def _parsed(self, version: str) -> tuple[Token, _Version]:
+        damaged = TokenError(f"{version!r:.60} is not a version; pass the whole text that version() or edit() gave")
+        if not isinstance(version, str) or len(version) > MAX_VERSION_CHARACTERS:
+            raise damaged
+        token, _, rest = version.partition(SEPARATOR)
+        try:
+            data = base64.urlsafe_b64decode(rest + "==")
+            parsed = msgspec.msgpack.decode(data[:-4], type=_Version)
+        except (ValueError, msgspec.DecodeError):
+            raise damaged from None
+        if zlib.crc32(data[:-4]).to_bytes(4) != data[-4:]:
+            raise damaged
+        return Token.parse(token, self.group), parsed
+
+
+def token_of(version: str) -> str:
+    """The token with which a version begins. Anything else is returned as it is."""
+    return version.partition(SEPARATOR)[0] if isinstance(version, str) else version
+
+
+def _written(token: Token, rest: _Version) -> str:
+    body = encode(rest)
+    return f"{token}{SEPARATOR}{base64.urlsafe_b64encode(body + zlib.crc32(body).to_bytes(4)).decode().rstrip('=')}"
+
+
+def _pieces(author: str, start: int, content: str) -> list[Piece]:
+    if content.isascii():
+        return [(author, start, start + len(content), 1)] if content else []
+    pieces: list[Piece] = []
+    for number, part in enumerate(_WIDE.split(content)):
+        if part:
+            pieces.append((author, start, start + len(part), 2 if number % 2 else 1))
+            start += len(part)
+    return pieces
+
+
+def _at(root: Map, path: Path) -> Any:
+    value: Any = root
+    for key in path:
+        value = value.peek(key)
+    return value
