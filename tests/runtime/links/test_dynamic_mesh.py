@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 import pytest
 
+from causalcast.runtime.limits import COALESCE_S
 from causalcast.runtime.links.dynamic_mesh import DynamicMesh
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import EVICTED, LEAVING, LinkError, data_frame
 from causalcast.runtime.transport.identity import Identity
-from tests.clock import until
+from tests.clock import TURN_S, until
 from tests.runtime.cluster import run
 
 if TYPE_CHECKING:
@@ -97,6 +99,36 @@ def test_both_begin_at_once_and_nothing_is_lost_or_repeated() -> None:
                 ) == 1
 
     run(main())
+
+
+async def writes(sending: Sequence[bool]) -> list[tuple[int, int]]:
+    """After a quiet time a node sends in these turns. Returns the turn and the number of messages of each write."""
+    async with nodes("ab") as (a, b):
+        a.knows(b)
+        a.send("b", b"hello")
+        await until(lambda: b.got and not a.mesh.links["b"].unacknowledged)
+        made, unsent, waiting = [], a.mesh.links["b"]._unsent, 0
+        for turn, sends in enumerate([*sending, False, False]):
+            if waiting and not unsent:
+                made.append((turn, waiting))
+            if sends:
+                a.send("b", b"%d" % turn)
+            waiting = len(unsent)
+            await asyncio.sleep(0)
+        await until(lambda: b.got[1:] == [b"%d" % turn for turn, sends in enumerate(sending) if sends])
+        return made
+
+
+def test_a_quiet_node_writes_in_the_next_turn_and_a_series_at_its_first_pause() -> None:
+    assert run(writes([True])) == [(1, 1)]
+    assert run(writes([True] * 4)) == [(1, 1), (5, 3)]
+
+
+def test_a_message_in_every_turn_makes_few_writes_and_none_waits_long() -> None:
+    turns = [turn for turn, _ in run(writes([True] * 100))]
+    pauses = [later - earlier for earlier, later in pairwise(turns)]
+    assert min(pauses[:-1]) > COALESCE_S / TURN_S / 2
+    assert max(pauses) <= COALESCE_S / TURN_S + 1
 
 
 def test_a_link_of_one_who_is_not_known_yet_goes_on_where_it_was() -> None:
