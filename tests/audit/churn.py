@@ -198,3 +198,13 @@ class Churn:
                 self.logs[name].append(self._message("stable", dot))
                 return True
         return False
+
+
+def timed(rng: random.Random, **how: bool) -> list[Row]:
+    """Return a correct run with one clock, in which topic `a` may be subscribed to by patterns."""
+    churn = Churn(rng, **how)
+    churn.tags = churn.stability = False
+    rows = [row | {"time_ns": churn.times[row["process"], row["seq"]]} for row in churn.run(rng.randint(10, 70))]
+    spelt = {name: rng.choice(["a", "a*", "*a"]) for name in churn.names}
+    told = ("subscribe", "unsubscribe")
+    return [r | {"topic": spelt[r["process"]]} if r["event"] in told and r["topic"] == "a" else r for r in rows]

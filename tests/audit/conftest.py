@@ -1,4 +1,6 @@
-"""One small Spark session for all audit tests of a worker, started when the first of them needs it; or none at all.
+"""The fixtures of the audit's tests: `command`, and Spark.
+
+One small Spark session for all audit tests of a worker, started when the first of them needs it; or none at all.
 
 With `CAUSALCAST_TEST_SPARK=connect` it is a session on a Connect server of its own. `-m spark` selects these tests.
 """
@@ -7,18 +9,24 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from unittest import mock
 
 import pytest
 
 from benchmarks.spark_cluster import ON_LOOPBACK, connect_server
 from causalcast.audit.engine.session import _connected, _Own, is_connect, release, spark_session
+from causalcast.audit.live import watcher
+from tests.audit.foreign_traces import write_jsonl
+from tests.cli.command import main_in_process
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
 
     from pyspark.sql import SparkSession
+
+    Command = Callable[..., tuple[int, str]]
 
 ON_CONNECT = os.environ.get("CAUSALCAST_TEST_SPARK") == "connect"
 classic_only = pytest.mark.skipif(ON_CONNECT, reason="needs the Java of a classic session")
@@ -56,3 +64,25 @@ def afar(spark: SparkSession) -> Iterator[SparkSession]:
             stack.enter_context(mock.patch.dict(os.environ))
             spark = stack.enter_context(_connected(f"sc://127.0.0.1:{service.localPort()}"))
         yield stack.enter_context(spark_session(None, spark))
+
+
+@pytest.fixture(params=["audit", "watch"])
+def command(
+    request: pytest.FixtureRequest,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    limits,
+    capsys: pytest.CaptureFixture[str],
+) -> Command:
+    """Run a command on rows; return its exit status and its output, or its error."""
+    follow = watcher.Watcher.run
+    limits(watcher, PERIOD=0.0)
+    monkeypatch.setattr(watcher.Watcher, "run", lambda self, show, _: follow(self, show, lambda quiet: quiet > 0))
+
+    def run(rows: list[dict[str, Any]], *options: str) -> tuple[int, str]:
+        write_jsonl(rows, tmp_path / "trace.jsonl")
+        status = main_in_process(monkeypatch, request.param, str(tmp_path), "--engine", "local", *options)
+        output = capsys.readouterr()
+        return status, output.out or output.err
+
+    return run

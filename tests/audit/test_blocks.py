@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 import random
+from functools import partial
 from typing import TYPE_CHECKING
 
 import numpy as np
 import pytest
 
-from causalcast.audit.causality import blocks, clock
+from causalcast.audit.causality import blocks
 from causalcast.audit.engine import depot
 from causalcast.audit.engine.base import LocalEngine
 from causalcast.audit.logs.bundles import bundle
@@ -18,6 +19,7 @@ from causalcast.audit.stages import judge
 from tests.audit.agreement import Row, history, spoil
 from tests.audit.local import table
 from tests.audit.random_traces import trace
+from tests.limits import set_limits
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -43,11 +45,10 @@ def test_blocks_of_any_width_give_the_same_clock_and_result(tmp_path: Path) -> N
         rows = (rows, spoil(rng, rows), deliveries_first(rng, rows))[seed % 3]
         whole = judge(bundle(table(rows)), crashed=crashed)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(clock, "MANY_ORIGINS", 1)
-            patch.setattr(depot, "SMALL", 0)
-            patch.setattr(blocks, "LARGE", 0)
-            patch.setattr(blocks, "BLOCK", rng.randint(1, 40))
-            patch.setattr(blocks, "SPARSE", rng.choice((0, 8)))
+            limits = partial(set_limits, assign=patch.setattr)
+            limits(MANY_ORIGINS=1)
+            limits(depot, SMALL=0)
+            limits(blocks, LARGE=0, BLOCK=rng.randint(1, 40), SPARSE=rng.choice((0, 8)))
             spread = judge(bundle(table(rows)), LocalEngine(folder=rng.choice((None, tmp_path))), crashed=crashed)
 
         for name, topic in spread.known.clock.topics.items():

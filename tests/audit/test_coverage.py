@@ -4,48 +4,24 @@ from __future__ import annotations
 
 import json
 import runpy
-from collections.abc import Callable
 from dataclasses import make_dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pandas as pd
 import pytest
 
 from causalcast import __version__
 from causalcast.audit import assert_causal
-from causalcast.audit.live import watcher
 from causalcast.trace import TraceEvent
-from tests.audit.foreign_traces import write_jsonl
 from tests.audit.local import run_audit
 from tests.audit.logs import PAIR, log
-from tests.cli.command import main_in_process
 
-Command = Callable[..., tuple[int, str]]
+if TYPE_CHECKING:
+    from tests.audit.conftest import Command
+
 THIRD = log("c", "deliver b:1", "deliver a:1", "deliver a:2")
 SENT = {"process": "a", "seq": 4, "event": "send", "origin": "a", "counter": 2, "peer": "tokyo"}
-
-
-@pytest.fixture(params=["audit", "watch"])
-def command(
-    request: pytest.FixtureRequest,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    limits,
-    capsys: pytest.CaptureFixture[str],
-) -> Command:
-    """Run a command on rows; return its exit status and its output, or its error."""
-    follow = watcher.Watcher.run
-    limits(watcher, PERIOD=0.0)
-    monkeypatch.setattr(watcher.Watcher, "run", lambda self, show, _: follow(self, show, lambda quiet: quiet > 0))
-
-    def run(rows: list[dict[str, Any]], *options: str) -> tuple[int, str]:
-        write_jsonl(rows, tmp_path / "trace.jsonl")
-        status = main_in_process(monkeypatch, request.param, str(tmp_path), "--engine", "local", *options)
-        output = capsys.readouterr()
-        return status, output.out or output.err
-
-    return run
 
 
 @pytest.mark.parametrize(

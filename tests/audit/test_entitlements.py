@@ -13,7 +13,6 @@ import pytest
 
 from causalcast.audit import InputUnusable, assert_causal, audit_in_session, stages
 from causalcast.audit.causality import blocks
-from causalcast.audit.causality import clock as clocks
 from causalcast.audit.findings.outputs import to_json
 from causalcast.audit.live.window import Window
 from causalcast.audit.logs.bundles import bundle, split
@@ -25,12 +24,11 @@ from causalcast.model.properties import Entry, History, across_topics
 from causalcast.protocols import stack
 from causalcast.simulation import Constant, Exponential, Publications, Simulator, process_names
 from tests.audit.agreement import comparable, spoil
-from tests.audit.churn import Churn, Row
+from tests.audit.churn import Row, timed
 from tests.audit.foreign_traces import write_jsonl
 from tests.audit.histories import mutate
 from tests.audit.local import run_audit, table
 from tests.audit.oracle import Contradiction, Oracle
-from tests.audit.test_coverage import command  # noqa: F401 - a fixture
 from tests.cli.command import main_in_process
 from tests.simulation.memory import Memory
 
@@ -40,7 +38,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from causalcast.audit.findings.case import Case
-    from tests.audit.test_coverage import Command
+    from tests.audit.conftest import Command
 
 SECOND = 10**9
 
@@ -205,7 +203,7 @@ def test_terminal_json_and_report_show_what_was_excused(
     ],
 )
 def test_audit_and_watch_take_the_rules(
-    command: Command,  # noqa: F811
+    command: Command,
     logs: dict[str, list[str]],
     options: tuple[str, ...],
     status: int,
@@ -228,7 +226,7 @@ def test_order_across_topics_is_judged_where_the_stack_promises_it(
     assert main_in_process(monkeypatch, "audit", trace, "--engine", "local", "--stack", *options.split()) == status
 
 
-def test_audit_and_watch_show_what_was_excused(command: Command) -> None:  # noqa: F811
+def test_audit_and_watch_show_what_was_excused(command: Command) -> None:
     rows = rows_of(**UNDECIDED["nothing"][0])
 
     text, answer = command(rows)[1], json.loads(command(rows, "--json")[1])
@@ -296,16 +294,6 @@ def test_spark_follows_the_same_rules(spark: SparkSession, tmp_path: Path) -> No
 # ------------------------------------------------------------------------------------------------- against the oracle
 
 
-def timed(rng: random.Random, **how: bool) -> list[Row]:
-    """Return a correct run with one clock, in which topic `a` may be subscribed to by patterns."""
-    churn = Churn(rng, **how)
-    churn.tags = churn.stability = False
-    rows = [row | {"time_ns": churn.times[row["process"], row["seq"]]} for row in churn.run(rng.randint(10, 70))]
-    spelt = {name: rng.choice(["a", "a*", "*a"]) for name in churn.names}
-    told = ("subscribe", "unsubscribe")
-    return [r | {"topic": spelt[r["process"]]} if r["event"] in told and r["topic"] == "a" else r for r in rows]
-
-
 def judged(rows: list[Row], crashed: tuple[str, ...], rules: Rules) -> tuple[list[Case], dict[Any, Counter[str]]]:
     result = stages.judge(bundle(table(rows)), crashed=crashed, rules=rules)
     entitlements = {
@@ -322,11 +310,9 @@ def test_correct_runs_pass_with_a_grace_time_and_across_topics() -> None:
 
 
 @pytest.mark.parametrize("block", range(2))
-def test_findings_and_entitlements_are_the_oracles_under_all_rules(
-    block: int, monkeypatch: pytest.MonkeyPatch, limits
-) -> None:
+def test_findings_and_entitlements_are_the_oracles_under_all_rules(block: int, limits) -> None:
     if block:
-        monkeypatch.setattr(clocks, "MANY_ORIGINS", 1)
+        limits(MANY_ORIGINS=1)
         limits(blocks, LARGE=30)
     seen: set[str] = set()
     for seed in range(block * 100_000, block * 100_000 + 250):

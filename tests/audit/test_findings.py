@@ -11,7 +11,6 @@ import pytest
 
 from causalcast.audit import stages
 from causalcast.audit.checks.violations import KINDS
-from causalcast.audit.findings import collection as findings
 from causalcast.audit.findings import file as findings_file
 from causalcast.audit.findings.collection import SAMPLE, Case, Collection
 from causalcast.audit.findings.file import FindingsFile
@@ -60,8 +59,7 @@ def test_a_full_sample_holds_what_comes_first_in_whatever_order_processes_come()
         assert collection.roots == Counter(case.kind for case in every if case.root)
 
 
-def test_the_file_has_all_findings_in_their_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limits) -> None:
-    monkeypatch.setattr(findings, "AT_ONCE", 7)
+def test_the_file_has_all_findings_in_their_order(tmp_path: Path, limits) -> None:
     limits(findings_file, AT_ONCE=7)
     clock, found = replays(40)
     with FindingsFile(tmp_path / "findings.parquet") as file:

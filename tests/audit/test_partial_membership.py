@@ -7,8 +7,6 @@ import random
 import pytest
 
 from causalcast.audit import arrays as ranges
-from causalcast.audit.causality import clock as clocks
-from causalcast.audit.checks import tags
 from tests.audit.agreement import compare
 from tests.audit.churn import Churn, Row
 from tests.audit.histories import mutate
@@ -35,13 +33,10 @@ def test_correct_runs_have_no_findings_whoever_comes_and_goes() -> None:
 
 @pytest.mark.parametrize(("block", "at_once"), [(0, ranges.AT_ONCE), (1, 5)])
 @pytest.mark.parametrize("many_origins", [1, 128])
-def test_faulty_runs_are_judged_as_the_properties_say(
-    block: int, at_once: int, many_origins: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_faulty_runs_are_judged_as_the_properties_say(block: int, at_once: int, many_origins: int, limits) -> None:
     """With the closure for few origins and with that for many, and with tags and joiners in one portion and in many."""
-    monkeypatch.setattr(clocks, "MANY_ORIGINS", many_origins)
-    for module in (ranges, tags):
-        monkeypatch.setattr(module, "AT_ONCE", at_once)
+    limits(MANY_ORIGINS=many_origins)
+    limits(ranges, AT_ONCE=at_once)
     for seed in range(100_000 + block * 150, 100_000 + (block + 1) * 150):
         rng, rows = churning(seed)
         if not rows:

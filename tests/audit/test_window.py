@@ -16,12 +16,11 @@ from causalcast.audit.errors import NothingJudged
 from causalcast.audit.live.window import Window
 from causalcast.audit.logs.bundles import split
 from causalcast.audit.rules import Rules
-from tests.audit.churn import Churn
+from tests.audit.churn import Churn, timed
 from tests.audit.histories import _FAULTS, mutate
 from tests.audit.local import judge, run_audit, table
 from tests.audit.logs import log
 from tests.audit.steady import Coming, Steady, Subscribing, Turning
-from tests.audit.test_entitlements import timed
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -30,12 +30,11 @@ def essence(result: AuditResult) -> tuple:
 
 
 @pytest.fixture
-def in_pieces(monkeypatch: pytest.MonkeyPatch, limits) -> None:
+def in_pieces(limits) -> None:
     """Cut the input, and the shuffles, as those of a large log are."""
     limits(reader, SPAN_BYTES=5000)
     limits(intake, BYTES_PER_TASK=1)
-    for name, value in (("_SMALL", 0), ("ROWS_PER_PARTITION", 50), ("BYTES_PER_PARTITION", 8000)):
-        monkeypatch.setattr(mapped, name, value)
+    limits(mapped, _SMALL=0, ROWS_PER_PARTITION=50, BYTES_PER_PARTITION=8000)
 
 
 @pytest.mark.parametrize("shape", SHAPES)

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from causalcast.protocols.tcb_dynamic import backlog, forks, joins, repair
+from causalcast.protocols.tcb_dynamic import backlog, forks
 from causalcast.protocols.tcb_dynamic.forks import Verdict
 from causalcast.protocols.tcb_dynamic.ordering import DynamicTCB
 from causalcast.protocols.tcb_dynamic.snapshot import decode_state, encode_state
@@ -20,20 +20,18 @@ from tests.protocols.tcb_dynamic.fleet import KINDS, BrokenError, Fleet, Machine
 from tests.protocols.tcb_dynamic.worlds import CHURN, SEEDS, Drawn, crash_having_told, judged, state, through, world
 
 
-def set_pages(monkeypatch, seed):
+def set_pages(limits, seed):
     """Every other run has tiny pages."""
     weight = 2 * backlog.DOT_WEIGHT if seed % 2 else 2**21
-    for module, name in ((backlog, "PAGE_WEIGHT"), (repair, "SUPPLY_WEIGHT")):
-        monkeypatch.setattr(module, name, weight)
-    for module, name in ((backlog, "MARKS"), (backlog, "MARKS_WHILE_ABSENT"), (joins, "PAGES_AT_ONCE")):
-        monkeypatch.setattr(module, name, 1)
+    limits(backlog, PAGE_WEIGHT=weight, MARKS=1, MARKS_WHILE_ABSENT=1)
+    limits(SUPPLY_WEIGHT=weight, PAGES_AT_ONCE=1)
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_members_end_equal_or_alarmed_and_lose_nothing_unseen(kind, monkeypatch):
+def test_members_end_equal_or_alarmed_and_lose_nothing_unseen(kind, limits):
     seen = Counter()
     for seed in SEEDS:
-        set_pages(monkeypatch, seed)
+        set_pages(limits, seed)
         try:
             seen.update(Fleet(kind, seed).run())
         except Exception as error:
@@ -70,12 +68,12 @@ BREAKS = {
 
 
 @pytest.mark.parametrize("rule", RULES)
-def test_each_rule_is_needed(rule, monkeypatch):
+def test_each_rule_is_needed(rule, monkeypatch, limits):
     monkeypatch.setattr(*RULES[rule])
     first, message = BREAKS[rule]
     with pytest.raises(BrokenError, match=message):  # noqa: PT012 - the first seed does it, until the schedules change
         for seed in range(first, first + 2000):
-            set_pages(monkeypatch, seed)
+            set_pages(limits, seed)
             Fleet("clones", seed).run()
 
 
@@ -165,10 +163,10 @@ class Watched(Drawn):
 
 @pytest.mark.parametrize("old", [False, True], ids=["all new", "beside a release without stamps"])
 @pytest.mark.parametrize("churn", CHURN)
-def test_without_a_rollback_nobody_objects_and_all_agree(churn, old, monkeypatch):
+def test_without_a_rollback_nobody_objects_and_all_agree(churn, old, limits):
     examined = 0
     for seed in range(len(SEEDS) // 4):
-        set_pages(monkeypatch, seed + seed // 2)
+        set_pages(limits, seed + seed // 2)
         watched = Watched(seed, old=old, **CHURN[churn])
         try:
             run = watched.all()

@@ -65,7 +65,7 @@ def test_messages_pass_a_node_that_is_down_and_it_catches_up_at_a_new_address(pl
         await until(lambda: not any(node.status().tables["rows"] for node in tree.nodes.values()))
 
     play(scene)
-    assert_causal(tmp_path / "trace")
+    assert_causal(tmp_path / "trace", grace=0)
 
 
 def test_the_tree_forgets_a_leaf_that_leaves_and_tells_one_that_was_evicted(play):
@@ -142,7 +142,7 @@ def test_a_new_identity_is_recovered_from_a_journal_without_a_snapshot(play, tmp
             assert await heard(top, 1) == [b"again"]
 
     play(scene)
-    assert_causal(tmp_path / "trace")
+    assert_causal(tmp_path / "trace", grace=0)
 
 
 def test_neither_a_running_leaf_nor_an_inner_node_is_replaced(play, limits):

@@ -41,7 +41,7 @@ def test_the_group_goes_on_and_admits_a_member(tmp_path: Path) -> None:
         await asyncio.gather(*(app.finished() for app in apps))
 
     run(main())
-    assert_causal(tmp_path)
+    assert_causal(tmp_path, grace=0)
 
 
 def test_a_journal_with_topics_stays_with_tcb(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ from causalcast.runtime.links.dynamic_mesh import DynamicMesh
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import EVICTED, LEAVING, LinkError, data_frame
 from causalcast.runtime.transport.identity import Identity
+from tests import clock
 from tests.clock import TURN_S, until
 from tests.runtime.cluster import run
 
@@ -120,12 +121,12 @@ async def writes(sending: Sequence[bool]) -> list[tuple[int, int]]:
 
 
 def test_a_quiet_node_writes_in_the_next_turn_and_a_series_at_its_first_pause() -> None:
-    assert run(writes([True])) == [(1, 1)]
-    assert run(writes([True] * 4)) == [(1, 1), (5, 3)]
+    assert clock.run(writes([True])) == [(1, 1)]
+    assert clock.run(writes([True] * 4)) == [(1, 1), (5, 3)]
 
 
 def test_a_message_in_every_turn_makes_few_writes_and_none_waits_long() -> None:
-    turns = [turn for turn, _ in run(writes([True] * 100))]
+    turns = [turn for turn, _ in clock.run(writes([True] * 100))]
     pauses = [later - earlier for earlier, later in pairwise(turns)]
     assert min(pauses[:-1]) > COALESCE_S / TURN_S / 2
     assert max(pauses) <= COALESCE_S / TURN_S + 1

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
 import subprocess
 import sys
 from itertools import pairwise
 
-import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -17,18 +15,13 @@ from causalcast.protocols import STACKS
 from causalcast.simulation import NS_PER_MS, Network, Uniform, process_names, simulate
 from causalcast.simulation.simulator.queue import TimeQueue
 from tests.simulation.memory import Memory
+from tests.simulation.simulator.digest import digest
 
 DURABLE = [name for name, entry in STACKS.items() if not entry.session_links and not entry.fifo_links]
 
 
-def digest(seed: int) -> str:
-    sink = Memory()
-    simulate("tcb", nodes=5, messages=20, seed=seed, thinking=Uniform(0, 5 * NS_PER_MS), trace=sink)
-    return hashlib.sha256(b"\n".join(map(msgspec.json.encode, sink.rows))).hexdigest()
-
-
 def test_the_same_seed_gives_the_same_trace_to_the_byte_in_another_process() -> None:
-    program = "from tests.simulation.simulator.test_simulator import digest; print(digest(42))"
+    program = "from tests.simulation.simulator.digest import digest; print(digest(42))"
     printed = {
         subprocess.run(
             [sys.executable, "-c", program], env={"PYTHONHASHSEED": hashing}, capture_output=True, text=True, check=True

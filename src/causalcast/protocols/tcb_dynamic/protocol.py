@@ -262,12 +262,12 @@ class DynamicProtocol:
 
     def begin_run(self, number: int) -> None:
         """This process has started again; `number`, such as the time, is above that of every earlier start."""
-        self._ordering.history.begin_run(self._membership.name, number)
+        self._ordering.begin_run(number)
 
     @property
     def objections(self) -> int:
         """How many dots and phantoms have shown another history since this process started."""
-        return self._ordering.history.objections
+        return self._ordering.objections
 
     def standstill(self, *, all_heard: bool = True) -> tuple[int, ...] | None:
         """What is stable, if a dot or phantom waits, or if a dot is not stable although all members are heard."""

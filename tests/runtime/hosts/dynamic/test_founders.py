@@ -33,7 +33,7 @@ def test_a_founder_that_closes_is_an_event_only_if_the_stack_is_named(tmp_path, 
             assert a.members.names == (("a",) if stack else ("a", "b"))
 
     run(scene())
-    assert_causal(tmp_path)
+    assert_causal(tmp_path, grace=0)
 
 
 def test_a_silent_founder_is_only_in_the_status_and_a_newcomer_is_an_event(tmp_path, limits):
