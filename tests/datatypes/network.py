@@ -11,6 +11,7 @@ from causalcast.datatypes.batch import parse
 from causalcast.datatypes.crdts.container import Container
 from causalcast.datatypes.crdts.items import ItemSequence
 from causalcast.datatypes.crdts.map import SharedMap
+from causalcast.datatypes.crdts.pieces import PiecedMap
 from causalcast.datatypes.document import Document
 from causalcast.model import PayloadTooLargeError, Roster, Tag
 from tests.datatypes.specification import Operation, value_of
@@ -174,6 +175,8 @@ def assert_plain(state: Any) -> None:
         assert {place: item for item, place in state.items.places.items()} == state.items.owners
         assert all(map(state._has, state.items.values.plain))
         assert_plain(state.items.values)
+    for number in range(len(state.pieces)) if isinstance(state, PiecedMap) else ():
+        assert_plain(state.piece(number))
     if isinstance(state, Container):
         for key in state.plain:
             assert state.peek(key).exists()

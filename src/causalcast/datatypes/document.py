@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context
     from causalcast.model import ProcessId, RawDot, Tag
 
-SETTLED_AT_ONCE = 2000
+SETTLED_AT_ONCE = 600
 """Values that one call of `tidy` settles."""
 
 
@@ -239,6 +239,8 @@ class Document:
         Call it some time after anything has happened. Raises what the host's `send` raises.
         """
         self.interrupt()
+        if self.storage.decode_piece():
+            return True
         root, horizon = self.root, self.timeline.horizon
         if self._settling is None and self._settled_to != horizon:
             self._settled_to, self._settling = horizon, root.settling(horizon)
@@ -248,7 +250,7 @@ class Document:
         for key in filter(None, steps):
             self.storage.settled(key)
         self.storage.checkpoint_if_due(at_rest=not root.tagged)
-        if self._settling is not None or self._settled_to != horizon:
+        if self.storage.merge() or self._settling is not None or self._settled_to != horizon:
             return True
         if root.tagged and self.timeline.idle:
             self.send_empty()

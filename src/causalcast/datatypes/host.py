@@ -94,6 +94,8 @@ class GroupHost:
         self._comparing = asyncio.create_task(self._comparer.run())
         self._announcer.start(restarted=self._journaled and not self._has_joined)
         self._tidy_later()
+        while self.document.storage.decode_piece():  # or else the first `len` of a large map would do it in one step
+            await asyncio.sleep(0)
 
     async def stop(self, timeout: float | None, *, leave: bool) -> None:
         """Close or leave the group."""

@@ -1,22 +1,22 @@
 """A replica's data as rows of bytes: a checkpoint, and a log of the batches since.
 
 A batch costs one row of its own size, however large the value that it changes. A checkpoint rewrites the changed
-top-level values, once the log is long enough to pay for that. The same rows serve restarts, joiners, clones, and the
-undoing of a failed batch.
+top-level values, once the log is long enough to pay for that; of a large map, only the changed fields. The same rows
+serve restarts, joiners, clones, and the undoing of a malformed batch.
 
 | row | content |
 |---|---|
 | `head` | the version, then `Head` |
 | `=KEY`, `~KEY` | a top-level value at the checkpoint: settled, or with stamps |
+| `#PIECE:GENERATION:WEIGHT:KEY` | instead, from format 2 on: a layer of a top-level map in pieces |
 | `&NROW` | the Nth continuation of a long row |
 | `+N` | a `Record` of the log |
 | `end` | the number of the next record, if any follows the checkpoint |
-| `previous` | with history: the values at the checkpoint before, where they differ |
+| `previous` | with history: the values at the checkpoint before, where they differ by more than new layers |
 """
 
 from __future__ import annotations
 
-import zlib
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
@@ -25,7 +25,9 @@ import msgspec
 from causalcast.datatypes.base import VERSION, encode
 from causalcast.datatypes.batch import ANCHOR, VERSION_AT, parse
 from causalcast.datatypes.crdts.map import Map
+from causalcast.datatypes.crdts.pieces import PiecedMap
 from causalcast.datatypes.errors import FormatError, HistoryError, VersionError
+from causalcast.datatypes.rows import LARGE_BYTES, LAYER, Layers, Rows, checksum_of
 from causalcast.datatypes.timeline import Context, Timeline, context_of
 
 if TYPE_CHECKING:
@@ -46,11 +48,16 @@ STALLED_BYTES = 1 << 21
 """So much log within one epoch is taken to mean that nothing becomes stable."""
 UNPACKED_OPERATIONS = 8192
 """Values are packed again after so many operations."""
-LARGE_ROW_BYTES = 1024
-MAX_ROW_BYTES = 1 << 26
-"""Part of the format. The rows of a group's state are bounded, and a value is not."""
+PIECED_FIELDS = 4096
+"""A top-level map with more fields is kept in pieces from its next checkpoint on."""
+FIELD_BYTES = 96
+"""A changed field of such a map counts as so much log, which bounds the fields of one checkpoint."""
+FIELD_OPERATIONS = 32
+"""And as so many operations, so that few are left for the checkpoint to pack."""
+MERGED_AT_ONCE = 4096
+"""The weight of the layers that one call of `merge` takes, or that of one piece."""
 
-_HEAD, _END, _PREVIOUS, _PLAIN, _TAGGED, _LOG, _MORE = "head", "end", "previous", "=", "~", "+", "&"
+_HEAD, _END, _PREVIOUS, _PLAIN, _TAGGED, _LOG = "head", "end", "previous", "=", "~", "+"
 _T = TypeVar("_T")
 
 
@@ -68,6 +75,8 @@ class Head(msgspec.Struct, array_like=True):
     previous: Position | None = None
     serial: int = 0
     checksum: int = 0
+    generation: int = 0
+    """The number of checkpoints so far. Earlier releases ignore it."""
 
 
 class Record(msgspec.Struct, array_like=True, gc=False):
@@ -87,10 +96,12 @@ class Storage:
         self.history = history
         self._head = _read_head(rows) if rows else Head()
         self._version = rows[_HEAD][0] if rows else 1
+        self._checked = Rows(rows, self._head.checksum)
+        self._layers: dict[str, Layers] = {}
         self._end = self._head.position.first
         self._dirty: set[str] = set()
         self._large: dict[str, int] = {}
-        """The sizes of the stored values above `LARGE_ROW_BYTES`."""
+        """The sizes of the stored values above `LARGE_BYTES`."""
         self._log_rows: list[str] = []
         self._empty_rows: dict[str, str] = {}
         """By origin, its record after the last write. The next empty batch replaces it: an idle log does not grow."""
@@ -133,7 +144,10 @@ class Storage:
         self.timeline.record(context)
         for path, operations in batch.steps:
             self._operations += len(operations)
-            self._dirty.add(path[0] if path else operations[0][0])
+            self._dirty.add(key := path[0] if path else operations[0][0])
+            if key in self._layers:
+                self._log_bytes += FIELD_BYTES
+                self._operations += FIELD_OPERATIONS
         if self.history and batch.steps:
             self._writes += 1
         if self._operations >= UNPACKED_OPERATIONS:
@@ -143,7 +157,9 @@ class Storage:
             self.checkpoint_if_due(at_rest=False)
 
     def settled(self, key: str) -> None:
-        """Note that a top-level value has lost stamps."""
+        """Note that a top-level value has lost stamps; of a map in pieces, one field."""
+        if key in self._layers:
+            self._log_bytes += FIELD_BYTES
         if key not in self._dirty:
             self._dirty.add(key)
             self._log_bytes += ROW_OVERHEAD_BYTES  # so that settling many values makes many short checkpoints
@@ -153,6 +169,7 @@ class Storage:
         if self._log_bytes < (1 if at_rest else self._due_at) or (self.history and self._writes <= self.history):
             return
         cost = sum(self._large[key] for key in self._large.keys() & self._dirty if self.root.holds(key))
+        cost += sum(self._layers[key].cost for key in self._layers.keys() & self._dirty if self.root.holds(key))
         if self._epoch != self.timeline.epoch:
             self._epoch, self._epoch_began = self.timeline.epoch, self._log_bytes
         stalled = self._log_bytes - self._epoch_began >= STALLED_BYTES
@@ -170,21 +187,12 @@ class Storage:
             del rows[row]
         del self._log_rows[:dropped]
         rows.pop(_END, None)
-        self._put(_PREVIOUS, encode({key: self._stored(key) for key in self._dirty}) if self.history else None)
         root.compact()
+        before = {key: self._packed(key) for key in self._dirty if not self._continues(key)} if self.history else None
+        self._checked.put(_PREVIOUS, None if before is None else encode(before))
+        head.generation += 1
         for key in self._dirty:
-            if key in root.tagged:
-                value, row, other = root.tagged.get(key), _TAGGED + key, _PLAIN + key
-            else:
-                value, row, other = root.plain.get(key), _PLAIN + key, _TAGGED + key
-            content = value if value is None or isinstance(value, bytes) else value.dump()
-            if other in rows:
-                self._put(other, None)
-            self._put(row, content)
-            if content and len(content) > LARGE_ROW_BYTES:
-                self._large[key] = len(content)
-            elif key in self._large:
-                del self._large[key]
+            self._store(key)
         head.previous = head.position if self.history else None
         head.position = Position(self._end, self.timeline.dump())
         head.serial = self.serial
@@ -195,14 +203,34 @@ class Storage:
         self._log_bytes = self._writes = 0
         self._due_at = MIN_LOG_BYTES
 
+    def merge(self) -> bool:
+        """Merge some layers of maps in pieces, and return whether more may be due."""
+        weight, checksum = 0, self._checked.checksum
+        for layers in self._layers.values():
+            while layers.unmerged and weight < MERGED_AT_ONCE:
+                weight += layers.merge(self._oldest_generation)
+        if checksum != self._checked.checksum:
+            self._write_head()
+        return weight >= MERGED_AT_ONCE
+
+    def decode_piece(self) -> bool:
+        """Decode one piece that has not been used since the start, and return whether there was one."""
+        for layers in self._layers.values():
+            if layers.map.stored:
+                layers.map.piece(next(iter(layers.map.stored)))
+                return True
+        return False
+
     def restore(self, keys: set[str]) -> None:
         """Rebuild top-level values from the rows, which undoes what is not recorded. O(log + these values)."""
         if not keys:
             return
         for key in keys:
             self.root.drop(key)
-            if (stored := self._stored(key)) is not None:
+            if (stored := self._stored(key, self._head.generation)) is not None:
                 self.root.tagged[key] = stored
+            if isinstance(stored, PiecedMap):
+                self._layers[key].map = stored
         self.root.codes = None
         for context, batch in self._log(self._head.position.first):
             _replay(self.root, context, batch, keys)
@@ -222,10 +250,10 @@ class Storage:
                     f"give a later token as at= or since=, or keep more than history={self.history} batches"
                 )
         keys = None if only is None else {only}
-        before = _decoded(self._get(_PREVIOUS), dict[str, bytes | None]) if self._head.previous else {}
+        before = _decoded(self._checked.get(_PREVIOUS), dict[str, bytes | None]) if self._head.previous else {}
         root = Map()
-        for key in keys or {*before, *(row[1:] for row in self._rows if row[0] in _PLAIN + _TAGGED)}:
-            if (stored := before[key] if key in before else self._stored(key)) is not None:
+        for key in keys or {*before, *self._layers, *(row[1:] for row in self._rows if row[0] in _PLAIN + _TAGGED)}:
+            if (stored := before[key] if key in before else self._stored(key, self._oldest_generation)) is not None:
                 root.tagged[key] = stored
         for context, batch in self._log(position.first):
             place = context.origin, context.counter, context.epoch
@@ -265,15 +293,21 @@ class Storage:
                 records += 1
                 self._log_bytes += len(content) + ROW_OVERHEAD_BYTES
             elif row not in (_HEAD, _END):
-                checksum ^= _checksum(row, content)
+                checksum ^= checksum_of(row, content)
         if checksum != self._head.checksum:
             raise _damaged("its checksum is wrong")
         for row in self._rows:
             if row.startswith((_PLAIN, _TAGGED)):
                 table = self.root.plain if row[0] == _PLAIN else self.root.tagged
-                table[row[1:]] = content = self._get(row)
-                if len(content) > LARGE_ROW_BYTES:
+                table[row[1:]] = content = self._checked.get(row)
+                if len(content) > LARGE_BYTES:
                     self._large[row[1:]] = len(content)
+            elif row.startswith(LAYER):
+                if (key := Layers.key_of(row)) not in self._layers:
+                    self._layers[key] = Layers(self._checked, key)
+                self._layers[key].find(row)
+        for key, layers in self._layers.items():
+            self.root.tagged[key] = layers.map = layers.read(self._head.generation)
         first = (self._head.previous or self._head.position).first
         self._end = first + records
         self._log_rows = [f"{_LOG}{number}" for number in range(first, self._end)]
@@ -294,39 +328,49 @@ class Storage:
             batch = parse(record.payload)
             yield context_of(record.origin, record.counter, batch.clock, batch.epoch, record.missed), batch
 
-    def _stored(self, key: str) -> bytes | None:
-        return self._get(_PLAIN + key) or self._get(_TAGGED + key) or None
+    @property
+    def _oldest_generation(self) -> int:
+        """That of the checkpoint from which clones start."""
+        return self._head.generation - (self._head.previous is not None)
 
-    def _parts(self, row: str) -> list[str]:
-        """The rows that hold a content. A full row is always followed by another."""
-        parts = [row]
-        while len(self._rows[parts[-1]]) == MAX_ROW_BYTES:
-            parts.append(f"{_MORE}{len(parts)}{row}")
-        return parts
+    def _stored(self, key: str, generation: int) -> bytes | PiecedMap | None:
+        if key in self._layers:
+            return self._layers[key].read(generation)
+        return self._checked.get(_PLAIN + key) or self._checked.get(_TAGGED + key) or None
 
-    def _get(self, row: str) -> bytes:
-        content = self._rows[row] if row in self._rows else b""  # noqa: SIM401 - `Mapping.get` raises for a miss
-        return content if len(content) < MAX_ROW_BYTES else b"".join(self._rows[part] for part in self._parts(row))
+    def _packed(self, key: str) -> bytes | None:
+        stored = self._stored(key, self._head.generation)
+        return stored.dump() if isinstance(stored, PiecedMap) else stored
 
-    def _put(self, row: str, content: bytes | None) -> None:
-        rows, checksum = self._rows, self._head.checksum
-        if row in rows:
-            for part in self._parts(row):
-                checksum ^= _checksum(part, rows[part])
-                if content is None or part != row:
-                    del rows[part]
-        if content is not None:
-            rows[row] = piece = content[:MAX_ROW_BYTES]
-            checksum ^= _checksum(row, piece)
-            number = 0
-            while len(piece) == MAX_ROW_BYTES:
-                number += 1
-                part = f"{_MORE}{number}{row}"
-                rows[part] = piece = content[number * MAX_ROW_BYTES : (number + 1) * MAX_ROW_BYTES]
-                checksum ^= _checksum(part, piece)
-        self._head.checksum = checksum
+    def _continues(self, key: str) -> bool:
+        """Whether a value is still the map whose layers are stored."""
+        return key in self._layers and self._layers[key].map is self.root.tagged.get(key, self.root.plain.get(key))
+
+    def _store(self, key: str) -> None:
+        table, row, other = self.root.plain, _PLAIN + key, _TAGGED + key
+        if key in self.root.tagged:
+            table, row, other = self.root.tagged, other, row
+        value = table.get(key)
+        if key in self._layers and not self._continues(key):
+            self._layers.pop(key).remove()
+        if type(value) is Map and len(value.plain) + len(value.tagged) > PIECED_FIELDS:
+            self._layers[key] = layers = Layers(self._checked, key)
+            table[key] = layers.map = PiecedMap.of(value)
+            self._version = max(self._version, 2)
+        if key in self._layers:
+            self._layers[key].write(self._head.generation)
+            value = None
+        content = value if value is None or isinstance(value, bytes) else value.dump()
+        if other in self._rows:
+            self._checked.put(other, None)
+        self._checked.put(row, content)
+        if content and len(content) > LARGE_BYTES:
+            self._large[key] = len(content)
+        elif key in self._large:
+            del self._large[key]
 
     def _write_head(self) -> None:
+        self._head.checksum = self._checked.checksum
         self._rows[_HEAD] = bytes([self._version]) + encode(self._head)
 
 
@@ -342,6 +386,9 @@ def top_keys(batch: Batch) -> set[str]:
 def _replay(root: Map, context: Context, batch: Batch, keys: set[str] | None = None, *, skipped: bool = False) -> None:
     for path, operations in batch.steps:
         if keys is None or (path[0] if path else operations[0][0]) in keys:
+            if not skipped and path and isinstance(top := root.open(path[0]), PiecedMap):
+                top.replay(path[1:], operations, context)
+                continue
             value = root.descend(path)
             apply = value.skip if skipped else value.apply
             for operation in operations:
@@ -362,10 +409,6 @@ def _decoded(content: bytes, kind: type[_T]) -> _T:
         return msgspec.msgpack.decode(content, type=kind)
     except (ValueError, msgspec.DecodeError) as error:
         raise _damaged(str(error)) from None
-
-
-def _checksum(row: str, content: bytes) -> int:
-    return zlib.crc32(content, zlib.crc32(row.encode()))
 
 
 def _damaged(reason: str) -> FormatError:

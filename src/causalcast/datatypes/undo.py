@@ -30,12 +30,14 @@ class Undo:
 
     def covers(self, path: Path) -> bool:
         """Whether the value at a path will be put back as a whole, or as part of one above it."""
-        return any(path[:depth] in self._replaced for depth in range(len(path), 0, -1))
+        while path and path not in self._replaced:
+            path = path[:-1]
+        return bool(path)
 
     def opening(self, path: Path, parent: Any) -> None:
         """Call before the value at a path is opened in its parent."""
         table, entry = _entry(parent, path[-1])
-        if (entry is None or type(entry) is bytes) and not (self._replaced and self.covers(path)):
+        if (entry is None or type(entry) is bytes) and not self.covers(path):
             self._entries.append((path, table, entry))
             self._replaced.add(path)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 import msgspec
 
@@ -25,6 +25,9 @@ class Container(DataType):
     Small values that are not in use are kept as bytes, a fraction of the size of their objects. Methods recurse into
     inner containers, which `MAX_DEPTH` bounds.
     """
+
+    pieced: ClassVar[bool] = False
+    """Whether single fields are stored when they change, instead of the whole."""
 
     plain: dict[str, DataType | bytes] = msgspec.field(default_factory=dict)
     """The settled values. None of them is empty."""
@@ -112,6 +115,10 @@ class Container(DataType):
     def settle(self, horizon: int) -> bool:
         for _ in self.settling(horizon):
             pass
+        return self.is_settled()
+
+    def is_settled(self) -> bool:
+        """Whether no value has stamps."""
         return not self.tagged
 
     def settling(self, horizon: int) -> Iterator[str | None]:
@@ -121,12 +128,12 @@ class Container(DataType):
                 continue
             value = self.peek(key)
             if isinstance(value, Container) and value is self.tagged[key]:
-                for _ in value.settling(horizon):
-                    yield None
+                for inner in value.settling(horizon):
+                    yield key if inner and value.pieced else None
                 if value is not self.tagged.get(key) and key in self.tagged:
                     value = self.peek(key)  # it was packed or replaced meanwhile
                     value.settle(horizon)
-                settled = key in self.tagged and not value.tagged
+                settled = key in self.tagged and value.is_settled()
             else:
                 settled = value.settle(horizon)
             if settled:

@@ -91,6 +91,12 @@ class Map(Container):
                 "delete it first, or use another name"
             )
 
+    def count(self) -> int:
+        """The number of names that show a value."""
+        if len(self.occurring()) == 1:
+            return len(self.plain) + sum(map(self.shows, self.tagged))
+        return len({key[1:] for key in self.shown()})
+
     def names(self) -> list[str]:
         """The names that show a value, sorted."""
         return sorted({key[1:] for key in self.shown()})
@@ -147,10 +153,7 @@ class SharedMap(Shared[Map]):
         return iter(self.keys())
 
     def __len__(self) -> int:
-        state = self._state()
-        if len(state.occurring()) == 1:
-            return len(state.plain) + sum(map(state.shows, state.tagged))
-        return len({key[1:] for key in state.shown()})
+        return self._state().count()
 
     def __bool__(self) -> bool:
         return self._state().exists()
