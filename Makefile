@@ -30,7 +30,7 @@ demo-pubsub: $(VENV)/.has-audit $(VENV)/.has-java ## Sixteen processes, topics w
 demo-store: $(VENV)/.has-clients ## Celery, a rate limiter and sessions on three sites of the store, one cut off and killed
 	@$(BIN)/python -m demo.store
 
-conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis ## The store under real clients and the suites of Redis and redis-py (Debian 12, tclsh)
+conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis ## The web examples on real servers; the store under real clients and the suites of Redis and redis-py (Debian 12, tclsh)
 	$(BIN)/pytest conformance
 	$(BIN)/python -m conformance.redis_suite
 	$(BIN)/python -m conformance.redis_py

@@ -29,9 +29,8 @@ HIGH_POOL: Final = range(61_000, 65_536)
 def free_port() -> int:
     """Claim a port for the life of this process. Raises `OSError` when none is left."""
     for port in _CANDIDATES:
-        with contextlib.suppress(OSError), socket.socket() as probe:
-            fcntl.lockf(_claims(), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
-            probe.bind((HOST, port))
+        if port not in _IN_RANGES and _claim(port):
+            _SINGLE.add(port)
             return port
     raise OSError("no free port is left outside the ephemeral range, net.ipv4.ip_local_port_range")
 
@@ -39,6 +38,16 @@ def free_port() -> int:
 def free_ports(number: int) -> list[int]:
     """Claim several ports, as `free_port` does."""
     return [free_port() for _ in range(number)]
+
+
+def free_range(number: int) -> range:
+    """Claim consecutive ports, as `free_port` does."""
+    while True:
+        ports = range(first := free_port(), first + number)
+        is_new = all(port not in _SINGLE and port not in _IN_RANGES for port in ports[1:])
+        if is_new and (ports[-1] in POOL or ports[-1] in HIGH_POOL) and all(map(_claim, ports[1:])):
+            _IN_RANGES.update(ports)
+            return ports
 
 
 def free_address() -> str:
@@ -65,6 +74,14 @@ def ephemeral_ports() -> range:
     return range(first, last + 1)
 
 
+def _claim(port: int) -> bool:
+    with contextlib.suppress(OSError), socket.socket() as probe:
+        fcntl.lockf(_claims(), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
+        probe.bind((HOST, port))
+        return True
+    return False
+
+
 @functools.cache
 def _claims() -> int:
     # Not below TMPDIR, which may differ between processes. It is never closed: that would drop every lock.
@@ -79,4 +96,7 @@ def _candidates() -> Iterator[int]:
     return iter(ports)
 
 
+_SINGLE: Final[set[int]] = set()
+_IN_RANGES: Final[set[int]] = set()
+"""The ports that this process has claimed; its own locks do not keep it from claiming them again."""
 _CANDIDATES: Final = _candidates()

@@ -34,6 +34,8 @@ from causalcast.datatypes.expiring import ExpiringMap
 from causalcast.datatypes.lost import LostBatch, LostWrite
 from causalcast.datatypes.presence import Presence
 from causalcast.datatypes.replica import Replica, open
+from causalcast.datatypes.sync import SyncReplica
+from causalcast.datatypes.workers import Worker, worker
 
 __all__ = [
     "BatchError",
@@ -60,8 +62,11 @@ __all__ = [
     "SharedSet",
     "SharedSortedSet",
     "SharedText",
+    "SyncReplica",
     "TokenError",
     "VersionError",
+    "Worker",
     "WrongTypeError",
     "open",
+    "worker",
 ]

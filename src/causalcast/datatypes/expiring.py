@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast.datatypes.copies import check_use
 from causalcast.datatypes.values import checked_number, checked_text, refusal
 
 if TYPE_CHECKING:
@@ -49,7 +50,8 @@ class ExpiringMap(Mapping[str, Any]):
     def __getitem__(self, name: str) -> Any:
         if self.deadline(name) is None:
             raise KeyError(name)
-        return self._values[name]
+        check_use(value := self._values[name], "set() the whole value", subscript=True)
+        return value
 
     def __iter__(self) -> Iterator[str]:
         now = self._now()

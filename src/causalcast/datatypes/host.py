@@ -20,6 +20,7 @@ from causalcast.datatypes.errors import FormatError, VersionError
 from causalcast.datatypes.expiring import SWEEP_S
 from causalcast.datatypes.feed import Feed
 from causalcast.datatypes.lost import LostBatch, lost_batch
+from causalcast.datatypes.replay import Replayer
 from causalcast.datatypes.shared import names
 from causalcast.model import (
     ApplyError,
@@ -56,6 +57,7 @@ class GroupHost:
     group_id: str
     """What tells the tokens of this group from all others."""
     _comparer: Comparer
+    _replayer: Replayer
     _announcer: presence.Announcer
 
     def __init__(
@@ -72,6 +74,14 @@ class GroupHost:
         """The last own batch that is a write or an anchor."""
         self.failure: CausalcastError | None = None
         self.ended = False
+        self.reopens = False
+        """It has ended by an eviction, and a worker is opening its successor."""
+        self.finished = asyncio.Event()
+        """Set with `ended`."""
+        self.given_up = 0
+        """The own lost batches that could not be applied again, here and at the hosts before."""
+        self._answers_for: Callable[[str], bool] | None = None
+        self._replaying = False
         self._history, self._compare_every = history, compare_every
         self._observer = observe
         self.lost: list[LostBatch] = []
@@ -84,6 +94,22 @@ class GroupHost:
         self._watcher: asyncio.Task[None] | None = None
         self._comparing: asyncio.Task[None] | None = None
 
+    def take_slot(self, previous: GroupHost | None, answers_for: Callable[[str], bool]) -> None:
+        """Before `start`: be a worker's host, with the listeners of its `previous` one.
+
+        It then applies the lost batches of the identities that it `answers_for` again.
+        """
+        self._answers_for = answers_for
+        if previous is not None:
+            self.feed, self.presence, self.expiring = previous.feed, previous.presence, previous.expiring
+            self.lost, self.given_up = previous.lost, previous.given_up
+
+    @property
+    def expects_losses(self) -> bool:
+        """Whether batches of the member's last identity may still turn out to be lost."""
+        status = self.group.status()
+        return bool(status.unconfirmed or status.untaken)
+
     async def start(self) -> None:
         """Enter the group."""
         try:
@@ -93,6 +119,7 @@ class GroupHost:
         self._watcher = asyncio.create_task(self._watch())
         self._comparing = asyncio.create_task(self._comparer.run())
         self._announcer.start(restarted=self._journaled and not self._has_joined)
+        self.sweep_later()
         self._tidy_later()
         while self.document.storage.decode_piece():  # or else the first `len` of a large map would do it in one step
             await asyncio.sleep(0)
@@ -102,7 +129,7 @@ class GroupHost:
         if self._watcher is not None:
             self.check_thread()
             self._watcher.cancel()
-        self._end(None)
+        self.end(None)
         await (self.group.leave if leave else self.group.close)(timeout)
 
     def now_us(self) -> int:
@@ -131,14 +158,18 @@ class GroupHost:
     def check_open(self) -> None:
         """Raise if nothing will be sent or applied any more."""
         self.check_read()
+        if self.reopens:
+            raise self._reopening()
         if self.ended:
             raise GroupClosedError(f"the replica {self.group.name} is closed; open it again")
 
     def check_write(self) -> None:
-        if self.ended or not self.group.has_room:
+        if self.ended or not (self.group.has_room or self._replaying):
             self.check_open()
             if (status := self.group.status()).phase == "member":
                 raise NoRoomError(f"{status.name} waits for {status.obstacle}; await wait_for_room() before writing")
+            if status.phase == "evicted" and self._answers_for is not None:
+                raise self._reopening()
 
     def send(self, payload: bytes, /) -> None:
         self.last_write = self.group.send(payload, applied=True)
@@ -168,6 +199,7 @@ class GroupHost:
         self.group_id = f"{self.group.status().group}/{self.group.id}"
         self.document = Document(self.group.identity, self.group.state, self, self._history)
         self.document.versions.group = self.group_id
+        self._replayer = Replayer(self.document)
         self._comparer = Comparer(self.group, self.document.comparison, self._end_batch, _shown, _REMEDY)
         self._comparer.interval = self._compare_every
         self.document.comparison.send = self._send_note
@@ -212,11 +244,26 @@ class GroupHost:
             self.loop.call_soon(self._observer, event)  # the first events come before the replica is entered
 
     def _note_loss(self, event: Lost) -> None:
-        if batch := lost_batch(event):
+        if (batch := lost_batch(event)) and not self._replay(event):
             if not self._unreported:
                 self.loop.call_soon(self._report_losses)
             self._unreported.append(batch)
             self.lost.append(batch)
+
+    def _replay(self, event: Lost) -> bool:
+        """The journal stores the new batch in one record with the taking of the event, so it counts exactly once."""
+        if self._answers_for is None or not self._answers_for(event.dot.origin):
+            return False
+        self._replaying = True  # there is always room inside `observe`
+        try:
+            done = event.certain and self._replayer.replay(event.dot.origin, event.payload)
+        finally:
+            self._replaying = False
+        self.given_up += not done
+        return done
+
+    def _reopening(self) -> NoRoomError:
+        return NoRoomError(f"{self.group.name} was evicted and is opening again; await wait_for_room() before writing")
 
     def _report_losses(self) -> None:
         for certain, verb in ((True, "lacks"), (False, "may lack")):
@@ -265,20 +312,24 @@ class GroupHost:
             if isinstance(error, EvictedError) and not self._journaled:  # a journal tells more at the next start
                 for event in error.unconfirmed:
                     self._note_loss(event)
-            self._end(_unwrapped(error))
+            self.end(_unwrapped(error))
         else:
-            self._end(None)
+            self.end(None)
 
-    def _end(self, failure: CausalcastError | None) -> None:
+    def end(self, failure: CausalcastError | None) -> None:
+        """Send and apply nothing any more. A worker's listeners and values outlast an eviction."""
+        self.reopens = isinstance(failure, EvictedError) and self._answers_for is not None
+        failure = None if self.reopens else failure
         if self._watcher is not None:
             self._announcer.stop()
         if self._sweeping is not None:
             self._sweeping.cancel()
         self.ended, self.failure = True, self.failure or failure
         self.progress.set()
+        self.finished.set()
         if self._comparing is not None:
             self._comparing.cancel()
-        for iterator in self.feed.iterators:
+        for iterator in () if self.reopens else self.feed.iterators:
             iterator.end(failure or StopAsyncIteration())
 
 

@@ -59,7 +59,7 @@ def lost_batch(event: Lost) -> LostBatch | None:
     """Return what a message had written, or `None` if it is no batch or an empty one."""
     try:
         batch = parse(event.payload)
-        writes = tuple(_write(path, operation) for path, operations in batch.steps for operation in operations)
+        writes = tuple(lost_write(path, operation) for path, operations in batch.steps for operation in operations)
     except (FormatError, LookupError, TypeError, ValueError, msgspec.DecodeError):
         return None  # every replica has ignored it
     origin, counter = event.dot
@@ -67,7 +67,8 @@ def lost_batch(event: Lost) -> LostBatch | None:
     return LostBatch(event.dot, name, event.certain, batch.clock / 1e6, writes) if writes else None
 
 
-def _write(path: Path, operation: Any) -> LostWrite:
+def lost_write(path: Path, operation: Any) -> LostWrite:
+    """Return an operation as the call that made it."""
     if not path or path[-1][0] == Map.code:
         return LostWrite(names((*path, operation[0])), TYPES[operation[0][0]].title, "clear", ())
     kind = TYPES[path[-1][0]]

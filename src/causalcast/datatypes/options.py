@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
     from causalcast.protocols import Stack
     from causalcast.runtime import Durability, Tls
+    from causalcast.runtime.transport.compression import Compression
     from causalcast.trace import TraceSink
 
 _F = TypeVar("_F", bound="Callable[..., object]")
@@ -29,6 +30,8 @@ class GroupOptions(TypedDict, total=False):
     trace: str | os.PathLike[str] | TraceSink | None
     frame_limit: int
     tls: Tls | None
+    secret_file: str | os.PathLike[str] | None
+    compression: Compression
     durability: Durability
     evict_after: float | None
     grace_period: float | None
@@ -44,11 +47,17 @@ def check_options(
         raise TypeError(f"a replica keeps its own state and takes its own events; leave out {', '.join(taken)}")
     if checked_integer(history, "a number of batches") < 0:
         raise refusal(history, "a number of batches", "0 or more")
-    for seconds in (compare_every, 0 if timeout is None else timeout):
-        if checked_number(seconds, "a number of seconds") < 0:
-            raise refusal(seconds, "a number of seconds", "0 or more")
+    check_seconds(compare_every)
+    check_seconds(timeout or 0)
     if observe is not None:
         require_plain(observe)  # type: ignore[type-var]  # that is what it checks
+
+
+def check_seconds(seconds: float) -> float:
+    """Return `seconds`. Raises `InvalidValueError` unless it is a number of 0 or more."""
+    if checked_number(seconds, "a number of seconds") < 0:
+        raise refusal(seconds, "a number of seconds", "0 or more")
+    return seconds
 
 
 def require_plain(function: _F) -> _F:

@@ -8,15 +8,16 @@ identity begins with a note of all values, which replaces those of its last proc
 
 from __future__ import annotations
 
-import logging
 from collections.abc import MutableMapping
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import msgspec
 
+from causalcast.datatypes.copies import check_use
 from causalcast.datatypes.options import require_plain
 from causalcast.datatypes.values import checked_text, pack, refusal, unpack
 from causalcast.model import CausalcastError
+from causalcast.printable import logger_named
 
 if TYPE_CHECKING:
     import asyncio
@@ -46,7 +47,7 @@ _Place: TypeAlias = tuple[str, str]
 _Entry: TypeAlias = tuple[int, bytes]
 """The time of a value in microseconds, and the packed value."""
 
-_log = logging.getLogger("causalcast.datatypes")
+_log = logger_named("causalcast.datatypes")
 
 
 class _Note(msgspec.Struct, array_like=True):
@@ -272,7 +273,8 @@ class Presence(MutableMapping[str, Any]):
         return {name: self[name] for name in self}
 
     def __getitem__(self, name: str) -> Any:
-        return unpack(max(self._names()[name].values())[1])
+        check_use(value := unpack(max(self._names()[name].values())[1]), "assign the whole value", subscript=True)
+        return value
 
     def __iter__(self) -> Iterator[str]:
         return iter(sorted(self._names()))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, Unpack, cast
 
 from causalcast.datatypes.changes import Selection
@@ -12,7 +13,9 @@ from causalcast.datatypes.comparing.digests import path_of
 from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.errors import BatchError, HistoryError
 from causalcast.datatypes.expiring import ExpiringMap
+from causalcast.datatypes.export import Load, exported
 from causalcast.datatypes.feed import Changes
+from causalcast.datatypes.files import write_lines
 from causalcast.datatypes.host import GroupHost
 from causalcast.datatypes.options import check_options, require_plain
 from causalcast.datatypes.presence import Presence
@@ -79,7 +82,9 @@ def open(  # noqa: PLR0913 - all but the first by name
     return Replica(GroupHost(name, history, observe, compare_every, **place, **options), timeout)
 
 
-class _NotEntered:
+class NotEntered:
+    """This stands in for what a replica has only once it is entered."""
+
     def __getattr__(self, name: str) -> NoReturn:
         raise RuntimeError("enter the replica first: async with causalcast.datatypes.open(...) as replica")
 
@@ -93,7 +98,7 @@ class Replica(SharedMap):
     """
 
     def __init__(self, host: GroupHost, timeout: float | None = None) -> None:
-        super().__init__(cast("Document", _NotEntered()), ())
+        super().__init__(cast("Document", NotEntered()), ())
         self._host = host
         self._timeout = timeout
 
@@ -101,7 +106,7 @@ class Replica(SharedMap):
         return f"<Replica {self.group.name!r}>"
 
     async def __aenter__(self) -> Self:
-        async with entering(self.group.name, self._timeout, lambda: self.group.status().waiting):
+        async with entering(self.group.name, self._timeout, self._waiting):
             await self._host.start()
         self._document = self._host.document
         return self
@@ -217,19 +222,25 @@ class Replica(SharedMap):
             if late := [origin for origin, count in cut.counts.items() if timeline.seen.get(origin, 0) < count]:
                 raise TimeoutError(f"after {timeout} s {self.group.name} lacks batches of {', '.join(late)}") from None
 
-    async def replicated(self, members: int = 1) -> None:
-        """Wait until this member's writes are in its journal, if it has one, and applied at so many members."""
+    async def replicated(self, members: int = 1, timeout: float | None = None) -> None:
+        """Wait until this member's writes are in its journal, if it has one, and applied at so many members.
+
+        Raises `TimeoutError` after `timeout` seconds; the writes stay, and go on spreading.
+        """
         self._require_no_batch("replicated")
-        while self._host.last_write is None:  # those before a restart have no tag at hand; a later batch implies them
-            await self.wait_for_room()
-            self._host.send_anchor()
-        await self.group.replicated(self._host.last_write, members)
+        try:
+            async with asyncio.timeout(timeout):
+                await self._replicated(members)
+        except TimeoutError:
+            raise TimeoutError(
+                f"after {timeout} s the writes of {self.group.name} are not at {members} members"
+            ) from None
 
     async def wait_for_room(self) -> None:
         """Wait until the next batch can be sent. Await it between the batches of a bulk load."""
         self._require_no_batch("wait_for_room")
         await asyncio.sleep(0)  # such a loop would otherwise keep the member from sending and receiving
-        await self.group.wait_for_room()
+        await self._host.group.wait_for_room()
 
     def changes(self, path: str | Iterable[str] = (), *, utf16: bool = False) -> AsyncIterator[Change]:
         """The batches applied from this call on, own ones too. Iteration ends at `close`.
@@ -289,6 +300,30 @@ class Replica(SharedMap):
             raise HistoryError(f"{self.group.name} keeps no earlier batches; open it with history=, such as 10_000")
         return storage.clone(cut, origins, None if since is None else expanded(self._cut(since), storage)).read()
 
+    async def export(self, file: str | os.PathLike[str]) -> int:
+        """Write all values with their types to a file of JSON lines, and return how many there are.
+
+        The values are read in one step of the event loop, so they are of one moment. Raises `OSError`.
+        """
+        self._require_no_batch("export")
+        lines = exported(self)
+        await asyncio.to_thread(write_lines, Path(file), lines)
+        return len(lines) - 2
+
+    async def load(self, file: str | os.PathLike[str]) -> int:
+        """Write the values of an export, in many batches, and return how many there are.
+
+        They replace the top-level values of the same names, so a load that was interrupted can be repeated. Raises
+        `OSError`, and `FormatError` with nothing changed.
+        """
+        self._require_no_batch("load")
+        load, limit = Load(await asyncio.to_thread(Path(file).read_bytes), str(file)), self.group.payload_limit
+        for _ in load.trial(limit):
+            await asyncio.sleep(0)
+        for _ in load.batches(self, limit):
+            await self.wait_for_room()
+        return load.values
+
     async def close(self, timeout: float | None = None) -> None:
         """Close as `Group.close` does: with a journal the others expect this member back. Values can still be read."""
         await self._host.stop(timeout, leave=False)
@@ -297,6 +332,17 @@ class Replica(SharedMap):
         """Leave the group for good, and close."""
         await self._host.stop(timeout, leave=True)
 
+    async def _replicated(self, members: int) -> None:
+        while self._host.last_write is None:  # those before a restart have no tag at hand; a later batch implies them
+            await self.wait_for_room()
+            self._host.send_anchor()
+        await self._host.group.replicated(self._host.last_write, members)
+
+    def _waiting(self) -> str:
+        with suppress(RuntimeError):  # there is no member at this moment
+            return self.group.status().waiting
+        return ""
+
     def _cut(self, token: str) -> Token:
         cut = Token.parse(token_of(token), self._host.group_id)
         self._document.timeline.check(cut, self._document.origin)
@@ -304,9 +350,10 @@ class Replica(SharedMap):
 
     def _listen(self, method: str, *, utf16: bool) -> None:
         self._require_no_batch(method)
-        self._host.check_open()
-        self._document.utf16 |= utf16
-        self._document.on_change = self._host.publish
+        if not self._host.reopens:
+            self._host.check_open()
+        self._host.document.utf16 |= utf16
+        self._host.document.on_change = self._host.publish
 
     def _require_no_batch(self, method: str) -> None:
         if self._document.in_batch:

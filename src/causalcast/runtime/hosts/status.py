@@ -61,6 +61,8 @@ class Status(msgspec.Struct, frozen=True):
     """Not empty while it keeps away from its group, because its pinned journal is at a new address."""
     difference: str = ""
     """Not empty while its data is known to differ from another member's after the same messages."""
+    unconfirmed: int = 0
+    """Messages that its last identity had, and that may still come as `Lost` events."""
     exposure: str = ""
     """Not empty while it listens beyond loopback with neither a secret nor TLS."""
     sent_bytes: int = 0

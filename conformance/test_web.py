@@ -1,0 +1,238 @@
+"""The web examples under real uvicorn and gunicorn count every increment that they acknowledge.
+
+Clients increment all the time while workers are recycled, reloaded, scaled and killed. A request that gets no answer
+may count or not, so the total lies between the acknowledged and the sent ones. Few are unanswered, and the tests print
+how
+many.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+import time
+from http.cookies import SimpleCookie
+from pathlib import Path
+
+import pytest
+
+from harness.ports import HOST, free_port, free_range
+
+EXAMPLES = Path(__file__).resolve().parents[1] / "examples" / "web"
+PATIENCE_S = 180
+RECYCLED = 20
+RELOADS = 3
+REQUESTS_IN_A_LIFE = 15
+PORTS = 16
+STARTED = re.compile(r"(?:Started server process \[|Booting worker with pid: )(\d+)")
+
+pytestmark = pytest.mark.timeout(900)
+
+
+def until(condition):
+    deadline = time.monotonic() + PATIENCE_S
+    while not condition():
+        assert time.monotonic() < deadline, f"not within {PATIENCE_S} s"
+        time.sleep(0.1)
+
+
+class Server:
+    """A server with its workers, which stands for one machine."""
+
+    def __init__(self, folder: Path, command: str) -> None:
+        self.folder, self.port, self.listen = folder, free_port(), f"{HOST}:{free_range(PORTS)[0]}"
+        shutil.copytree(EXAMPLES, folder / "app")
+        self._command = command.format(host=HOST, port=self.port, life=REQUESTS_IN_A_LIFE).split()
+        self.machines = ""
+        self.process = None
+
+    def start(self) -> None:
+        with (self.folder / "log").open("ab") as log:
+            self.process = subprocess.Popen(
+                [sys.executable, "-m", *self._command],
+                cwd=self.folder / "app",
+                env=os.environ | {"DATA": str(self.folder / "data"), "LISTEN": self.listen, "MACHINES": self.machines},
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+
+    def kill(self) -> None:
+        """Kill the server and all its workers at once."""
+        if self.process is not None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
+            self.process.wait()
+            self.process = None
+
+    @property
+    def log(self) -> str:
+        return (self.folder / "log").read_text()
+
+    @property
+    def workers(self) -> list[str]:
+        """All that were ever started."""
+        return STARTED.findall(self.log)
+
+    def connect(self) -> http.client.HTTPConnection:
+        connection = http.client.HTTPConnection(HOST, self.port, timeout=PATIENCE_S)
+        connection.connect()
+        return connection
+
+    def count(self) -> int | None:
+        with contextlib.suppress(OSError, http.client.HTTPException), contextlib.closing(self.connect()) as connection:
+            connection.request("GET", "/visits")
+            return int(connection.getresponse().read())
+        return None
+
+
+class Client(threading.Thread):
+    """It increments at one server, one request at a time."""
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(daemon=True)
+        self.sent = self.acknowledged = 0
+        self.faults: list[str] = []
+        self.stop = threading.Event()
+        self._server = server
+
+    def run(self) -> None:
+        while not self.stop.wait(0.02):
+            with (
+                contextlib.suppress(OSError, http.client.HTTPException),
+                contextlib.closing(self._server.connect()) as to,
+            ):
+                self.sent += 1
+                to.request("POST", "/visits")
+                answer = to.getresponse()
+                answer.read()
+                if answer.status == 200 and 0 < len(SimpleCookie(answer.headers["Set-Cookie"])["seen"].value) < 4000:
+                    self.acknowledged += 1
+                else:
+                    self.faults.append(f"{answer.status} {answer.headers}")
+
+
+@pytest.fixture
+def servers(tmp_path):
+    made = []
+
+    def servers(*commands: str) -> list[Server]:
+        made.extend(Server(tmp_path / str(number), command) for number, command in enumerate(commands))
+        for server in made:
+            server.machines = " ".join(each.listen for each in made)
+            server.start()
+        return made
+
+    yield servers
+    for server in made:
+        server.kill()
+
+
+@contextlib.contextmanager
+def counted(*servers: Server):
+    """Keep a client at each server during the block. It gets a function that waits for each to be served some more."""
+    clients = [Client(server) for server in servers]
+
+    def served(requests: int = 10) -> None:
+        goals = [client.acknowledged + requests for client in clients]
+        until(lambda: all(client.acknowledged >= goal for client, goal in zip(clients, goals, strict=True)))
+
+    for client in clients:
+        client.start()
+    try:
+        served()
+        yield served
+        served()
+    finally:
+        for client in clients:
+            client.stop.set()
+    for client in clients:
+        client.join()
+        assert not client.faults
+    sent, acknowledged = (sum(getattr(client, what) for client in clients) for what in ("sent", "acknowledged"))
+    counts = set()
+
+    def agreed() -> bool:
+        counts.clear()
+        counts.update(server.count() for server in servers for _ in range(6))
+        return len(counts) == 1 and (min(counts) or 0) >= acknowledged
+
+    until(agreed)
+    workers = sum(len(server.workers) for server in servers)
+    print(f"{acknowledged} acknowledged, {min(counts)} counted, {sent} sent, by {workers} workers")
+    assert min(counts) <= sent
+    for server in servers:
+        assert "Traceback" not in server.log
+        server.process.terminate()
+        server.process.wait(PATIENCE_S)
+
+
+UVICORN = "uvicorn fastapi_app:app --host {host} --port {port} --no-access-log"
+GUNICORN = "gunicorn django_app --bind {host}:{port} --no-control-socket"
+RECYCLING = {
+    "uvicorn": UVICORN + " --workers 3 --limit-max-requests {life} --timeout-worker-healthcheck 60",
+    "gunicorn": GUNICORN + " --workers 3 --max-requests {life} --timeout 120",
+    "gunicorn --preload": GUNICORN + " --workers 3 --threads 2 --max-requests {life} --timeout 120 --preload",
+}
+
+
+@pytest.mark.parametrize("kind", RECYCLING)
+def test_workers_are_recycled_reloaded_scaled_and_killed(servers, kind: str) -> None:
+    (server,) = servers(RECYCLING[kind])
+    with counted(server) as served:
+        until(lambda: len(server.workers) >= 3 + RECYCLED)
+        for number in (*[signal.SIGHUP] * RELOADS, signal.SIGTTIN):
+            before = len(server.workers)
+            server.process.send_signal(number)
+            until(lambda goal=before + (3 if number == signal.SIGHUP else 1): len(server.workers) >= goal)
+            served()
+        server.kill()
+        server.start()
+        served()
+        for _ in range(2):
+            server.process.send_signal(signal.SIGTTOU)
+            served()
+
+
+def test_uvicorn_reloads_a_changed_file(servers) -> None:
+    (server,) = servers(UVICORN + " --reload")
+    with counted(server) as served:
+        for reloads in range(1, RELOADS + 1):
+            (server.folder / "app" / "fastapi_app.py").touch()
+            until(lambda reloads=reloads: len(server.workers) > reloads)
+            served()
+
+
+def test_two_machines_share_the_count_through_the_loss_of_one(servers) -> None:
+    first, second = servers(UVICORN + " --workers 2 --timeout-worker-healthcheck 60", GUNICORN + " --workers 2")
+    with counted(first, second) as served:
+        second.process.send_signal(signal.SIGHUP)
+        # The old workers' slots are taken over, but for the first, whose address the other machine knows.
+        until(lambda: len(second.workers) >= 4 and len(list(second.folder.glob("data/*/journal"))) <= 3)
+        first.kill()
+        served_alone = second.count()
+        until(lambda: (second.count() or 0) > (served_alone or 0) + 10)
+        first.start()
+        served()
+
+
+@pytest.mark.parametrize("command", [UVICORN, GUNICORN + " --graceful-timeout 900 --timeout 900"])
+def test_a_server_that_waits_for_another_machine_ends_at_sigterm(tmp_path: Path, command: str) -> None:
+    server = Server(tmp_path, command)
+    server.machines = f"{HOST}:{free_port()}"
+    server.start()
+    try:
+        until((tmp_path / "data" / "0" / "journal").exists)
+        server.process.terminate()
+        server.process.wait(PATIENCE_S)
+        assert "told to stop" in server.log
+    finally:
+        server.kill()

@@ -1,0 +1,36 @@
+"""A counter of visits that all workers share: `gunicorn --pythonpath examples/web --workers 3 django_app`."""
+
+import os
+from contextlib import suppress
+
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.http import HttpRequest, HttpResponse
+from django.urls import path
+
+from causalcast import datatypes
+
+replica = datatypes.SyncReplica(
+    datatypes.worker(
+        os.environ.get("DATA", "build/visits"),
+        listen=os.environ.get("LISTEN", "127.0.0.1:7400"),
+        join=os.environ.get("MACHINES", "").split(),
+    )
+)
+
+
+def visits(request: HttpRequest) -> HttpResponse:
+    if request.method == "POST":
+        replica.counter("visits").increment()
+        replica.replicated()  # from here on, no crash takes the visit back
+    with suppress(datatypes.TokenError, TimeoutError):
+        replica.wait_for(request.COOKIES.get("seen", ""), timeout=2)  # a client reads its own visits at any worker
+    response = HttpResponse(str(replica.counter("visits").value))
+    response.set_cookie("seen", replica.token())
+    return response
+
+
+urlpatterns = [path("visits", visits)]
+settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["localhost", "127.0.0.1"])
+application = get_wsgi_application()
+replica.start()  # so that the worker is a member before its first request

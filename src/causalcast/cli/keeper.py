@@ -1,0 +1,55 @@
+"""What `causalcast node` does as a replica: it keeps the values, or loads or exports them and ends."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from causalcast.cli.errors import EXIT_FAILED, CommandError
+from causalcast.model import EvictedError
+
+if TYPE_CHECKING:
+    from causalcast.datatypes import Replica
+
+
+class Keeper(NamedTuple):
+    """A replica, and the files that it is to load and to export."""
+
+    replica: Replica
+    load: Path | None
+    export: Path | None
+
+    async def work(self) -> None:
+        """Load and export, if asked to. Otherwise return only when the member has ended."""
+        replica = self.replica
+        try:
+            if self.load is not None:
+                count = await replica.load(self.load)
+                await replica.replicated(1 + replica.group.status().connected)
+                print(f"causalcast: loaded {count:,} values from {self.load}", file=sys.stderr)
+            if self.export is not None:
+                count = await replica.export(self.export)
+                print(f"causalcast: exported {count:,} values to {self.export}", file=sys.stderr)
+            if self.load is None and self.export is None:
+                await replica._host.finished.wait()
+                replica._host.check_read()
+        except EvictedError:
+            return  # the node says so, with its own status
+
+    def check_ended_early(self) -> None:
+        """Raise `CommandError` if the node was stopped before its load or export was done."""
+        if self.load is not None or self.export is not None:
+            raise CommandError(
+                f"stopped before {self.load or self.export} was done; run the command again", EXIT_FAILED
+            )
+
+
+def check_files(load: Path | None, export: Path | None, journal: Path | None, *, has_others: bool) -> None:
+    """Raise `CommandError` if a load would be lost, or an export would be that of a new, empty group."""
+    if load is not None and not load.exists():
+        raise CommandError(f"--load: there is no file {load}", 2)
+    if load is not None and not (has_others or journal or export):
+        raise CommandError("--load needs a place for the values: give --join or --journal", 2)
+    if export is not None and not (has_others or load or (journal and journal.exists())):
+        raise CommandError("--export needs values: give --join, or the --journal of a replica", 2)

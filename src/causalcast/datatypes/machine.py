@@ -1,0 +1,187 @@
+"""The members of one machine: how a slot becomes a member, and what becomes of a slot that no worker takes.
+
+A member with a journal is expected back, so nothing becomes stable while its slot is vacant, and its journal may have
+writes that nobody else has. A running worker therefore opens such a slot beside its own. Once its own journal has all
+that the other has, the other member leaves and its files go. Slot 0 is kept running instead: its address is the one
+that other machines know.
+
+Every slot lists the others of its folder and slot 0 of each machine in `join`. So a group is founded only when all
+machines answer and no slot has data, and slot 0 of the first machine by name founds it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.datatypes.host import GroupHost
+from causalcast.datatypes.slots import Slots
+from causalcast.model import CausalcastError
+from causalcast.printable import logger_named
+from causalcast.runtime import InvalidAddressError, JoinError, JournalError
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.address_book import EVERYWHERE
+
+if TYPE_CHECKING:
+    import os
+    from collections.abc import Callable, Sequence
+
+    from causalcast.datatypes.slots import Slot
+    from causalcast.model import Event
+
+LOOK_S: Final = 1.0
+"""How often a worker looks for vacant slots. It opens at most one each time."""
+VACANT_S: Final = 5.0
+"""How long a slot is left for the worker that replaces its last one."""
+TRY_AGAIN_S: Final = 60.0
+"""The pause after a vacant slot could not be opened."""
+POLL_S: Final = 0.1
+ATTEMPTS: Final = 4
+"""A killed process may let go of its slot before its port and journal, and a contact may end during a join."""
+ATTEMPT_PAUSE_S: Final = 0.5
+
+_log = logger_named("causalcast.datatypes")
+
+
+class Machine:
+    """The settings that the workers of one folder share. Raises `InvalidAddressError`."""
+
+    def __init__(
+        self,
+        folder: str | os.PathLike[str],
+        name: str | None,
+        listen: str,
+        advertise: str | None,
+        join: Sequence[str],
+        options: dict[str, Any],
+    ) -> None:
+        self.slots = Slots(folder)
+        self._name, self._options = name, options
+        self._listen = Address.parse(listen)
+        self._reached = self._listen if advertise is None else Address.parse(advertise)
+        if self._reached.host in EVERYWHERE:
+            self._reached = self._reached._replace(host=socket.gethostname())
+        self._others = [str(Address.parse(each)) for each in join]
+        for address in (self._listen, self._reached):
+            if not address.port:
+                raise InvalidAddressError(f"the workers take the ports from {address} upward; give a fixed port")
+
+    async def open(
+        self,
+        slot: Slot,
+        observe: Callable[[Event], object] | None = None,
+        previous: GroupHost | None = None,
+        made: Callable[[GroupHost], object] | None = None,
+    ) -> GroupHost:
+        """Enter the group as the member of `slot`. `made` gets each host that is tried. Raises as entering does."""
+        attempts = 1
+        while True:
+            machine = self.slots.machine(self._name, f"{socket.gethostname()[:64]}-{self._listen.port}")
+            host = GroupHost(
+                f"{machine}-{slot.number}",
+                observe=observe,
+                listen=_shifted(self._listen, slot.number),
+                advertise=_shifted(self._reached, slot.number),
+                join=[*(_shifted(self._reached, number) for number in self.slots.used()), *self._others],
+                journal=slot.journal,
+                **self._options,
+            )
+            host.take_slot(previous, lambda origin: origin in slot.identities)
+            if made is not None:
+                made(host)
+            try:
+                await host.start()
+            except (JoinError, JournalError, OSError) as error:
+                if attempts == ATTEMPTS:
+                    raise
+                _log.info("%s tries again: %s", host.group.name, error)
+                attempts += 1
+                await asyncio.sleep(ATTEMPT_PAUSE_S)
+                continue
+            try:
+                slot.answer_for([host.group.identity])
+            except OSError:
+                await host.stop(None, leave=False)
+                raise
+            return host
+
+
+class Caretaker:
+    """The caretaker runs the vacant slots beside a worker's `own`. `heir` gives that worker's host while it is open."""
+
+    def __init__(self, machine: Machine, own: Slot, heir: Callable[[], GroupHost | None]) -> None:
+        self._machine, self._own, self._heir = machine, own, heir
+        self._due: dict[int, float] = {}
+        """When each vacant slot is to be opened."""
+        self._failed: dict[int, float] = {}
+        """When a slot that could not be opened is tried again."""
+
+    async def run(self) -> None:
+        """Look after the folder until cancelled; then close the members that it has opened."""
+        clock, complaint = asyncio.get_running_loop().time, ""
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                await asyncio.sleep(LOOK_S)
+                try:
+                    if (number := self._next(clock())) is not None:
+                        tasks.create_task(self._keep(number))
+                except OSError as error:
+                    if complaint != (complaint := str(error)):
+                        _log.error("the slots of %s cannot be read: %s", self._machine.slots.folder, error)
+
+    def _next(self, now: float) -> int | None:
+        self._due = {number: self._due.get(number, now + VACANT_S) for number in self._machine.slots.vacant()}
+        return next((each for each, due in self._due.items() if max(due, self._failed.get(each, due)) <= now), None)
+
+    async def _keep(self, number: int) -> None:
+        slot = None
+        try:
+            slot = self._machine.slots.take(number)
+            while slot is not None and not await self._live(slot):
+                await asyncio.sleep(ATTEMPT_PAUSE_S)
+        except (CausalcastError, OSError) as error:
+            self._failed[number] = asyncio.get_running_loop().time() + TRY_AGAIN_S
+            _log.error("the vacant slot %s cannot be run: %s", self._machine.slots.folder / str(number), error)
+        finally:
+            if slot is not None:
+                slot.release()
+
+    async def _live(self, slot: Slot) -> bool:
+        """Run the member of a slot until it ends, and return whether the slot is gone."""
+        host = await self._machine.open(slot)
+        try:
+            while not host.ended:
+                heir = self._heir()
+                if heir is not None:
+                    heir.lost += host.lost
+                    host.lost.clear()
+                if heir is not None and slot.number and await self._hand_over(slot, host, heir):
+                    return True
+                await asyncio.sleep(POLL_S if slot.number else LOOK_S)
+            host.check_read()
+        finally:
+            await host.stop(None, leave=False)
+        return False
+
+    async def _hand_over(self, slot: Slot, host: GroupHost, heir: GroupHost) -> bool:
+        """Have the member of `slot` leave if `heir` gets all that it has, and return whether it has left."""
+        is_linked = any(link.connected and link.peer == heir.group.identity for link in host.group.links())
+        if not is_linked or host.expects_losses:
+            return False
+        has = host.document.timeline.token(host.group_id)
+        while not heir.document.timeline.covers(has):
+            await asyncio.sleep(POLL_S)
+            if host.ended or heir.ended:
+                return False
+        await heir.group.replicated(heir.last_write or heir.send_anchor(), 1)
+        self._own.answer_for(slot.identities)
+        slot.mark_leaving()
+        await host.stop(None, leave=True)
+        slot.remove()
+        _log.info("%s has taken over from %s, which has left", heir.group.name, host.group.name)
+        return True
+
+
+def _shifted(address: Address, number: int) -> str:
+    return str(address._replace(port=address.port + number))

@@ -1,0 +1,150 @@
+"""The folder that the workers of one machine share has a slot for each of them.
+
+| file | content |
+|---|---|
+| `lock` | held for a moment by a process that looks for a free slot |
+| `machine` | the first part of the members' names |
+| `N.lock` | held by the process that runs slot N; the kernel lets go of it when that process ends |
+| `N/journal*` | the journal of slot N |
+| `N/identities` | those whose lost writes this slot applies again: its own, and those of slots that it took over |
+| `N/leaving` | marks a slot whose data another slot has, and whose member is to leave |
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from causalcast.datatypes.files import write_lines
+from causalcast.runtime import JournalError
+from causalcast.runtime.journal.disk import sync_folder
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+MAX_SLOTS: Final = 256
+MAX_IDENTITIES: Final = 4096
+"""A slot answers for the latest so many."""
+
+
+class Slot:
+    """A slot that this process holds until `release`. Its methods raise `OSError`."""
+
+    def __init__(self, folder: Path, number: int, lock: int) -> None:
+        self.number = number
+        self._path = folder / str(number)
+        self._lock = lock
+        self.journal = self._path / "journal"
+        try:
+            if not self._path.exists():
+                self._path.mkdir()
+                sync_folder(self._path)
+            known = self._path / "identities"
+            self.identities = known.read_text(encoding="utf-8").splitlines() if known.exists() else []
+        except BaseException:
+            self.release()
+            raise
+
+    def answer_for(self, identities: Iterable[str]) -> None:
+        """Add to `identities`, on the disk too."""
+        if new := [each for each in identities if each not in self.identities]:
+            kept = [*self.identities, *new][-MAX_IDENTITIES:]
+            write_lines(self._path / "identities", map(str.encode, kept))
+            self.identities = kept
+
+    def mark_leaving(self) -> None:
+        """Keep workers away from this slot until it is removed."""
+        write_lines(self._path / "leaving", ())
+
+    def remove(self) -> None:
+        """Delete the slot's files, all or none."""
+        gone = self._path.with_suffix(".gone")
+        shutil.rmtree(gone, ignore_errors=True)
+        self._path.rename(gone)
+        shutil.rmtree(gone)
+
+    def release(self) -> None:
+        """Let another process have the slot."""
+        if self._lock >= 0:
+            os.close(self._lock)
+            self._lock = -1
+
+
+class Slots:
+    """The slots in a folder, which is made if it is not there. The methods raise `OSError`."""
+
+    def __init__(self, folder: str | os.PathLike[str]) -> None:
+        self.folder = Path(folder).absolute()
+
+    def machine(self, given: str | None, default: str) -> str:
+        """Return the machine's name in this folder. The first call sets it, so a new host name changes nothing.
+
+        Raises `JournalError` if another name is `given`.
+        """
+        with self._alone():
+            path = self.folder / "machine"
+            if not path.exists():
+                write_lines(path, [(given or default).encode()])
+            name = path.read_text(encoding="utf-8").removesuffix("\n")
+        if given not in (None, name):
+            raise JournalError(
+                f"{self.folder} belongs to the machine {name!r}, not {given!r}; give each its own folder"
+            )
+        return name
+
+    def used(self) -> list[int]:
+        """Return the numbers of the slots that have files, and 0, which is never given up."""
+        names = os.listdir(self.folder)
+        return sorted({0, *(int(name) for name in names if name.isdecimal() and int(name) < MAX_SLOTS)})
+
+    def claim(self, preferred: int | None = None) -> Slot:
+        """Take a free slot, one with files if possible. Raises `JournalError` if there is none."""
+        with self._alone():
+            used = sorted(self.used(), key=lambda number: (number != preferred, not self._has(number)))
+            for number in dict.fromkeys((*used, *range(MAX_SLOTS))):
+                if not self._has(number, "leaving") and (lock := self._lock(number)) is not None:
+                    return Slot(self.folder, number, lock)
+        raise JournalError(f"all {MAX_SLOTS} slots of {self.folder} are taken; run fewer workers on this machine")
+
+    def vacant(self) -> list[int]:
+        """Return the used slots that no process holds."""
+        found = []
+        with self._alone():
+            for number in self.used():
+                if (lock := self._lock(number)) is not None:
+                    os.close(lock)
+                    found.append(number)
+        return found
+
+    def take(self, number: int) -> Slot | None:
+        """Take a slot if it is still used and vacant."""
+        with self._alone():
+            lock = self._lock(number) if number in self.used() else None
+            return None if lock is None else Slot(self.folder, number, lock)
+
+    def _has(self, number: int, name: str = "") -> bool:
+        return (self.folder / str(number) / name).exists()
+
+    def _lock(self, number: int) -> int | None:
+        lock = os.open(self.folder / f"{number}.lock", os.O_RDWR | os.O_CREAT, 0o600)
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            os.close(lock)
+            return None
+        return lock
+
+    @contextmanager
+    def _alone(self) -> Iterator[None]:
+        """Without this lock, a process that only looks at a slot would make it seem taken to a new worker."""
+        self.folder.mkdir(parents=True, exist_ok=True)
+        with (self.folder / "lock").open("ab") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            try:
+                yield
+            finally:
+                fcntl.flock(lock, fcntl.LOCK_UN)  # a child that was forked meanwhile shares the lock

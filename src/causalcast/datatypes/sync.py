@@ -1,0 +1,253 @@
+"""A replica for programs with threads and no event loop. Each call of a handle is carried out in the replica's thread.
+
+The handles are made from the classes of the asynchronous ones, so a new type or method needs nothing here. Calls do not
+run in the caller's thread under a lock: a signal handler that raises there, as gunicorn's do, could leave a batch half
+stored.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterable, Iterator, Mapping, MappingView
+from contextlib import contextmanager
+from functools import cache, partial, wraps
+from typing import TYPE_CHECKING, Any, Final, ParamSpec, Protocol, Self, TypeVar
+
+from causalcast.datatypes.copies import check_use
+from causalcast.datatypes.crdts.map import SharedMap
+from causalcast.datatypes.expiring import ExpiringMap
+from causalcast.datatypes.options import check_seconds, require_plain
+from causalcast.datatypes.presence import Presence
+from causalcast.datatypes.replica import Replica
+from causalcast.datatypes.replica_thread import ReplicaThread
+from causalcast.datatypes.shared import Shared
+
+if TYPE_CHECKING:
+    import os
+    from collections.abc import Awaitable, Callable
+    from contextlib import AbstractContextManager
+
+    from causalcast.datatypes.changes import Change
+    from causalcast.datatypes.lost import LostBatch
+    from causalcast.runtime import Status
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
+_C = TypeVar("_C", bound=type)
+
+TIMEOUT_S: Final = 20.0
+"""The default for how long a call waits for the replica to open, or for room. Gunicorn kills a worker after 30 s."""
+
+_HANDLES: Final = Shared, Presence, ExpiringMap
+_COLLECTED: Final = str, bytes, bytearray, memoryview, list, tuple, set, frozenset, range, Mapping, *_HANDLES
+_NOT_FORWARDED: Final = frozenset({"__hash__", "__init__", "__repr__"})
+_COPYING: Final = frozenset({"__getitem__", "get", "setdefault", "value"})
+"""The reads whose result a program could change by mistake. Only the caller's own thread can notice that."""
+_IN_PLACE: Final = frozenset({"__iadd__", "__iand__", "__ior__", "__isub__", "__ixor__"})
+_ADVICE: Final = "write through a handle, or assign the whole changed value"
+
+
+class Runner(Protocol):
+    """A runner carries calls to the event loop of a replica."""
+
+    def call(self, function: Callable[[], _T], *, until_room: bool = True) -> _T:
+        """Run `function` there. If `until_room`, it is run again when there is room, after a `NoRoomError`."""
+
+    def wait(self, work: Callable[[], Awaitable[_T]]) -> _T:
+        """Await `work` there."""
+
+    def alone(self) -> AbstractContextManager[None]:
+        """Let nothing but this thread's calls reach the replica during a block."""
+
+    def close(self, finish: Callable[[], Awaitable[None]]) -> None:
+        """End with `finish`, if the replica is open."""
+
+
+def _carried(runner: Runner, function: Callable[..., Any], arguments: Iterable[Any], named: Mapping[str, Any]) -> Any:
+    places = [_given(runner, each) for each in arguments]
+    names = {name: _given(runner, each) for name, each in named.items()}
+    return runner.call(lambda: _returned(runner, function(*places, **names)))
+
+
+def _given(runner: Runner, argument: Any) -> Any:
+    """A lazy argument, such as a generator or a query of a database, is read in the caller's thread, and only once."""
+    if getattr(argument, "_runner", None) is runner:
+        return argument._inner
+    return list(argument) if isinstance(argument, Iterable) and not isinstance(argument, _COLLECTED) else argument
+
+
+def _returned(runner: Runner, result: Any) -> Any:
+    """Make a result safe to use in another thread."""
+    if isinstance(result, _HANDLES):
+        kind: type = type(result)
+        handle = object.__new__(_blocking(kind))
+        handle._runner, handle._inner = runner, result
+        if isinstance(result, Shared):
+            handle._path = result._path  # for a comparison with a handle of another replica
+        return handle
+    if isinstance(result, Iterator):
+        return iter([_returned(runner, each) if isinstance(each, _HANDLES) else each for each in result])
+    if isinstance(result, MappingView):
+        return list(result)  # type: ignore[call-overload]  # every view is iterable
+    return result
+
+
+def _forwarded(name: str, original: Any) -> Any:
+    is_property = isinstance(original, property)
+
+    @wraps(original.fget if is_property else original, updated=())
+    def method(self: Any, *arguments: Any, **named: Any) -> Any:
+        function = partial(getattr, self._inner, name) if is_property else getattr(self._inner, name)
+        result = _carried(self._runner, function, arguments, named)
+        if name in _COPYING:
+            check_use(result, _ADVICE, subscript=name == "__getitem__")
+        return self if name in _IN_PLACE else result
+
+    return property(method) if is_property else method
+
+
+def _forward(target: _C, kind: type) -> _C:
+    """Give `target` the public methods and properties of `kind` that it does not define, as calls to `_inner`."""
+    for name in dir(kind):
+        member = inspect.getattr_static(kind, name)
+        is_public = not name.startswith("_") or (name.endswith("__") and name not in _NOT_FORWARDED)
+        if is_public and name not in vars(target) and (inspect.isfunction(member) or isinstance(member, property)):
+            setattr(target, name, _forwarded(name, member))
+    return target
+
+
+@cache
+def _blocking(kind: type) -> Any:
+    members = {"__slots__": ("_inner", "_runner"), "__repr__": lambda self: repr(self._inner)}
+    return _forward(type(kind.__name__, (kind,), members), kind)
+
+
+class SyncReplica(SharedMap):
+    """The blocking form of a replica that has not been entered: `SyncReplica(worker(...))` or `SyncReplica(open(...))`.
+
+    Any thread may use it and its handles. It opens at its first use, in a thread of its own, and closes at the
+    program's exit. Methods do and raise what those of `Replica` do, but a write waits for room. Subscribers run in the
+    replica's thread; they may read and write, and must not wait.
+
+    A fork closes a `worker` first. Parent and child each open it again at their next use. A replica of `open` has one
+    name and one port, so it raises `RuntimeError` in the child.
+
+    Args:
+        replica: What `worker` or `open` returns.
+        timeout: Seconds that a call waits for the replica to open, or for room. It then raises `TimeoutError` or
+            `NoRoomError`, with nothing changed. Opening goes on in the background.
+    """
+
+    def __init__(self, replica: Replica, *, timeout: float = TIMEOUT_S) -> None:
+        if not isinstance(replica, Replica):
+            raise TypeError(f"SyncReplica takes what datatypes.worker or datatypes.open returns, not {replica!r}")
+        self._inner, self._path = replica, ()
+        self._runner: Runner = ReplicaThread(replica, check_seconds(timeout))
+
+    def __repr__(self) -> str:
+        return f"<SyncReplica of {self._inner!r}>"
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def start(self) -> Self:
+        """Open the replica now instead of at its first use."""
+        self._runner.call(lambda: None)
+        return self
+
+    def call(self, function: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        """Run `function` once in the replica's thread, where `replica` may be used too. It must not block."""
+        require_plain(function)
+        return self._runner.call(lambda: function(*args, **kwargs), until_room=False)
+
+    @property
+    def replica(self) -> Replica:
+        """The replica beneath. Use it only in subscribers and through `call`."""
+        return self._inner
+
+    @contextmanager
+    def batch(self) -> Iterator[None]:
+        """Make the block atomic, as `Replica.batch` does. The member and other threads wait for it: keep it short."""
+        with self._runner.alone():
+            inner = self._inner.batch()
+            self.call(inner.__enter__)
+            try:
+                yield
+            except BaseException:
+                self.call(inner.__exit__, RuntimeError, RuntimeError("the block of the batch has raised"), None)
+                raise
+            self.call(inner.__exit__, None, None, None)
+
+    def presence(self, room: str = "") -> Presence:
+        """See `Replica.presence`."""
+        return self._carry(self._inner.presence, room)
+
+    def expiring(self, name: str) -> ExpiringMap:
+        """See `Replica.expiring`."""
+        return self._carry(self._inner.expiring, name)
+
+    def token(self) -> str:
+        """See `Replica.token`."""
+        return self._carry(self._inner.token)
+
+    def clone(self, at: str | None = None, *, without: Iterable[str] = (), since: str | None = None) -> dict[str, Any]:
+        """See `Replica.clone`."""
+        return self._carry(self._inner.clone, at, without=without, since=since)
+
+    def subscribe(
+        self, callback: Callable[[Change], object], path: str | Iterable[str] = (), *, utf16: bool = False
+    ) -> Callable[[], None]:
+        """See `Replica.subscribe`. To handle changes in another thread, pass the `put` of a `queue.SimpleQueue`."""
+        return self._carry(self._inner.subscribe, callback, path, utf16=utf16)
+
+    @property
+    def lost(self) -> list[LostBatch]:
+        """See `Replica.lost`."""
+        return self.call(lambda: self._inner.lost)
+
+    @property
+    def differences(self) -> dict[str, list[tuple[str, ...]]]:
+        """See `Replica.differences`."""
+        return self.call(lambda: self._inner.differences)
+
+    def status(self) -> Status:
+        """The status of the member beneath."""
+        return self.call(lambda: self._inner.group.status())  # noqa: PLW0108 - there is no group before
+
+    def wait_for(self, token: str, timeout: float | None = None) -> None:
+        """See `Replica.wait_for`."""
+        self._runner.wait(lambda: self._inner.wait_for(token, timeout))
+
+    def replicated(self, members: int = 1, timeout: float | None = None) -> None:
+        """See `Replica.replicated`."""
+        self._runner.wait(lambda: self._inner.replicated(members, timeout))
+
+    def export(self, file: str | os.PathLike[str]) -> int:
+        """See `Replica.export`."""
+        return self._runner.wait(lambda: self._inner.export(file))
+
+    def load(self, file: str | os.PathLike[str]) -> int:
+        """See `Replica.load`."""
+        return self._runner.wait(lambda: self._inner.load(file))
+
+    def resync(self, name: str) -> None:
+        """See `Replica.resync`."""
+        self._runner.wait(lambda: self._inner.resync(name))
+
+    def close(self, timeout: float | None = None) -> None:
+        """Close the replica and end its thread. Every later call raises `GroupClosedError`."""
+        self._runner.close(lambda: self._inner.close(timeout))
+
+    def leave(self, timeout: float | None = None) -> None:
+        """Leave the group for good, and close."""
+        self.start()._runner.close(lambda: self._inner.leave(timeout))
+
+    def _carry(self, function: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        result: _T = _carried(self._runner, function, args, kwargs)
+        return result
+
+
+_forward(SyncReplica, SharedMap)

@@ -1,0 +1,253 @@
+"""A worker is the replica of one process of a web server. It takes a slot, and outlives its member's evictions."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, Self, Unpack, cast
+
+from causalcast.datatypes.changes import Change
+from causalcast.datatypes.comparing.comparer import COMPARE_S
+from causalcast.datatypes.errors import TokenError
+from causalcast.datatypes.machine import ATTEMPT_PAUSE_S, POLL_S, Caretaker, Machine
+from causalcast.datatypes.options import check_options
+from causalcast.datatypes.replica import NotEntered, Replica
+from causalcast.datatypes.termination import entering
+from causalcast.model import CausalcastError, Dot, EvictedError, GroupClosedError, NoRoomError, Roster
+from causalcast.printable import logger_named
+from causalcast.runtime import JoinError, JournalError
+
+if TYPE_CHECKING:
+    import os
+    from collections.abc import Awaitable, Callable, Sequence
+
+    from causalcast.datatypes.document import Document
+    from causalcast.datatypes.host import GroupHost
+    from causalcast.datatypes.options import GroupOptions
+    from causalcast.datatypes.slots import Slot
+    from causalcast.model import Event
+    from causalcast.runtime import Group
+
+RESUME_S: Final = 10.0
+"""How long a worker that was closed for a fork waits, in another slot, for what it had seen in its last one."""
+
+_log = logger_named("causalcast.datatypes")
+
+
+def worker(  # noqa: PLR0913 - all but the first by name
+    folder: str | os.PathLike[str],
+    *,
+    listen: str = "127.0.0.1:7400",
+    join: str | Sequence[str] = (),
+    advertise: str | None = None,
+    machine: str | None = None,
+    timeout: float | None = None,
+    history: int = 0,
+    observe: Callable[[Event], object] | None = None,
+    compare_every: float = COMPARE_S,
+    **options: Unpack[GroupOptions],
+) -> Worker:
+    """The replica of one worker of a web server. Use it with `async with`, or give it to `SyncReplica`.
+
+    All workers of a machine make the same call. Entering takes a free slot N in `folder`: the name `MACHINE-N`, the
+    port of `listen` plus N, and a journal. Nothing is opened before, so the call may stand at the top of a module.
+
+    Args:
+        folder: Where this machine's workers keep their data. It is made if it is not there.
+        listen: The `host:port` of slot 0.
+        join: That address of each other machine; this one's may be among them. The first start waits for all.
+        advertise: Where others reach slot 0, if not at `listen`. If that is every interface, the host name is taken.
+        machine: The first part of the members' names. By default it is the host name and the port at the first start.
+        timeout: Seconds that entering may take.
+        history: As for `open`, and so are `observe`, `compare_every` and `options`.
+
+    Raises:
+        JournalError: On entering, if the folder is another machine's. All other errors are those of `open`.
+    """
+    check_options(history, observe, compare_every, timeout, options)
+    if taken := sorted({"name", "journal", "peers"} & options.keys()):
+        raise TypeError(f"a worker finds its own name, journal and peers; leave out {', '.join(taken)}")
+    if options.get("durability") == "none":
+        raise ValueError("a worker needs its journal: durability is 'every-message' or 'interval', not 'none'")
+    if machine is not None:
+        Roster((f"{machine}-255+00000000",))  # raises for a name that is too long
+    others = [join] if isinstance(join, str) else join
+    settings = {"history": history, "compare_every": compare_every, **options}
+    return Worker(Machine(folder, machine, listen, advertise, list(filter(None, others)), settings), observe, timeout)
+
+
+class _CurrentDocument:
+    """The handles of a worker have this in place of a document, since each member that it runs has a new one."""
+
+    __slots__ = ("_worker",)
+
+    def __init__(self, owner: Worker) -> None:
+        self._worker = owner
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._worker._host.document, name)
+
+
+class Worker(Replica):
+    """A replica in a slot of a folder. Made by `worker`; it can be entered again after it was closed.
+
+    After an eviction it opens again by itself. Handles, subscribers and presence stay. Meanwhile reads show the last
+    values, writes raise `NoRoomError`, and the methods that wait go on waiting. Subscribers then get one `Change`
+    without edits that names every top-level value.
+    """
+
+    def __init__(self, machine: Machine, observe: Callable[[Event], object] | None, timeout: float | None) -> None:
+        super().__init__(cast("GroupHost", NotEntered()), timeout)
+        self._document = cast("Document", _CurrentDocument(self))
+        self._machine, self._observe = machine, observe
+        self._slot: Slot | None = None
+        self._newest: GroupHost | None = None
+        """The host that is open, or is being opened."""
+        self._tasks: list[asyncio.Task[None]] = []
+        self._resume: tuple[int | None, str] = None, ""
+        """The slot and the token with which it was suspended."""
+        self._reopened = asyncio.Event()
+
+    def __repr__(self) -> str:
+        return f"<Worker in {str(self._machine.slots.folder)!r}>"
+
+    async def __aenter__(self) -> Self:
+        if self._slot is not None:
+            raise RuntimeError(f"{self!r} is entered already; close it first")
+        (preferred, token), self._resume = self._resume, (None, "")
+        self._slot = slot = self._machine.slots.claim(preferred)
+        self._reopened = asyncio.Event()
+        self._tasks = [asyncio.create_task(Caretaker(self._machine, slot, self._open_host).run())]
+        try:
+            async with entering(f"the worker in {slot.journal.parent}", self._timeout, self._waiting):
+                await self._open(slot)
+                self._tasks.append(asyncio.create_task(self._reopen(slot)))
+                if token:
+                    with suppress(TokenError, TimeoutError):
+                        await self.wait_for(token, RESUME_S)
+        except BaseException:
+            await self._stop(None, leave=False)
+            raise
+        return self
+
+    @property
+    def group(self) -> Group:
+        """The member that runs now, or is being opened. An eviction replaces it."""
+        return (self._newest or self._host).group
+
+    async def wait_for(self, token: str, timeout: float | None = None) -> None:
+        loop = asyncio.get_running_loop()
+        end = None if timeout is None else loop.time() + timeout
+        await self._when_open(lambda: Replica.wait_for(self, token, end and max(0, round(end - loop.time(), 3))), end)
+
+    async def wait_for_room(self) -> None:
+        await self._when_open(lambda: Replica.wait_for_room(self), None)
+
+    async def close(self, timeout: float | None = None) -> None:
+        """Close, and free the slot for the next worker. Values can still be read."""
+        await self._stop(timeout, leave=False)
+        self._forget_presence()
+
+    async def leave(self, timeout: float | None = None) -> None:
+        """Leave the group, and free the slot. The next worker that takes it joins afresh."""
+        await self._stop(timeout, leave=True)
+        self._forget_presence()
+
+    async def _suspend(self) -> None:
+        """Close until the next entering, which restores this process's presence and waits for what it has seen."""
+        if self._slot is not None and (host := self._open_host()) is not None:
+            self._resume = self._slot.number, str(host.document.timeline.token(host.group_id))
+        await self._stop(None, leave=False)
+
+    def _has_opened(self) -> bool:
+        return not isinstance(self._host, NotEntered)
+
+    def _is_needed(self) -> bool:
+        """Whether the program counts on this replica even while it makes no call."""
+        host = self._host
+        return self._has_opened() and bool(host.feed.callbacks or host.presence.callbacks or host.presence.own)
+
+    def _forget_presence(self) -> None:
+        if self._has_opened():
+            self._host.presence.forget_own()
+
+    def _open_host(self) -> GroupHost | None:
+        return self._host if self._has_opened() and not self._host.ended else None
+
+    async def _replicated(self, members: int) -> None:
+        first, given_up = self._host, self._host.given_up
+
+        async def once_replayed() -> None:
+            while (host := self._host) is not first and host.expects_losses:
+                host.check_open()
+                await asyncio.sleep(POLL_S)
+            if host.given_up > given_up and host is not first:
+                raise EvictedError(f"{self.group.name} was evicted, and could not apply some writes again; see `lost`")
+            await Replica._replicated(self, members)
+
+        await self._when_open(once_replayed, None)
+
+    async def _open(self, slot: Slot) -> None:
+        previous = self._host if self._has_opened() else None
+        self._host = host = await self._machine.open(slot, self._observe, previous, self._note_newest)
+        if previous is not None and (host.feed.callbacks or host.feed.iterators):
+            paths = tuple((name,) for name in sorted({*previous.document.root.names(), *self}))
+            host.document.on_change, host.document.utf16 = host.publish, previous.document.utf16
+            host.publish(Change(Dot(host.group.identity, 0), False, paths, {}))
+
+    def _note_newest(self, host: GroupHost) -> None:
+        self._newest = host
+
+    async def _reopen(self, slot: Slot) -> None:
+        while True:
+            host = self._host
+            await host.finished.wait()
+            if not host.reopens:
+                return
+            _log.warning("%s is out of its group, and opens again", host.group.name)
+            await host.group.close()
+            while self._host is host:
+                try:
+                    await self._open(slot)
+                except (JoinError, JournalError, OSError) as error:
+                    _log.error("%s cannot open again, and goes on trying: %s", host.group.name, error)
+                    await asyncio.sleep(ATTEMPT_PAUSE_S)
+                except CausalcastError as error:
+                    _log.error("%s cannot open again: %s", host.group.name, error)
+                    host.end(error)
+                    break
+            self._reopened.set()
+
+    async def _when_open(self, work: Callable[[], Awaitable[None]], end: float | None) -> None:
+        while True:
+            while self._host.reopens:
+                self._reopened.clear()
+                try:
+                    async with asyncio.timeout_at(end):
+                        await self._reopened.wait()
+                except TimeoutError:
+                    raise TimeoutError(f"{self._host.group.name} was evicted, and is not back yet") from None
+            host = self._host
+            try:
+                return await work()
+            except (EvictedError, GroupClosedError, NoRoomError):
+                if not (host.reopens if host.ended else host.group.evicted):
+                    raise
+                await host.finished.wait()
+
+    async def _stop(self, timeout: float | None, *, leave: bool) -> None:
+        slot, self._slot = self._slot, None
+        if slot is None:
+            return
+        try:
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.wait(self._tasks)
+        finally:
+            try:
+                if self._has_opened():
+                    await self._host.stop(timeout, leave=leave and not self._host.ended)
+            finally:
+                self._newest = None
+                self._reopened.set()
+                slot.release()

@@ -1,0 +1,31 @@
+"""The plug-in that gives pytest the fixture `causal_cluster`. It loads the runtime only for a test that uses it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterator
+
+    from causalcast.testing import Cluster
+
+
+@pytest.fixture
+def causal_cluster() -> Iterator[Cluster]:
+    """An empty `causalcast.testing.Cluster`. A test that fails prints its seed; `CAUSALCAST_SEED` repeats it."""
+    from causalcast.testing import Cluster  # noqa: PLC0415 - every run of pytest imports this module
+
+    with Cluster() as cluster:
+        yield cluster
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Add the seed and the schedule to the report of a failure."""
+    report = yield
+    cluster = (getattr(item, "funcargs", None) or {}).get("causal_cluster")
+    if report.failed and cluster is not None:
+        report.sections.append(("causalcast", cluster.report()))
+    return report

@@ -1,0 +1,348 @@
+"""A cluster runs replicas and groups in one thread, and plays their network, their clock and their failures."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import shutil
+import tempfile
+from contextlib import ExitStack, nullcontext
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
+
+from causalcast import datatypes, runtime
+from causalcast.datatypes import Replica, SyncReplica
+from causalcast.datatypes.options import check_seconds
+from causalcast.model import GroupClosedError, NoRoomError, NotAMemberError
+from causalcast.testing.loop import VirtualLoop
+from causalcast.testing.seams import leading_to
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable
+    from contextlib import AbstractContextManager
+    from types import TracebackType
+
+    from causalcast.runtime import Group
+    from causalcast.runtime.transport.endpoint import Endpoint
+
+_T = TypeVar("_T")
+
+SEED_VARIABLE: Final = "CAUSALCAST_SEED"
+PATIENCE_S: Final = 120.0
+"""The virtual time after which a wait is given up."""
+STEP_S: Final = 0.05
+"""How often `settle` looks."""
+PORT: Final = 7400
+
+
+@dataclass
+class _Member:
+    opener: Callable[..., Replica | Group]
+    options: dict[str, Any]
+    host: str
+    has_journal: bool
+    life: int = 0
+    """It names the folder of the journal."""
+    current: Replica | Group | None = None
+
+    @property
+    def group(self) -> Group | None:
+        """The member beneath, while it is one."""
+        group = self.current.group if isinstance(self.current, Replica) else self.current
+        return group if group is not None and group.status().phase == "member" else None
+
+
+class Cluster:
+    """The members of one group in memory, for a test. Use it with `with`, or through the fixture `causal_cluster`.
+
+    Time passes and messages travel only inside the methods that say so. In between, the test reads and writes the
+    replicas directly. `seed` decides the delays of the network and the draws of `shake`; by default it is the variable
+    `CAUSALCAST_SEED`, or else new each time. An exception that leaves the `with` block gets a note with the seed.
+    """
+
+    def __init__(self, seed: int | None = None) -> None:
+        given = os.environ.get(SEED_VARIABLE, "") if seed is None else str(seed)
+        if given and not given.removeprefix("-").isdecimal():
+            raise ValueError(f"a seed is a whole number, not {given!r}; check {SEED_VARIABLE}")
+        self.seed = int(given) if given else random.SystemRandom().randrange(10**6)
+        """The same seed gives the same run."""
+        self.random = random.Random(self.seed)
+        """For the test's own draws, so that the seed repeats them too."""
+        self.events: list[str] = []
+        """What the cluster has been told to do, with the virtual time in seconds."""
+        self._members: dict[str, _Member] = {}
+        self._errors: list[BaseException] = []
+        self._exits: ExitStack | None = None
+
+    def __enter__(self) -> Self:
+        with ExitStack() as exits:
+            self._loop = VirtualLoop(self.seed)
+            exits.callback(self._loop.close)
+            self._loop.set_exception_handler(self._collect)
+            exits.enter_context(leading_to(self._loop))
+            self._folder = Path(exits.enter_context(tempfile.TemporaryDirectory(prefix="causalcast-")))
+            exits.callback(self._end)
+            self._exits = exits.pop_all()
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, where: TracebackType | None) -> None:
+        if error is not None:
+            error.add_note(self.report())
+        assert self._exits is not None
+        try:
+            self._exits.close()
+        finally:
+            self._exits = None
+
+    def report(self) -> str:
+        """Return the seed, how to repeat the run, and `events`."""
+        return "\n".join((f"Repeat this run with {SEED_VARIABLE}={self.seed}", *self.events))
+
+    # ------------------------------------------------------------------ members
+
+    def replica(self, name: str, *, journal: bool = True, **options: Any) -> Replica:
+        """Start a replica, which founds the group or joins it; time passes. `options` are those of `datatypes.open`."""
+        replica: Replica = self._add(name, datatypes.open, journal, options)
+        return replica
+
+    def group(self, name: str, *, journal: bool = True, **options: Any) -> Group:
+        """The same for a member of `causalcast.open`. Without `apply`, take its events inside `run`."""
+        group: Group = self._add(name, runtime.open, journal, options)
+        return group
+
+    def __getitem__(self, name: str) -> Any:
+        """The replica or group of a name, since its last start. Raises `NotAMemberError` if it is not running."""
+        if (current := self._member(name).current) is None:
+            raise NotAMemberError(f"{name} was killed; restart it first")
+        return current
+
+    @property
+    def running(self) -> list[str]:
+        """The names of the members that are not killed, closed or evicted."""
+        return [name for name, member in self._members.items() if member.group is not None]
+
+    def blocking(self, name: str) -> SyncReplica:
+        """Return a replica in the form that a threaded application uses. Time passes while one of its calls waits."""
+        if not isinstance(replica := self[name], Replica):
+            raise TypeError(f"{name} is a group, and only replicas have a blocking form here")
+        blocking = SyncReplica(replica)
+        blocking._runner = _Runner(self, replica)
+        return blocking
+
+    # ------------------------------------------------------------------ failures
+
+    def partition(self, *sides: str | Iterable[str]) -> None:
+        """Separate each side, a name or several, from the other sides and from the rest. This replaces any earlier one.
+
+        Connections between sides break, and what was on its way is sent again after `heal`.
+        """
+        groups = [[side] if isinstance(side, str) else list(side) for side in sides]
+        self._loop.network.divide(
+            {self._member(name).host: side for side, names in enumerate(groups) for name in names}
+        )
+        self._note(f"partition {' | '.join(map(', '.join, groups))}" if groups else "heal")
+
+    def heal(self) -> None:
+        """End the partition."""
+        self.partition()
+
+    def kill(self, name: str) -> None:
+        """End a member as `kill -9` does. What is not in its journal or at another member is lost.
+
+        A write reaches the journal as soon as any time passes. The old replica and its handles raise from now on.
+        """
+        member, current = self._member(name), self[name]
+        self._note(f"kill {name}")
+        group = current.group if isinstance(current, Replica) else current
+        if group.status().phase != "closed":
+            self._loop.network.disconnect(cast("Endpoint[Any]", group._running.mesh))
+        # The member is closed in order where nobody sees it, and its next life gets the files as they are now.
+        old, member.life, member.current = self._place(member), member.life + 1, None
+        shutil.copytree(old, self._place(member))
+        if isinstance(current, Replica):
+            current._host.end(GroupClosedError(f"{name} was killed; use what Cluster.restart returns"))
+        self._loop.create_task(current.close(0)).add_done_callback(lambda _: shutil.rmtree(old))
+
+    def restart(self, name: str) -> Any:
+        """Start a member again, and return its new replica or group; time passes. One that runs is closed first."""
+        member = self._member(name)
+        self._note(f"restart {name}")
+        if member.current is not None:
+            self.run(member.current.close())
+            member.current = None
+        return self._start(name, member)
+
+    def shake(self) -> None:
+        """Do one thing at random: partition, heal, kill and restart a member that has a journal, or let time pass.
+
+        Take the members from `cluster[name]` afterwards.
+        """
+        names, draw = self.running, self.random.random()
+        durable = [name for name in names if self._members[name].has_journal]
+        if draw < 0.2 and len(names) > 1:
+            self.partition(self.random.sample(names, self.random.randrange(1, len(names))))
+        elif 0.2 <= draw < 0.4:
+            self.heal()
+        elif 0.4 <= draw < 0.5 and durable:
+            self.kill(name := self.random.choice(durable))
+            self.restart(name)
+        else:
+            self.advance(self.random.choice((0.001, 0.01, 0.1, 1.0)) * self.random.random())
+
+    # ------------------------------------------------------------------ time
+
+    def run(self, work: Awaitable[_T], timeout: float = PATIENCE_S) -> _T:
+        """Await something, such as a handler of the application, while the members run; return its result.
+
+        Raises `TimeoutError` after `timeout` virtual seconds, and any exception that a task or callback left uncaught.
+        """
+        if self._exits is None or asyncio._get_running_loop() is not None:
+            getattr(work, "close", lambda: None)()
+            raise RuntimeError(
+                "time passes only inside `with Cluster() as cluster`, and not inside a coroutine; "
+                "write the test as a plain function, and give its coroutines to cluster.run"
+            )
+
+        async def limited() -> _T:
+            try:
+                async with asyncio.timeout(timeout) as limit:
+                    return await work
+            except TimeoutError:
+                if not limit.expired():
+                    raise
+                raise TimeoutError(f"{work!r} still waits after {timeout:g} virtual seconds") from None
+
+        result = self._loop.run_until_complete(limited())
+        if self._errors:
+            raise self._errors.pop(0)
+        return result
+
+    def advance(self, seconds: float) -> None:
+        """Let so much time pass, by the members' wall clock too. The application's own `time.time` does not move."""
+        self._note(f"advance {check_seconds(seconds):.3f}")
+        self.run(asyncio.sleep(seconds), seconds + 1)
+
+    def settle(self) -> None:
+        """Let time pass until the members that reach each other have the same messages and the same presence.
+
+        Raises `TimeoutError` if that does not come about, and says what is missing.
+        """
+        self._note("settle")
+
+        async def settled() -> None:
+            end, calm = self._loop.time() + PATIENCE_S, 0
+            while calm < 2:  # an answer to the last message may still wait for a timer
+                await asyncio.sleep(STEP_S)
+                unrest = self._unrest()
+                calm = 0 if unrest else calm + 1
+                if unrest and self._loop.time() > end:
+                    raise TimeoutError(f"the cluster has not settled in {PATIENCE_S:g} virtual seconds: {unrest}")
+
+        self.run(settled(), 2 * PATIENCE_S)
+
+    # ------------------------------------------------------------------ inside
+
+    def _member(self, name: str) -> _Member:
+        if name not in self._members:
+            raise NotAMemberError(f"{name!r} is not in this cluster, which has {', '.join(self._members) or 'nobody'}")
+        return self._members[name]
+
+    def _place(self, member: _Member) -> Path:
+        return self._folder / f"{member.host}.{member.life}"
+
+    def _note(self, event: str) -> None:
+        self.events.append(f"{self._loop.time():9.3f} {event}")
+
+    def _add(self, name: str, opener: Callable[..., Any], journal: bool, options: dict[str, Any]) -> Any:
+        if self._exits is None:
+            raise RuntimeError("enter the cluster first: with Cluster() as cluster")
+        if name in self._members:
+            raise ValueError(f"{name!r} is in this cluster already; use cluster[{name!r}] or restart")
+        if taken := sorted({"listen", "join", "peers", "advertise", "tls"} & options.keys()):
+            raise TypeError(f"a cluster has its own network; leave out {', '.join(taken)}")
+        self._note(f"start {name}")
+        member = _Member(opener, options, f"host{len(self.events)}", journal)
+        self._place(member).mkdir()
+        current = self._start(name, member)
+        self._members[name] = member
+        return current
+
+    def _start(self, name: str, member: _Member) -> Any:
+        others = [
+            each
+            for each in self._members.values()
+            if each is not member and (each.current is not None or each.has_journal)
+        ]
+        current = member.opener(
+            name,
+            listen=f"{member.host}:{PORT}",
+            join=[f"{each.host}:{PORT}" for each in others],
+            journal=self._place(member) / "journal" if member.has_journal else None,
+            **member.options,
+        )
+        self.run(current.__aenter__())
+        member.current = current
+        return current
+
+    def _unrest(self) -> str:
+        """Return one reason why the members have not settled, or nothing."""
+        live = {group.identity: (each, group) for each in self._members.values() if (group := each.group) is not None}
+        network = self._loop.network
+        for name, (member, group) in live.items():
+            near = [peer for peer in live if peer != name and network.reaches(member.host, live[peer][0].host)]
+            links = {link.peer: link for link in group.links()}
+            for peer in near:
+                if peer not in links or not links[peer].connected or links[peer].unacknowledged:
+                    return f"{name} is not through with {peer}. {group.status().conflict}".strip()
+            if isinstance(replica := member.current, Replica):
+                seen = replica._document.timeline.seen
+                for peer in near:
+                    if isinstance(other := live[peer][0].current, Replica) and other._document.timeline.seen != seen:
+                        return f"{name} and {peer} have different batches"
+                if not replica._host.presence.announcer.at_rest:
+                    return f"the presence at {name} is about to change"
+            elif group.status().pending:
+                return f"messages at {name} wait for their causes"
+        return ""
+
+    def _collect(self, _: object, context: dict[str, Any]) -> None:
+        self._errors.append(context.get("exception") or RuntimeError(context["message"]))
+
+    def _end(self) -> None:
+        async def close_all() -> None:
+            currents = [member.current for member in self._members.values() if member.current is not None]
+            await asyncio.gather(*(current.close(0) for current in currents))
+            await asyncio.sleep(1)  # for those that were killed
+            while tasks := asyncio.all_tasks() - {asyncio.current_task()}:
+                for task in tasks:
+                    task.cancel()
+                await asyncio.wait(tasks)
+
+        self.run(close_all())
+
+
+class _Runner:
+    """This runner does the calls of a `SyncReplica` in the test's thread."""
+
+    def __init__(self, cluster: Cluster, replica: Replica) -> None:
+        self._cluster, self._replica = cluster, replica
+
+    def call(self, function: Callable[[], _T], *, until_room: bool = True) -> _T:
+        try:
+            return function()
+        except NoRoomError:
+            if not until_room or self._replica._document.in_batch or asyncio._get_running_loop() is not None:
+                raise
+        self.wait(self._replica.wait_for_room)
+        return function()
+
+    def wait(self, work: Callable[[], Awaitable[_T]]) -> _T:
+        return self._cluster.run(work())
+
+    def alone(self) -> AbstractContextManager[None]:
+        return nullcontext()
+
+    def close(self, finish: Callable[[], Awaitable[None]]) -> None:
+        self.wait(finish)

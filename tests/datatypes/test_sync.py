@@ -1,0 +1,194 @@
+"""The blocking replica, with real threads and forks."""
+
+from __future__ import annotations
+
+import os
+import queue
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from causalcast import GroupClosedError, NoRoomError, datatypes
+from causalcast.datatypes import BatchError, SharedCounter, SyncReplica, WrongTypeError
+from harness.ports import free_address, free_range
+from tests.waiting import PATIENCE_S, wait_until
+
+ANY_PORT = "127.0.0.1:0"
+FACTORIES = [
+    "flag",
+    "counter",
+    "register",
+    "multi_value_register",
+    "cell",
+    "set",
+    "grow_only_set",
+    "sorted_set",
+    "sequence",
+    "map",
+    "expiring",
+]
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+
+
+def in_a_child(function) -> int:
+    if (child := os.fork()) == 0:
+        code = 99
+        try:
+            signal.signal(signal.SIGALRM, signal.SIG_DFL)
+            signal.alarm(int(PATIENCE_S))
+            code = function()
+        finally:
+            os._exit(code)
+    return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+
+
+def test_threads_share_handles_and_see_whole_batches() -> None:
+    with SyncReplica(datatypes.open("a", listen=ANY_PORT)) as replica:
+        source, target = replica.counter("from"), replica.map("m").counter("to")
+        assert isinstance(source, SharedCounter)
+
+        def transfer(amount: int) -> int:
+            with replica.batch():
+                source.decrement(amount)
+                with replica.batch():
+                    target.increment(amount)
+                return source.value + target.value
+
+        with ThreadPoolExecutor(4) as pool:
+            assert set(pool.map(transfer, range(100))) == {0}
+        assert replica.value == {"from": -4950, "m": {"to": 4950}}
+    with pytest.raises(GroupClosedError):
+        source.increment()
+
+
+def test_handles_work_as_those_of_the_replica_beneath() -> None:
+    with SyncReplica(datatypes.open("a", listen=ANY_PORT)) as replica:
+        readers, changes = set(), queue.SimpleQueue()
+        replica.set("s").update(readers.add(threading.get_ident()) or each for each in "xy")
+        assert (readers, sorted(replica.set("s")), "x" in replica.set("s")) == (
+            {threading.get_ident()},
+            ["x", "y"],
+            True,
+        )
+        unsubscribe = replica.subscribe(lambda _: changes.put(replica["t"]))
+        replica.text("t").append("abc")
+        replica.text("t")[1:2] = "B"
+        unsubscribe()
+        del replica["t"]
+        assert [changes.get_nowait() for _ in range(changes.qsize())] == ["abc", "aBc"]
+        replica.presence()["here"] = 1
+        replica.expiring("e").set("k", 1, seconds=1000)
+        assert dict(replica.presence().items()) == {"here": 1}
+        assert list(replica.expiring("e").values()) == [1]
+        with pytest.raises(WrongTypeError):
+            replica.counter("s")
+        for call, error in ((lambda: 1 / 0, ZeroDivisionError), (replica.replicated, BatchError)):
+            with pytest.raises(error), replica.batch():  # noqa: PT012
+                replica["undone"] = 1
+                call()
+        with pytest.raises(RuntimeError, match="its own thread"):
+            replica.call(replica.replicated)
+        assert list(replica) == ["e", "s"]
+
+
+def test_every_method_of_every_handle_is_carried_to_the_replicas_thread() -> None:
+    with SyncReplica(datatypes.open("a", listen=ANY_PORT)) as replica:
+        board = replica.sequence("board")
+        handles = [replica, board.append_map(), board.append_text(), replica.text("t", utf16=True), replica.presence()]
+        handles += [getattr(replica, name)(name) for name in FACTORIES]
+        assert {type(each._inner) for each in handles} >= {
+            kind for kind in map(vars(datatypes).get, datatypes.__all__) if kind.__name__.startswith("Shared")
+        }
+        for handle in handles:
+            assert (handle == handle.value, bool(handle), str(handle)) == replica.call(
+                lambda inner=handle._inner: (True, bool(inner), str(inner))
+            )
+        assert {name for name in dir(datatypes.Replica) if name[0] != "_"} - set(dir(replica)) == {
+            *("changes", "group", "submit", "wait_for_room")
+        }
+        hits = replica.counter("hits")
+        hits += 2
+        board.map(0)["tags"] = ["a"]
+        assert (hits > 1, board.map(board.position(0)).value) == (True, {"tags": ["a"]})
+        with pytest.raises(datatypes.CopyError):
+            replica["board"][0]["lost"] = 5
+        with pytest.raises(datatypes.CopyError):
+            board.value.append(1)
+
+
+def test_a_write_waits_for_room() -> None:
+    with (
+        SyncReplica(datatypes.open("a", listen=ANY_PORT)) as a,
+        SyncReplica(datatypes.open("b", listen=ANY_PORT, join=a.status().address)) as b,
+    ):
+        refusals = [NoRoomError("full")] * 2
+
+        def check_write() -> None:
+            if refusals:
+                raise refusals.pop()
+
+        a.replica._host.check_write = check_write
+        a.set("s").update(each for each in "xy")
+        b.wait_for(a.token(), PATIENCE_S)
+        assert (b["s"], refusals) == ({"x", "y"}, [])
+
+
+def test_opening_goes_on_after_a_call_has_given_up() -> None:
+    both = [free_address(), free_address()]
+    a = SyncReplica(datatypes.open("a", listen=both[0], join=both), timeout=0)
+    with pytest.raises(TimeoutError, match="has not opened after 0 s"):
+        a.start()
+    with SyncReplica(datatypes.open("b", listen=both[1], join=both), timeout=PATIENCE_S) as b:
+        assert list(b.status().members) == ["a", "b"]
+    a.close()
+
+
+def test_after_a_fork_a_replica_of_open_raises() -> None:
+    with SyncReplica(datatypes.open("a", listen=ANY_PORT)) as replica:
+        hits = replica.counter("n")
+
+        def child() -> int:
+            for call in (hits.increment, replica.batch().__enter__, lambda: replica.replica.submit(print)):
+                with pytest.raises(RuntimeError, match="fork"):
+                    call()
+            replica.close()
+            return 0
+
+        assert in_a_child(child) == 0
+        with replica.batch():
+            assert in_a_child(child) == 0
+            hits.increment()
+        assert hits.value == 1
+
+
+def test_after_a_fork_a_worker_works_on_both_sides_while_threads_write(tmp_path) -> None:
+    worker = datatypes.worker(tmp_path, listen=f"127.0.0.1:{free_range(4)[0]}")
+    with SyncReplica(worker, timeout=PATIENCE_S) as replica:
+        hits, stop, written = replica.counter("n"), threading.Event(), []
+        replica.presence()["parent"] = 1
+
+        def write() -> None:
+            while not stop.wait(0.01):
+                hits.increment()
+                replica.replicated()
+                written.append(1)
+
+        def child() -> int:
+            replica.counter("children").increment()
+            replica.presence().clear()
+            wait_until(lambda: "parent" in replica.presence())
+            replica.replicated(2)
+            replica.close()
+            return 0
+
+        with ThreadPoolExecutor(1) as pool:
+            writing = pool.submit(write)
+            try:
+                assert [in_a_child(child) for _ in range(2)] == [0, 0]
+            finally:
+                stop.set()
+            writing.result()
+        wait_until(lambda: replica.get("children") == 2 and hits.value == len(written))

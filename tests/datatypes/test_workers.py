@@ -1,0 +1,238 @@
+"""Workers in the slots of a folder, on the network of a cluster. `conformance/test_web.py` has real servers."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import signal
+
+import pytest
+
+import causalcast
+from causalcast import GroupClosedError, JournalError, NoRoomError, datatypes
+from causalcast.datatypes.options import OWN_OPTIONS, GroupOptions
+
+
+@pytest.fixture
+def start(cluster, tmp_path):
+    """`start("aab")` enters two workers of machine a and one of b at once."""
+    made = []
+
+    def start(machines: str, join: str = "", **options) -> list[datatypes.Worker]:
+        new = [
+            datatypes.worker(
+                tmp_path / each, machine=each, listen=f"{each}:7400", join=[f"{x}:7400" for x in join], **options
+            )
+            for each in machines
+        ]
+        made.extend(new)
+        together(cluster, (each.__aenter__() for each in new))
+        return new
+
+    yield start
+    together(cluster, (each.close() for each in made))
+
+
+def together(cluster, work) -> None:
+    async def gathered() -> None:
+        await asyncio.gather(*work)
+
+    cluster.run(gathered())
+
+
+def count(cluster, workers) -> int:
+    for each in workers:
+        each.counter("n").increment()
+    together(cluster, (each.replicated() for each in workers))
+    return len(workers)
+
+
+def test_machines_that_start_at_once_found_one_group(cluster, start) -> None:
+    workers = start("aabbc", join="abc")
+    count(cluster, workers)
+    cluster.advance(2)
+    assert sorted(workers[0].group.members) == ["a-0", "a-1", "b-0", "b-1", "c-0"]
+    assert [each["n"] for each in workers] == [5] * 5
+
+
+def test_nothing_is_lost_and_no_slot_stays_vacant_as_workers_come_and_go(cluster, start, tmp_path) -> None:
+    workers, total, chance = start("aaa"), 0, cluster.random
+    for _ in range(8):
+        total += count(cluster, workers)
+        going = chance.sample(workers, chance.randint(0, len(workers)))
+        coming = "a" * chance.randint(len(going) == len(workers), 2)
+        overlap = start(coming) if chance.random() < 0.5 else []  # as at SIGHUP
+        together(cluster, (each.close() for each in going))
+        workers = [each for each in workers if each not in going] + (overlap or start(coming))
+        cluster.advance(chance.choice((0, 1, 6, 6.1, 7)))
+    cluster.advance(20)
+    assert [each["n"] for each in workers] == [total] * len(workers)
+    names = {"a-0", *(each.group.name for each in workers)}
+    assert sorted(map(causalcast.member_name, workers[0].group.members)) == sorted(names)
+    assert {f"a-{path.parent.name}" for path in tmp_path.glob("a/*/journal")} == names
+    assert not workers[0].group.status().unstable
+
+
+def test_writes_that_only_a_vacant_slot_has_arrive(cluster, start) -> None:
+    first, second = start("aa")
+    cluster.run(first.close())
+    count(cluster, [second])
+    token = second.token()
+    cluster.run(second.close())
+    (alone,) = start("a")
+    assert "n" not in alone
+    cluster.run(alone.wait_for(token))
+    assert alone["n"] == 1
+
+
+def test_a_new_machine_joins_through_slot_0_when_no_worker_has_it(cluster, start) -> None:
+    first, second = start("aa")
+    count(cluster, [second])
+    cluster.run(first.close())
+    assert start("b", join="ab")[0]["n"] == 1
+
+
+def evict(cluster, judge, write) -> None:
+    """Cut machine b off, have `write` write there, and evict its members."""
+    cluster._loop.network.divide({"b": 1})
+    write()
+    cluster.advance(0.1)
+    for each in judge.group.members:
+        if each.startswith("b"):
+            judge.group.evict(each)
+    cluster.advance(0.1)
+
+
+def test_an_evicted_worker_opens_again_and_applies_what_only_it_had(cluster, start) -> None:
+    a, b, other = start("abb", join="ab")
+    hits, changes = b.counter("n"), []
+    b.presence()["here"] = True
+
+    def write() -> None:
+        hits.increment(5)
+        other.counter("n").increment(10)
+        with b.batch():
+            b.map("m")["x"] = [1]
+            b.set("s").add("e")
+            b.expiring("e").set("k", 1, seconds=1000)
+        a.counter("n").increment(100)
+        a.map("cart")["tea"] = 1
+        b.map("cart")["milk"] = 1
+        del b["cart"]
+
+    evict(cluster, a, write)
+    b.subscribe(changes.append)
+    cluster.heal()
+
+    async def until_refused() -> None:
+        while not b.group.evicted:
+            await asyncio.sleep(0.0001)
+        with pytest.raises(NoRoomError, match="opening again"):
+            hits.increment()
+        assert hits.value == 15
+        await b.wait_for_room()
+        hits.increment(1000)
+
+    cluster.run(until_refused())
+    cluster.advance(10)
+    assert a.value == b.value == other.value
+    assert (hits.value, a["m"], a["s"], a.expiring("e")["k"]) == (1115, {"x": [1]}, {"e"}, 1)
+    assert a["cart"] == {"milk": 1, "tea": 1}
+    assert [each.writes[0].method for each in b.lost if each.dot.origin == "b-0"] == ["clear"]
+    assert a.presence().value == {"here": True}
+    assert any(("cart",) in change.paths and ("n",) in change.paths for change in changes)
+
+
+def test_lost_edits_of_texts_and_sequences_find_their_places(cluster, start) -> None:
+    a, b = start("ab", join="ab")
+    a.text("t").append("one three four")
+    a.sequence("s").extend(["x", "y"])
+    cluster.run(a.replicated(2))
+
+    def write() -> None:
+        a.text("t").insert(0, "zero ")
+        a.sequence("s").insert(0, "w")
+        for offset, letter in enumerate("twoo "):
+            b.text("t").insert(4 + offset, letter)
+        del b.text("t")[7]
+        del b.text("t")[-5:]
+        b.sequence("s").append("z")
+        card = b.sequence("s").append_map({"title": "card"})
+        card.text("note").append("later")
+        b.sequence("s").move(0, 1)
+
+    evict(cluster, a, write)
+    cluster.heal()
+    cluster.advance(10)
+    assert (
+        a.value == b.value == {"t": "zero one two three", "s": ["w", "y", "x", "z", {"title": "card", "note": "later"}]}
+    )
+    assert not b.lost
+
+
+def test_replicated_waits_through_an_eviction(cluster, start) -> None:
+    a, b = start("ab", join="ab")
+    evict(cluster, a, b.counter("n").increment)
+    cluster._loop.call_later(1, cluster.heal)
+    cluster.run(b.replicated(2))
+    assert a["n"] == 1
+
+
+@pytest.mark.parametrize("taken_over", ["before the eviction", "after it"])
+def test_the_lost_writes_of_a_slot_without_a_worker_count_once(cluster, start, taken_over: str) -> None:
+    a, *stay, gone = start("abbb", join="ab")
+
+    def write() -> None:
+        if taken_over == "after it":
+            together(cluster, (each.close() for each in stay))
+        count(cluster, [gone])
+        cluster.run(gone.close())
+        cluster.advance(15 if taken_over == "before the eviction" else 0)
+
+    evict(cluster, a, write)
+    cluster.heal()
+    if taken_over == "after it":
+        stay = start("bb", join="ab")
+    cluster.advance(30)
+    assert [each["n"] for each in (a, *stay)] == [1] * 3
+    assert len(a.group.members) == 3
+
+
+def test_a_worker_can_be_entered_again_with_its_handles(cluster, start) -> None:
+    (worker,) = start("a")
+    hits = worker.counter("n")
+    hits.increment()
+    worker.presence()["here"] = 1
+    cluster.run(worker.close())
+    with pytest.raises(GroupClosedError):
+        hits.increment()
+    cluster.run(worker.__aenter__())
+    hits.increment()
+    assert (hits.value, worker.presence().value) == (2, {})
+
+
+def test_a_wait_for_a_missing_machine_ends_at_its_limit_and_at_sigterm(cluster, start, tmp_path) -> None:
+    with pytest.raises(TimeoutError, match=r"after 3 s: no group yet: b:7400"):
+        start("a", join="ab", timeout=3)
+    with pytest.raises(TimeoutError, match=r"after 3 s: no group yet: b:7400"):
+        cluster.run(datatypes.open("x", listen="x:1", join=["x:1", "b:7400"], timeout=3).__aenter__())
+    caught = []
+    before = signal.signal(signal.SIGTERM, handler := lambda *_: caught.append(True))
+    try:
+        cluster._loop.call_later(2, signal.raise_signal, signal.SIGTERM)
+        with pytest.raises(GroupClosedError, match="told to stop"):
+            start("a", join="ab")
+        assert (caught, signal.getsignal(signal.SIGTERM)) == ([True], handler)
+    finally:
+        signal.signal(signal.SIGTERM, before)
+    assert [each.group.name for each in start("ab", join="ab")] == ["a-0", "b-0"]
+    with pytest.raises(JournalError, match="belongs to the machine 'a'"):
+        cluster.run(datatypes.worker(tmp_path / "a", machine="z", listen="a:7400").__aenter__())
+
+
+def test_every_option_of_a_group_is_typed_or_refused() -> None:
+    named = set(inspect.signature(datatypes.open).parameters)
+    assert set(inspect.signature(causalcast.open).parameters) <= named | OWN_OPTIONS | {*GroupOptions.__annotations__}
+    for options in ({"journal": "x"}, {"durability": "none"}, {"listen": "a:0"}, {"timeout": -1}, {"join": ["a"]}):
+        with pytest.raises((TypeError, ValueError)):
+            datatypes.worker("folder", **options)

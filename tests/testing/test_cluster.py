@@ -1,0 +1,143 @@
+"""The cluster that applications test with."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import threading
+import time
+
+import pytest
+
+from causalcast import Delivered, EvictedError, GroupClosedError, NotAMemberError
+from causalcast.datatypes import BatchError, host
+from causalcast.testing import Cluster
+
+pytest_plugins = ["pytester"]
+
+
+def test_both_sides_of_a_partition_count_without_sockets_or_threads(monkeypatch) -> None:
+    monkeypatch.setattr(socket, "socket", None)
+    monkeypatch.setattr(threading.Thread, "start", None)
+    with Cluster() as cluster:
+        paris, london, tokyo = map(cluster.replica, ("paris", "london", "tokyo"))
+        cluster.partition("paris")
+        for replica in (paris, london, tokyo):
+            replica.counter("n").increment()
+        cluster.settle()
+        assert (paris["n"], london["n"], tokyo["n"]) == (1, 2, 2)
+        with pytest.raises(TimeoutError, match="still waits after 5 virtual seconds"):
+            cluster.run(paris.replicated(2), 5)
+        cluster.heal()
+        cluster.settle()
+        assert paris["n"] == london["n"] == tokyo["n"] == 3
+    assert host.time is time
+
+
+@pytest.mark.parametrize(("journal", "kept"), [(True, 11), (False, 1)])
+def test_a_kill_loses_what_is_neither_stored_nor_sent(journal: bool, kept: int) -> None:
+    with Cluster() as cluster:
+        a, b = cluster.replica("a"), cluster.replica("b", journal=journal)
+        b.counter("n").increment()
+        cluster.settle()
+        cluster.partition("b")
+        b.counter("n").increment(10)
+        cluster.run(b.replicated())
+        b.counter("n").increment(100)
+        cluster.kill("b")
+        with pytest.raises(GroupClosedError, match="was killed"):
+            b.get("n")
+        with pytest.raises(NotAMemberError, match="restart it first"):
+            cluster["b"]
+        assert cluster.running == ["a"]
+        cluster.heal()
+        b = cluster.restart("b")
+        cluster.settle()
+        assert a["n"] == b["n"] == kept
+
+
+def shaken(seed: int) -> list[object]:
+    seen: list[object] = []
+    with Cluster(seed) as cluster:
+        for name in "abc":
+            cluster.replica(name)
+        for step in range(40):
+            replica = cluster[cluster.random.choice(cluster.running)]
+            replica.sequence("steps").append(step)
+            cluster.run(replica.replicated())
+            cluster.shake()
+            seen.append([cluster[name].get("steps") for name in "abc"])
+        cluster.heal()
+        cluster.settle()
+        assert cluster["a"].value == cluster["b"].value == cluster["c"].value
+        assert sorted(cluster["a"]["steps"]) == list(range(40))
+        return [*seen, cluster.events]
+
+
+def test_a_seed_repeats_its_run() -> None:
+    assert shaken(1) == shaken(1) != shaken(2)
+
+
+def test_groups_deliver_and_an_evicted_member_says_so() -> None:
+    with Cluster() as cluster:
+        a, b = cluster.group("a"), cluster.group("b", journal=False)
+
+        async def payloads() -> list[bytes]:
+            return [event.message.payload async for event in b if isinstance(event, Delivered) and a.evict("b")]
+
+        async def first() -> bytes:
+            return await anext(event.message.payload async for event in b if isinstance(event, Delivered))
+
+        a.send(b"hello")
+        cluster.settle()
+        assert cluster.run(first()) == b"hello"
+        a.send(b"goodbye")
+        with pytest.raises(EvictedError):
+            cluster.run(payloads())
+        cluster.settle()
+        assert cluster.running == ["a"]
+
+
+def test_the_blocking_form_lets_time_pass_while_it_waits() -> None:
+    with Cluster() as cluster:
+        a, _ = cluster.replica("a"), cluster.replica("b")
+        b = cluster.blocking("b")
+        with b.batch():
+            b.map("m").counter("n").increment()
+        b.replicated(2)
+        assert a.value == {"m": {"n": 1}}
+        with pytest.raises(BatchError), b.batch():
+            b.replicated(2)
+
+
+def test_mistakes_of_the_test_and_failures_in_the_background_are_raised() -> None:
+    async def nested() -> None:
+        cluster.settle()
+
+    async def failing() -> None:
+        assert await asyncio.to_thread(threading.get_ident) != threading.get_ident()
+        asyncio.get_running_loop().call_later(1, lambda: 1 / 0)
+
+    with Cluster() as cluster:
+        cluster.replica("a")
+        cluster.run(failing())
+        for call, error, text in (
+            (lambda: cluster.advance(2), ZeroDivisionError, "zero"),
+            (lambda: cluster.run(nested()), RuntimeError, "plain function"),
+            (lambda: cluster.run(asyncio.open_connection("127.0.0.1", 1)), OSError, "has no sockets"),
+            (lambda: cluster.replica("a"), ValueError, "already"),
+            (lambda: cluster.replica("b", listen=":1"), TypeError, "leave out listen"),
+            (lambda: cluster.partition("typo"), NotAMemberError, "typo"),
+            (Cluster().__enter__, RuntimeError, "another Cluster"),
+        ):
+            with pytest.raises(error, match=text):
+                call()
+
+
+def test_the_fixture_prints_the_seed_of_a_failure(pytester: pytest.Pytester, monkeypatch) -> None:
+    monkeypatch.setenv("CAUSALCAST_SEED", "77")
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    pytester.makepyfile("def test(causal_cluster): assert causal_cluster.replica('a')")
+    result = pytester.runpytest_inprocess("-p", "causalcast.pytest_plugin")
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["Repeat this run with CAUSALCAST_SEED=77", "*start a"])
