@@ -44,7 +44,7 @@ chaos: $(VENV)/.has-store $(VENV)/.has-audit $(VENV)/.has-java ## Members killed
 	@$(BIN)/python -m chaos.rollbacks --seconds $(SECONDS)
 	@$(BIN)/python -m chaos.damage
 
-fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network, SECONDS=60 for each of four targets
+fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network and of RDB files, SECONDS=60 for each of five targets
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 
 test: $(VENV)/.has-tools ## Lint, types, import contracts and all tests

@@ -37,6 +37,8 @@ nav:
       - Replicated data types: library/datatypes.md
       - A Redis at several sites: store/store.md
       - Running the store: store/store-operation.md
+      - Backups: store/backup.md
+      - Moving in and out: store/moving-in.md
   - Check logs:
       - The audit: audit/audit.md
       - Logs as they are: audit/mapping.md

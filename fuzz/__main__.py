@@ -4,6 +4,9 @@ Inputs begin as what three members say to each other, and are changed for as lon
 a find if it makes anything but a `LinkError` end its connection, makes tables grow by more than its bytes, takes memory
 beyond `--rss-mb`, or leaves a member that does not serve its application any more. Exit status: 0 nothing was found, 1
 something was, and lies under `--out`; 2 it cannot run.
+
+The target `rdb` changes files of Redis and Valkey instead. A find is any error but `RdbError`, or a value that is not
+read back as it is written.
 """
 
 from __future__ import annotations
@@ -21,10 +24,10 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from fuzz import TARGETS
+from fuzz import RDB, TARGETS
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
 OUT = Path("build/fuzz")
 
@@ -40,19 +43,28 @@ def _instrumented() -> Any:
         contextlib.redirect_stderr(io.StringIO()),
     ):
         importlib.import_module("fuzz.member")
+        importlib.import_module("fuzz.rdb")
     return atheris
+
+
+def _target(name: str) -> tuple[Callable[[bytes], object], Sequence[bytes]]:
+    """The function that takes an input, and the first inputs."""
+    from fuzz import member, rdb  # noqa: PLC0415 - must be instrumented first
+
+    if name == RDB:
+        return rdb.run, rdb.seeds()
+    hello, found = member.seeds(name)
+    return member.Target(name, hello).run, found
 
 
 def fuzz(target: str, options: argparse.Namespace) -> None:
     """Fuzz one target; ends the process."""
     atheris = _instrumented()
-    from fuzz.member import Target, seeds  # noqa: PLC0415 - must be instrumented first
-
     logging.disable()
     folder: Path = options.out / target
     corpus = folder / "corpus"
     corpus.mkdir(parents=True, exist_ok=True)
-    hello, found = seeds(target)
+    run, found = _target(target)
     for number, seed in enumerate(found):
         (corpus / f"seed-{number:03}").write_bytes(seed)
     bounds = [f"-max_total_time={options.seconds}"] if options.runs is None else [f"-runs={options.runs}"]
@@ -60,16 +72,13 @@ def fuzz(target: str, options: argparse.Namespace) -> None:
         sys.argv[0], *bounds, f"-seed={options.seed}", "-max_len=4096", "-timeout=20",
         f"-rss_limit_mb={options.rss_mb}", f"-artifact_prefix={folder}/", "-print_final_stats=1", str(corpus),
     ]  # fmt: skip
-    atheris.Setup(arguments, Target(target, hello).run)
+    atheris.Setup(arguments, run)
     atheris.Fuzz()
 
 
 def replay(target: str, path: Path) -> None:
     """Run one input that was found."""
-    from fuzz.member import Target, seeds  # noqa: PLC0415 - see `fuzz`
-
-    hello, _ = seeds(target)
-    Target(target, hello).run(path.read_bytes())
+    _target(target)[0](path.read_bytes())
     print(f"fuzz: {target} bears {path}")
 
 
@@ -110,7 +119,9 @@ def _coverage(line: str) -> str:
 def main() -> None:
     """Parse the command line, and fuzz."""
     parser = argparse.ArgumentParser(prog="fuzz", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("target", nargs="?", choices=TARGETS, help="one of them; all, one after another, if left out")
+    parser.add_argument(
+        "target", nargs="?", choices=[*TARGETS, RDB], help="one of them; all, one after another, if left out"
+    )
     parser.add_argument("--seconds", type=int, default=60, help="for each target")
     parser.add_argument("--runs", type=int, help="inputs for each target, in place of seconds")
     parser.add_argument("--seed", type=int, default=1, help="of the fuzzer's own draws")
@@ -125,7 +136,7 @@ def main() -> None:
     elif options.target is not None:
         fuzz(options.target, options)
     else:
-        sys.exit(_each(list(TARGETS), options))
+        sys.exit(_each([*TARGETS, RDB], options))
 
 
 if __name__ == "__main__":

@@ -56,10 +56,10 @@ def until(holds: Callable[[], object], what: str = "a condition", seconds: float
 
 
 @contextlib.contextmanager
-def redis_server() -> Iterator[int]:
-    """A `redis-server` without persistence; gives its port."""
+def redis_server(*options: str, program: str = "redis-server") -> Iterator[int]:
+    """A `redis-server` that saves only when it is told to; gives its port."""
     port = free_port()
-    line = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    line = [program, "--bind", "127.0.0.1", "--port", str(port), "--save", "", *options]
     with (
         tempfile.TemporaryDirectory() as folder,
         subprocess.Popen(line, cwd=folder, stdout=subprocess.DEVNULL, env=os.environ | {"LC_ALL": "C"}) as process,
@@ -69,6 +69,22 @@ def redis_server() -> Iterator[int]:
             yield port
         finally:
             process.kill()
+
+
+@contextlib.contextmanager
+def redis_cluster(masters: int, *options: str, program: str = "redis-server") -> Iterator[list[int]]:
+    """A Redis Cluster whose masters share the slots evenly; gives their ports."""
+    buses = [free_port() for _ in range(masters)]
+    with contextlib.ExitStack() as servers:
+        lines = [("--cluster-enabled", "yes", "--cluster-port", str(bus), *options) for bus in buses]
+        ports = [servers.enter_context(redis_server(*line, program=program)) for line in lines]
+        for at, port in enumerate(ports):
+            slots = at * 2**14 // masters, (at + 1) * 2**14 // masters - 1
+            connect(port).execute_command("CLUSTER", "ADDSLOTSRANGE", *slots)
+            connect(port).execute_command("CLUSTER", "MEET", "127.0.0.1", ports[0], buses[0])
+        nodes = list(map(connect, ports))
+        until(lambda: all(node.execute_command("CLUSTER INFO")["cluster_state"] == "ok" for node in nodes), "a cluster")
+        yield ports
 
 
 class SiteProcess:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -22,8 +23,6 @@ _UNITS: Final = {"": 1, "b": 1, "k": 10**3, "kb": 2**10, "m": 10**6, "mb": 2**20
 _ALL_EVENTS: Final = "g$lshzxetd"
 
 _WITHOUT_EFFECT: Final = {
-    "save": "",
-    "dbfilename": "dump.rdb",
     "rdb-key-save-delay": "0",
     "lua-time-limit": "5000",
     "busy-reply-threshold": "5000",
@@ -86,6 +85,24 @@ def _address(text: str) -> str:
     return text
 
 
+def _schedule(text: str) -> str:
+    if not re.fullmatch(r"(\d{1,10} \d{1,19} )*", text := "".join(f"{word} " for word in text.split())):
+        raise ValueError("Invalid save parameters; give pairs of seconds and changes, such as '3600 1'")
+    return text.strip()
+
+
+def _file_name(text: str) -> str:
+    if not re.fullmatch(r"[\w.-]{1,200}\.rdb", text, re.ASCII):  # so that it names no journal or other file
+        raise ValueError("argument must be a plain file name that ends in .rdb")
+    return text
+
+
+def _folder(text: str) -> str:
+    if not os.path.isdir(folder := os.path.abspath(os.path.expanduser(text))):
+        raise ValueError("argument must be a folder that exists")
+    return folder
+
+
 def _events(text: str) -> str:
     text, known = text.replace("A", _ALL_EVENTS), _ALL_EVENTS + "nKEm"
     if set(text) - set(known):
@@ -98,6 +115,10 @@ _PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "maxmemory-policy": _policy,
     "maxmemory-samples": partial(_number, 1, 64),
     "backlog": _backlog,
+    "save": _schedule,
+    "dir": _folder,
+    "dbfilename": _file_name,
+    "backups-kept": partial(_number, 1, 10_000),
     "maxclients": partial(_number, 1, 2**31),
     "timeout": partial(_number, 0, 2**31),
     "client-query-buffer-limit": lambda text: max(byte_count(text), 2**20),
@@ -124,6 +145,10 @@ class Config:
         self.maxmemory_samples = 5
         self.backlog = 4 * 2**30
         """Bytes on disk for what absent sites lack."""
+        self.save = ""
+        self.dir = "."
+        self.dbfilename = "dump.rdb"
+        self.backups_kept = 3
         self.maxclients = 10_000
         self.timeout = 0
         self.client_query_buffer_limit = 256 * 2**20
@@ -158,6 +183,12 @@ class Config:
     def has_effect(name: str) -> bool:
         """Whether this setting can be changed, and is more than remembered."""
         return name in _PARSERS
+
+    @property
+    def schedule(self) -> list[tuple[int, int]]:
+        """The pairs of `save`: a backup is due after so many seconds if there were so many changes."""
+        numbers = list(map(int, self.save.split()))
+        return list(zip(numbers[::2], numbers[1::2], strict=True))
 
     def texts(self) -> dict[str, str]:
         """All settings by name."""

@@ -282,7 +282,9 @@ def test_no_arguments_make_a_command_fail_with_anything_but_a_reply():
     rng, world = random.Random(1), World(2, payload_limit=2**20)
     pool = b"s h u z l x 0 1 2 -1 * ( inf 1e400 1e4000 \xff count limit rank by get ex left streams i64 set".split()
     pool += [b"", b"%d" % INT_MAX, b"%d" % INT_MIN, b"9" * 5000]
-    needing_a_site = re.compile("info|wait|shutdown|causal.(evict|leave|differences|resync|lost|moved)|client.pause")
+    needing_a_site = re.compile(
+        "info|wait|shutdown|(bg|last)?save|p?sync|causal.(evict|leave|differences|resync|lost|moved)|client.pause"
+    )
     node = world.nodes[0]
     for name, entry in every_command().items():
         for line in (

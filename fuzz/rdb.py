@@ -1,0 +1,37 @@
+"""This module is the fuzz target for the reader of RDB files and DUMP payloads."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+from typing import Final
+
+from causalcast.store.data.portable import obstacle
+from causalcast.store.rdb.model import Entry, RdbError, Value, crc64
+from causalcast.store.rdb.reading import read_file, read_payload
+from causalcast.store.rdb.writing import payload
+from causalcast.store.transfer.writes import commands
+
+SAMPLES: Final = Path(__file__).parent.parent / "tests/store/rdb"
+ROOM_BYTES: Final = 2**24
+
+
+def seeds() -> list[bytes]:
+    """Return files that Redis and Valkey wrote, without their checksums, and a payload for each of their values."""
+    files = [path.read_bytes() for path in sorted(SAMPLES.glob("*.rdb"))]
+    values = [each.value for each in read_file(files[0]) if isinstance(each, Entry)]
+    return [file[:-8] for file in files] + [payload(value)[:-8] for value in values if not obstacle(value)]
+
+
+def run(data: bytes) -> None:
+    """Read bytes, with their right checksum, as a file and as a payload. Only `RdbError` may refuse them."""
+    data += int.to_bytes(crc64(data), 8, "little")
+    values = []
+    with contextlib.suppress(RdbError):
+        values.append(read_payload(data, ROOM_BYTES))
+    with contextlib.suppress(RdbError):
+        values += [each.value for each in read_file(data) if isinstance(each, Entry)]
+    for value in values:
+        if not obstacle(value):
+            assert read_payload(payload(value)) == Value(value.kind, value.content), "it is written as something else"
+            commands(Entry(0, b"key", value))

@@ -1,0 +1,136 @@
+"""This module carries out `causalcast store import` and `export`, and opens the file of `--restore`."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from causalcast import Group
+from causalcast.cli.errors import CommandError
+from causalcast.runtime.hosts.state import State, Table
+from causalcast.runtime.journal.reading import SQLITE_MAGIC, read_rows
+from causalcast.store.data.replica import BATCH_BYTES
+from causalcast.store.patterns import MAX_PATTERN_BYTES
+from causalcast.store.server.restoring import Restore, check_journal
+from causalcast.store.transfer.copying import Target, copy, fetch, save
+from causalcast.store.transfer.following import follow
+from causalcast.store.transfer.report import Report
+from causalcast.store.transfer.sources import JournalRows, RdbFile, Running, Selection, Source
+
+
+class Transfer(NamedTuple):
+    """The options of one copy. `other` is the Redis or file, and `site` the site's URL."""
+
+    other: str
+    site: str
+    selection: Selection
+    from_journal: Path | None
+    follow: bool
+    partial: bool
+    only_missing: bool
+
+
+def selection(database: int | None, patterns: list[str]) -> Selection:
+    """Return the keys that `--db` and `--match` choose."""
+    for pattern in patterns:
+        if len(os.fsencode(pattern)) > MAX_PATTERN_BYTES:
+            raise CommandError(f"--match: {pattern!r:.100} is longer than {MAX_PATTERN_BYTES} bytes", 2)
+    return Selection(database, list(map(os.fsencode, patterns)))
+
+
+def open_file(path: Path, chosen: Selection) -> Source:
+    """Return the keys of an RDB file or a journal."""
+    try:
+        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:  # a pipe would wait for its writer
+            if not path.is_file() or file.read(len(SQLITE_MAGIC)) != SQLITE_MAGIC:
+                return RdbFile(file, str(path), chosen)
+    except OSError as error:
+        # What is no file may be a URL with a password and without its beginning.
+        name = str(path).rpartition("@")[2]
+        raise CommandError(f"cannot read {name}: {error.strerror}; give a file, or redis://HOST:PORT", 2) from None
+    table = Table()
+    table.load(read_rows(path))
+    return JournalRows(State(table), str(path), chosen)
+
+
+def prepare_restore(
+    file: Path | None, journal: Path | None, chosen: Selection, open_group: Callable[[], Group], *, partial: bool
+) -> Restore | None:
+    """Check a site's journal, and all of the file of `--restore` if there is one, before anything is written."""
+    check_journal(journal, restores=file is not None)
+    if file is None:
+        return None
+    return Restore(open_file(file, chosen), journal, open_group().payload_limit - 2 * BATCH_BYTES, partial=partial)
+
+
+def run(direction: str, options: Transfer) -> bool:
+    """Make the copy and print its result; returns whether everything has arrived."""
+    _check(direction, options)
+    report = Report(lambda text: print(f"causalcast: {text}", file=sys.stderr, flush=True))
+    origin, destination = (options.other, options.site)[:: 1 if direction == "import" else -1]
+    with contextlib.ExitStack() as exits:
+        if options.from_journal or not _is_url(origin):
+            source = open_file(options.from_journal or Path(origin), options.selection)
+        elif _is_url(destination):
+            source = exits.enter_context(contextlib.closing(Running(origin, options.selection, report)))
+        else:
+            source = fetch(origin, Path(destination).parent, options.selection, report)
+        if not _is_url(destination):
+            count = save(source, Path(destination), report)
+        else:
+            target = Target(destination, report)
+            exits.callback(target.server.close)
+            if options.follow and isinstance(source, Running):
+                count = follow(source, target, report, exits.enter_context(_stopping()))
+            else:
+                count = copy(source, target, report, partial=options.partial, replace=not options.only_missing)
+    problems = f"; {len(report.problems):,} problems are named above" if report.problems else ""
+    print(f"{direction}ed {count:,} keys{problems}")
+    return not report.problems
+
+
+def _is_url(text: str) -> bool:
+    return "://" in text
+
+
+def _check(direction: str, options: Transfer) -> None:
+    if not options.other:
+        raise CommandError(f"name the Redis or file: causalcast store {direction} redis://HOST:PORT, or FILE.rdb", 2)
+    if not _is_url(options.site):
+        raise CommandError("--site is a URL, such as redis://HOST:PORT", 2)
+    if options.follow and (direction == "export" or not _is_url(options.other) or options.only_missing):
+        raise CommandError("--follow is for importing a running Redis, and does not go with --only-missing", 2)
+    if options.from_journal and direction == "import":
+        raise CommandError("--from-journal is for export; to import a journal, name it as the file", 2)
+    if direction == "export" and not _is_url(options.other):
+        path = Path(options.other)
+        if path.suffix != ".rdb" or options.only_missing:
+            raise CommandError("export writes to redis://HOST:PORT, or without --only-missing to a FILE.rdb", 2)
+        if options.from_journal and path.resolve() == options.from_journal.resolve():
+            raise CommandError(f"{path} is the file that is read; name another", 2)
+
+
+@contextlib.contextmanager
+def _stopping() -> Iterator[threading.Event]:
+    """The first SIGINT or SIGTERM sets the event, and a second one has its usual effect."""
+    stop = threading.Event()
+
+    def restore() -> None:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+    def ask_to_stop(*_: object) -> None:
+        stop.set()
+        restore()
+
+    before = {number: signal.signal(number, ask_to_stop) for number in (signal.SIGINT, signal.SIGTERM)}
+    try:
+        yield stop
+    finally:
+        restore()

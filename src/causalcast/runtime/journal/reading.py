@@ -1,0 +1,63 @@
+"""This module reads the application's state from a journal, without starting its member and without changing it."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import shutil
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.runtime.journal.inputs import Applied, Changed, Founded, Taken
+from causalcast.runtime.journal.journal import Journal, JournalError, owner_of
+from causalcast.runtime.journal.snapshot import decode_state
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+SQLITE_MAGIC: Final = b"SQLite format 3\0"
+
+
+def read_rows(path: Path) -> Iterator[tuple[str, bytes | None]]:
+    """Yield the changes that give the state of a journal that is closed, killed or set aside; `None` deletes a row.
+
+    Opening a journal writes to it, so this opens a copy in the temporary folder. This process must not have the journal
+    open: it would lose its lock. Raises `JournalError`.
+    """
+    with tempfile.TemporaryDirectory() as folder:
+        copy = Path(folder, path.name)
+        _copy(path, copy)
+        try:
+            if (owner := owner_of(copy)) is None:
+                raise JournalError(f"{path} is no journal of causalcast, or is damaged")
+            with contextlib.closing(Journal(copy, owner, "interval")) as journal:
+                moving = decode_state(journal.state).moving if journal.state else None
+                if not (moving and moving.lifecycle.entered) and not any(
+                    isinstance(entry, Founded | Taken | Applied) for entry in journal.log
+                ):
+                    raise JournalError(f"the member of {path} had not finished joining, so its state is not whole")
+                yield from journal.rows()
+                for entry in journal.log:
+                    if isinstance(entry, Changed):
+                        yield from entry.rows.items()
+        except (JournalError, msgspec.DecodeError) as error:
+            raise JournalError(str(error).replace(str(copy), str(path))) from None
+
+
+def _copy(path: Path, copy: Path) -> None:
+    try:
+        with path.open("rb") as file:
+            try:
+                fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # no member starts on it meanwhile
+            except (BlockingIOError, PermissionError):
+                raise JournalError(f"a process that runs has the journal {path} open; stop it first") from None
+            with copy.open("wb") as target:
+                shutil.copyfileobj(file, target)  # opening it again would end the lock
+            for suffix, beside in (("-wal", path.resolve()), ("-tail", path)):
+                with contextlib.suppress(FileNotFoundError):
+                    shutil.copyfile(f"{beside}{suffix}", f"{copy}{suffix}")
+    except OSError as error:
+        raise JournalError(f"the journal {path} cannot be copied to {copy.parent}: {error.strerror}") from None

@@ -1,0 +1,46 @@
+"""This module converts between the keys of a site and the values of RDB, and says what a site cannot keep."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.store.data.values import KINDS
+from causalcast.store.rdb.model import HASH, SET, STRING, ZSET, Value
+
+if TYPE_CHECKING:
+    from causalcast.store.data.database import Database
+
+UNKEPT: Final = {
+    "field_deadlines": "deadlines of fields",
+    "groups": "consumer groups",
+    "producers": "record of idempotent producers",
+}
+"""The parts of a `Value` that the store has no place for, each with its name in messages. Once it has a place for one,
+take that out here, and carry it in `value_of`, `plain_of`, `rdb.writing`, and `transfer.writes` and `.servers`."""
+
+_LETTERS: Final = {kind.title: letter for letter, kind in KINDS.items()}
+
+
+def value_of(db: Database, key: bytes) -> Value | None:
+    """Return the value of a key, unless it is absent or has expired. O(elements)."""
+    if (plain := db.plain(key)) is None:
+        return None
+    kind = KINDS[plain[0]].title
+    return Value(kind, dict(plain[1]) if kind in {HASH, SET, ZSET} else plain[1])
+
+
+def plain_of(value: Value) -> tuple[str, Any]:
+    """Return kind and content for `Database.restore`. The value must have no `obstacle`."""
+    return _LETTERS[value.kind], value.content.items() if value.kind in {HASH, SET, ZSET} else value.content
+
+
+def obstacle(value: Value) -> str:
+    """Return why the store can keep nothing of a value; empty if it can."""
+    return "" if value.kind in _LETTERS else f"the store has no type {value.kind!r}"
+
+
+def unkept(value: Value) -> str:
+    """Return the names of the parts of a value that the store would drop; empty if there are none."""
+    if value.kind == STRING:
+        return ""
+    return " and ".join(name for part, name in UNKEPT.items() if getattr(value, part))

@@ -1,0 +1,86 @@
+"""This module defines what an RDB file holds, and the numbers by which the format names it."""
+
+from __future__ import annotations
+
+from typing import Any, Final, NamedTuple
+
+import anycrc
+import msgspec
+
+from causalcast.store.errors import StoreError
+
+STRING, HASH, SET, ZSET, LIST, STREAM = KINDS = "string", "hash", "set", "zset", "list", "stream"
+"""As TYPE names them."""
+ID_BYTES: Final = 16
+"""Of an ID in a stream: milliseconds, then sequence number, both big-endian."""
+
+SLOT_INFO, LIBRARY, MODULE_AUX, IDLE, FREQUENCY, AUX, SIZES, DEADLINE_MS, DEADLINE_S, SELECT, END = (
+    244, 245, 247, 248, 249, 250, 251, 252, 253, 254, 255,
+)  # fmt: skip
+"""The opcodes of a file. Lower numbers are types of values."""
+DELETED, SAME_FIELDS = 1, 2
+"""The flags of an entry in a stream."""
+
+crc64: Final = anycrc.Model("CRC64-REDIS").calc
+"""Takes bytes, and optionally the checksum of those before them."""
+
+
+class RdbError(StoreError):
+    """Bytes are no whole RDB file or payload. The text continues a sentence that begins with their name."""
+
+
+class Pending(NamedTuple):
+    """An entry that a consumer group has handed out, and that is not acknowledged."""
+
+    delivered_ms: int
+    deliveries: int
+
+
+class Group(NamedTuple):
+    """A consumer group of a stream."""
+
+    name: bytes
+    last_id: bytes
+    pending: dict[bytes, Pending]
+    consumers: dict[bytes, list[bytes]]
+    """By name, the pending IDs of each."""
+
+
+class Value(msgspec.Struct, gc=False):
+    """The value of a key.
+
+    | `kind` | `content` |
+    |---|---|
+    | string | bytes |
+    | hash, set, zset | a dict from field or member to value, to empty bytes, or to score |
+    | list | a list |
+    | stream | the greatest ID ever given, and a list of entries: each an ID, and a list of fields and values in turn |
+    | the name of any other type, such as a module's | `None` |
+    """
+
+    kind: str
+    content: Any
+    field_deadlines: dict[bytes, int] | None = None
+    groups: list[Group] | None = None
+    producers: int = 0
+    """How many producers a stream remembers, to drop entries that they repeat."""
+
+
+class Entry(msgspec.Struct, gc=False):
+    """A key. Deadlines are milliseconds since 1970."""
+
+    database: int
+    key: bytes
+    value: Value
+    deadline: int | None = None
+
+
+class Library(msgspec.Struct, frozen=True, gc=False):
+    """The source of a library of functions."""
+
+    code: bytes
+
+
+def id_text(stream_id: bytes) -> bytes:
+    """Return an ID as clients write it."""
+    return b"%d-%d" % (int.from_bytes(stream_id[:8]), int.from_bytes(stream_id[8:]))

@@ -1,0 +1,406 @@
+"""This module reads the RDB files and DUMP payloads of Redis 6.0 to 8.8 and of Valkey 7 to 9.1.
+
+A later version is read too, as long as it has no type that is new: types keep their numbers. Redis and Valkey give
+numbers from 22 on to different types. Any bytes either give values or raise `RdbError`. No announced length is trusted,
+so time and memory are linear in the bytes that are there, times the ratio of their compression.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import struct
+from functools import partial
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Any, Final
+
+import lzf
+
+from causalcast.store.rdb import model
+from causalcast.store.rdb.model import (
+    DELETED,
+    HASH,
+    ID_BYTES,
+    LIST,
+    SAME_FIELDS,
+    SET,
+    STREAM,
+    STRING,
+    ZSET,
+    Entry,
+    Group,
+    Library,
+    Pending,
+    RdbError,
+    Value,
+    crc64,
+)
+from causalcast.store.rdb.packed import intset, listpack, ziplist
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from mmap import mmap
+
+MAX_LZF_RATIO: Final = 88
+"""Three compressed bytes give at most 264."""
+FIRST_VALKEY_VERSION: Final = 80
+
+_MAGIC: Final = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})").fullmatch
+_FIRST_WITH_CHECKSUM: Final = 5
+_MODULE_LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+_MALFORMED: Final = (ValueError, IndexError, OverflowError, StopIteration, struct.error)
+
+
+class ExpansionError(RdbError):
+    """A payload unpacks to more bytes than its reader allows."""
+
+
+class _EndError(Exception):
+    """The bytes end within a record."""
+
+
+class _UnknownError(Exception):
+    """A type or opcode is unknown, so nothing after it can be found."""
+
+
+class _Cursor:
+    """A position in the bytes, and the primitive encodings."""
+
+    __slots__ = ("at", "data", "end", "room")
+
+    def __init__(self, data: bytes | mmap, at: int, end: int, room: float = math.inf) -> None:
+        self.data, self.at, self.end, self.room = data, at, end, room
+
+    def spend(self, size: int) -> None:
+        """Count bytes that are made by unpacking."""
+        self.room -= size
+        if self.room < 0:
+            raise ExpansionError("unpacks to too many bytes")
+
+    def take(self, size: int) -> bytes:
+        start = self.at
+        if (stop := start + size) > self.end:
+            raise _EndError
+        self.at = stop
+        return self.data[start:stop]
+
+    def byte(self) -> int:
+        if (at := self.at) >= self.end:
+            raise _EndError
+        self.at = at + 1
+        return self.data[at]
+
+    def length(self) -> int:
+        return self._length(self.byte())
+
+    def _length(self, first: int) -> int:
+        if first < 0x80:
+            return first if first < 0x40 else (first & 0x3F) << 8 | self.byte()
+        if first > 0x81:
+            raise ValueError("a length has an unknown encoding")
+        return int.from_bytes(self.take(4 if first == 0x80 else 8))
+
+    def skip_lengths(self, count: int) -> None:
+        for _ in range(count):
+            self.length()
+
+    def times(self) -> range:
+        """A loop for a counted sequence. Each turn must read something."""
+        return range(self.length())
+
+    def string(self) -> bytes:
+        if (first := self.byte()) < 0xC0:
+            return self.take(first if first < 0x40 else self._length(first))
+        if first < 0xC3:
+            return b"%d" % int.from_bytes(self.take(1 << (first - 0xC0)), "little", signed=True)
+        packed, size = self.length(), self.length()
+        if first > 0xC3 or not 0 < size <= min(MAX_LZF_RATIO * packed, 2**31 - 2):
+            raise ValueError("a string has an unknown encoding")
+        data = self.take(packed)
+        self.spend(size)
+        if len(data := lzf.decompress(data, size) or b"") != size:
+            raise ValueError("a compressed string has the wrong size")
+        return data
+
+    def strings(self, each: int = 1) -> list[bytes]:
+        return [self.string() for _ in range(each * self.length())]
+
+    def milliseconds(self) -> int:
+        return int.from_bytes(self.take(8), "little", signed=True)
+
+    def stream_id(self) -> bytes:
+        return struct.pack(">QQ", self.length(), self.length())
+
+
+def _mapping(kind: str, fields: list[bytes], values: list[Any], deadlines: list[int] | None = None) -> Value:
+    content = dict(zip(fields, values, strict=True))
+    if len(content) != len(fields) or (kind == ZSET and any(map(math.isnan, values))):
+        raise ValueError(f"a {kind} has an element twice, or a score that is no number")
+    if deadlines is None:
+        return Value(kind, content)
+    return Value(kind, content, {field: at for field, at in zip(fields, deadlines, strict=True) if at > 0} or None)
+
+
+def _set(members: list[bytes]) -> Value:
+    return _mapping(SET, members, [b""] * len(members))
+
+
+def _hash(words: list[bytes]) -> Value:
+    return _mapping(HASH, words[::2], words[1::2])
+
+
+def _packed_zset(words: list[bytes]) -> Value:
+    return _mapping(ZSET, words[::2], list(map(float, words[1::2])))
+
+
+def _zset(cursor: _Cursor, score: Callable[[_Cursor], float]) -> Value:
+    words = [word for _ in cursor.times() for word in (cursor.string(), score(cursor))]
+    return _mapping(ZSET, words[::2], words[1::2])  # type: ignore[arg-type]
+
+
+def _text_score(cursor: _Cursor) -> float:
+    size = cursor.byte()
+    return float(cursor.take(size)) if size < 253 else (math.nan, math.inf, -math.inf)[size - 253]
+
+
+def _quicklist(cursor: _Cursor) -> Value:
+    elements = []
+    for _ in cursor.times():
+        container, node = cursor.length(), cursor.string()
+        if container not in {1, 2}:
+            raise ValueError("a list has an unknown kind of node")
+        elements += listpack(node) if container == 2 else [node]
+    return Value(LIST, elements)
+
+
+def _expiring_hash(cursor: _Cursor) -> Value:
+    """A field's deadline is 0 for none, or else 1 more than its distance from the earliest."""
+    before = cursor.milliseconds() - 1
+    rows = [(cursor.length(), cursor.string(), cursor.string()) for _ in cursor.times()]
+    return _mapping(HASH, [row[1] for row in rows], [row[2] for row in rows], [at and before + at for at, *_ in rows])
+
+
+def _packed_expiring_hash(cursor: _Cursor) -> Value:
+    cursor.milliseconds()
+    words = listpack(cursor.string())
+    return _mapping(HASH, words[::3], words[1::3], list(map(int, words[2::3])))
+
+
+def _valkey_expiring_hash(cursor: _Cursor) -> Value:
+    rows = [(cursor.string(), cursor.string(), cursor.milliseconds()) for _ in cursor.times()]
+    return _mapping(HASH, [row[0] for row in rows], [row[1] for row in rows], [row[2] for row in rows])
+
+
+def _stream(cursor: _Cursor, version: int) -> Value:
+    entries: list[tuple[bytes, list[bytes]]] = []
+    for _ in cursor.times():
+        entries += _stream_node(cursor)
+    length, top = cursor.length(), cursor.stream_id()
+    ids = [stream_id for stream_id, _ in entries]
+    if length != len(ids) or ids != sorted(set(ids)) or (ids and not bytes(ID_BYTES) < ids[0] <= ids[-1] <= top):
+        raise ValueError("the IDs of a stream are out of order")
+    cursor.skip_lengths(5 if version >= 2 else 0)  # the first and the last deleted ID, and a count
+    value = Value(STREAM, (top, entries), groups=[_group(cursor, version) for _ in cursor.times()] or None)
+    if version >= 4:
+        cursor.skip_lengths(2)  # for how long, and how many, entries of producers are remembered
+        value.producers = cursor.length()
+        for _ in range(value.producers):
+            cursor.string()
+            for _ in cursor.times():
+                cursor.string()
+                cursor.stream_id()
+        cursor.skip_lengths(2)  # statistics
+    return value
+
+
+def _stream_node(cursor: _Cursor) -> list[tuple[bytes, list[bytes]]]:
+    """A node begins with two counts and its usual fields. An entry is flags, ID, content and its number of elements."""
+    first, elements = struct.unpack(">QQ", cursor.string()), iter(listpack(cursor.string()))
+
+    def number() -> int:
+        return int(next(elements))
+
+    def some(count: int) -> list[bytes]:
+        if not 0 < count == len(words := list(islice(elements, count))):
+            raise ValueError("an entry of a stream lacks fields")
+        return words
+
+    count, fields, entries = number() + number(), some(number()), []
+    size = sum(map(len, fields))
+    number()
+    for _ in range(count):
+        flags, stream_id = number(), struct.pack(">QQ", *[(base + number()) % 2**64 for base in first])
+        if flags & SAME_FIELDS:
+            cursor.spend(size)
+            words = list(chain.from_iterable(zip(fields, some(len(fields)), strict=True)))
+        else:
+            words = some(2 * number())
+        number()
+        if not flags & DELETED:
+            entries.append((stream_id, words))
+    if next(elements, None) is not None:
+        raise ValueError("a node of a stream has more entries than it says")
+    return entries
+
+
+def _group(cursor: _Cursor, version: int) -> Group:
+    group = Group(cursor.string(), cursor.stream_id(), {}, {})
+    cursor.skip_lengths(version >= 2)  # entries read
+    for _ in cursor.times():
+        stream_id = cursor.take(ID_BYTES)
+        group.pending[stream_id] = Pending(cursor.milliseconds(), cursor.length())
+    for _ in cursor.times():
+        name = cursor.string()
+        cursor.take(16 if version >= 3 else 8)  # when it was last seen, and last active
+        group.consumers[name] = [cursor.take(ID_BYTES) for _ in cursor.times()]
+    if version >= 5:
+        cursor.take(ID_BYTES * cursor.length())  # the pending entries that no consumer has
+    return group
+
+
+def _module(cursor: _Cursor) -> Value:
+    """Skip a module's data, in which each item follows a number for its type."""
+    identity = cursor.length()
+    while item := cursor.length():
+        if item > 5:
+            raise ValueError("a module's data has an unknown encoding")
+        _ = cursor.length() if item < 3 else cursor.string() if item == 5 else cursor.take(4 if item == 3 else 8)
+    return Value("".join(_MODULE_LETTERS[identity >> shift & 63] for shift in range(58, 4, -6)), None)
+
+
+def _array(cursor: _Cursor) -> Value:
+    """Skip an array of Redis 8.8."""
+    count = cursor.length()
+    cursor.skip_lengths(bool(cursor.length()))  # where the next insertion goes
+    for _ in range(count):
+        cursor.length()
+        _ = cursor.take(8) if cursor.length() in {1, 2} else cursor.string()
+    return Value("array", None)
+
+
+_Types = dict[int, "Callable[[_Cursor], Value]"]
+_SHARED: Final[_Types] = {
+    0: lambda cursor: Value(STRING, cursor.string()),
+    1: lambda cursor: Value(LIST, cursor.strings()),
+    2: lambda cursor: _set(cursor.strings()),
+    3: partial(_zset, score=_text_score),
+    4: lambda cursor: _hash(cursor.strings(2)),
+    5: partial(_zset, score=lambda cursor: struct.unpack("<d", cursor.take(8))[0]),
+    7: _module,
+    10: lambda cursor: Value(LIST, ziplist(cursor.string())),
+    11: lambda cursor: _set(intset(cursor.string())),
+    12: lambda cursor: _packed_zset(ziplist(cursor.string())),
+    13: lambda cursor: _hash(ziplist(cursor.string())),
+    14: lambda cursor: Value(LIST, [each for node in cursor.strings() for each in ziplist(node)]),
+    15: partial(_stream, version=1),
+    16: lambda cursor: _hash(listpack(cursor.string())),
+    17: lambda cursor: _packed_zset(listpack(cursor.string())),
+    18: _quicklist,
+    19: partial(_stream, version=2),
+    20: lambda cursor: _set(listpack(cursor.string())),
+    21: partial(_stream, version=3),
+}
+_REDIS: Final[_Types] = _SHARED | {
+    24: _expiring_hash,
+    25: _packed_expiring_hash,
+    26: partial(_stream, version=4),
+    27: partial(_stream, version=5),
+    28: _array,
+}
+_VALKEY: Final[_Types] = _SHARED | {22: _valkey_expiring_hash}
+
+
+def _types(version: int) -> _Types:
+    return _VALKEY if version >= FIRST_VALKEY_VERSION else _REDIS
+
+
+def is_empty(value: Value) -> bool:
+    """Return whether this is a collection without elements, which no key can hold. A stream may be empty."""
+    return value.kind in {HASH, SET, ZSET, LIST} and not value.content
+
+
+def has_checksum(data: bytes | mmap) -> bool:
+    """Return whether a payload or file ends with the checksum of all before it."""
+    with memoryview(data) as view, view[:-8] as body:
+        return len(data) > 10 and bool(crc64(body) == int.from_bytes(data[-8:], "little"))
+
+
+def read_payload(payload: bytes, room: float = math.inf) -> Value:
+    """Return the value of a reply to DUMP.
+
+    Raises `RdbError`, and `ExpansionError` if what was compressed or shared in it takes more than `room` bytes.
+    """
+    if not has_checksum(payload):
+        raise RdbError("has a wrong checksum")
+    cursor, version = _Cursor(payload, 1, len(payload) - 10, room), int.from_bytes(payload[-10:-8], "little")
+    if (read := _types(version).get(payload[0])) is None:
+        raise RdbError(f"has the unknown type {payload[0]} of RDB version {version}")
+    try:
+        value = read(cursor)
+    except (*_MALFORMED, _EndError):
+        raise RdbError("is damaged") from None
+    if cursor.at != cursor.end or is_empty(value):
+        raise RdbError("is damaged")
+    return value
+
+
+def read_file(data: bytes | mmap) -> Iterator[Entry | Library]:
+    """Yield the keys and libraries of a file, also keys that have expired. Raises `RdbError`.
+
+    The checksum is the last thing that is checked: read the file to its end before you act on it. Data of modules that
+    belongs to no key is left out.
+    """
+    if not (magic := _MAGIC(data[:9])):
+        raise RdbError("is no RDB file" if len(data) >= 9 else "is empty or cut short")
+    version, cursor = int(magic[1] or magic[2]), _Cursor(data, 9, len(data))
+    try:
+        yield from _records(cursor, _types(version))
+        checksum = cursor.take(8 * (version >= _FIRST_WITH_CHECKSUM))
+    except _EndError:
+        raise RdbError(f"is cut short or damaged: it ends within a record, after {len(data):,} bytes") from None
+    except _UnknownError as error:
+        if any(data[-8:]) and not has_checksum(data):
+            raise RdbError(f"is damaged at or before byte {cursor.at:,}") from None
+        raise RdbError(
+            f"has the unknown type {error} of RDB version {version} at byte {cursor.at:,}; "
+            "load it into the server that wrote it, and import from there"
+        ) from None
+    except _MALFORMED:
+        raise RdbError(f"is damaged at or before byte {cursor.at:,}") from None
+    if cursor.at != cursor.end:
+        raise RdbError(f"is damaged, or an append-only file: more follows its end at byte {cursor.at:,}")
+    if any(checksum) and not has_checksum(data):  # `rdbchecksum no` writes zeros
+        raise RdbError("is damaged: its checksum is wrong")
+
+
+def _records(cursor: _Cursor, types: _Types) -> Iterator[Entry | Library]:
+    database, deadline = 0, None
+    while (code := cursor.byte()) != model.END:
+        if read := types.get(code):
+            entry = Entry(database, cursor.string(), read(cursor), deadline)
+            deadline = None
+            if not is_empty(entry.value):  # some versions of Redis have written such keys, and all skip them
+                yield entry
+        elif code == model.DEADLINE_MS:
+            deadline = cursor.milliseconds()
+        elif code == model.DEADLINE_S:
+            deadline = 1000 * int.from_bytes(cursor.take(4), "little", signed=True)
+        elif code == model.SELECT:
+            database = cursor.length()
+        elif code == model.LIBRARY:
+            yield Library(cursor.string())
+        elif code in _HINTS:
+            _HINTS[code](cursor)
+        else:
+            raise _UnknownError(code)
+
+
+_HINTS: Final[dict[int, Callable[[_Cursor], object]]] = {
+    model.AUX: lambda cursor: (cursor.string(), cursor.string()),
+    model.SIZES: lambda cursor: cursor.skip_lengths(2),
+    model.SLOT_INFO: lambda cursor: cursor.skip_lengths(3),
+    model.IDLE: _Cursor.length,
+    model.FREQUENCY: _Cursor.byte,
+    model.MODULE_AUX: _module,
+}
+"""How to skip the records that hold no data."""

@@ -1,0 +1,111 @@
+"""This module writes RDB files and DUMP payloads.
+
+It uses only the plain encodings of version 9, which every Redis from 5.0 on and every Valkey reads. A file with
+functions needs version 10. A file is `header`, then any sequence of `select`, `record` and `library`, then `trailer`.
+"""
+
+from __future__ import annotations
+
+import struct
+from itertools import chain
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.rdb import model
+from causalcast.store.rdb.model import HASH, LIST, SAME_FIELDS, SET, STREAM, STRING, ZSET, Value, crc64
+from causalcast.store.rdb.packed import as_listpack
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+VERSION: Final = 9
+VERSION_WITH_FUNCTIONS: Final = 10
+NODE_ENTRIES: Final = 100
+NODE_BYTES: Final = 4096
+"""A node of a stream ends at either bound, as by Redis's default settings."""
+
+_TYPES: Final = {STRING: b"\0", LIST: b"\1", SET: b"\2", HASH: b"\4", ZSET: b"\5", STREAM: b"\x0f"}
+_SHORT: Final = [size.to_bytes() for size in range(64)]
+_double: Final = struct.Struct("<d").pack
+
+
+def _length(number: int) -> bytes:
+    if number < 2**14:
+        return _SHORT[number] if number < 64 else (0x4000 | number).to_bytes(2)
+    return b"\x80" + number.to_bytes(4) if number < 2**32 else b"\x81" + number.to_bytes(8)
+
+
+def _string(data: bytes) -> bytes:
+    return (_SHORT[len(data)] if len(data) < 64 else _length(len(data))) + data
+
+
+def _content(value: Value) -> bytes:
+    kind, content = value.kind, value.content
+    if kind == STRING:
+        return _string(content)
+    if kind == STREAM:
+        top, entries = content
+        nodes = [_string(node[0][0]) + _string(as_listpack(_node(node))) for node in _nodes(entries)]
+        return b"".join([_length(len(nodes)), *nodes, *map(_length, (len(entries), *_halves(top), 0))])
+    if kind == ZSET:
+        return _length(len(content)) + b"".join([_string(member) + _double(at) for member, at in content.items()])
+    elements = chain.from_iterable(content.items()) if kind == HASH else content
+    return _length(len(content)) + b"".join(map(_string, elements))
+
+
+def _halves(stream_id: bytes) -> tuple[int, ...]:
+    return struct.unpack(">QQ", stream_id)
+
+
+def _nodes(entries: list[tuple[bytes, list[bytes]]]) -> Iterator[list[tuple[bytes, list[bytes]]]]:
+    start = size = 0
+    for stop, (_, words) in enumerate(entries, 1):
+        size += sum(map(len, words))
+        if size >= NODE_BYTES or stop - start == NODE_ENTRIES or stop == len(entries):
+            yield entries[start:stop]
+            start, size = stop, 0
+
+
+def _node(entries: list[tuple[bytes, list[bytes]]]) -> list[bytes | int]:
+    """The first entry lends its fields to those with the same, and IDs are differences from its ID."""
+    first, fields = _halves(entries[0][0]), entries[0][1][::2]
+    elements: list[bytes | int] = [len(entries), 0, len(fields), *fields, 0]
+    for stream_id, words in entries:
+        distance = [(own - base + 2**63) % 2**64 - 2**63 for own, base in zip(_halves(stream_id), first, strict=True)]
+        if words[::2] == fields:
+            elements += SAME_FIELDS, *distance, *words[1::2], len(fields) + 3
+        else:
+            elements += 0, *distance, len(words) // 2, *words, len(words) + 4
+    return elements
+
+
+def payload(value: Value) -> bytes:
+    """Return the reply to DUMP."""
+    body = _TYPES[value.kind] + _content(value) + VERSION.to_bytes(2, "little")
+    return body + int.to_bytes(crc64(body), 8, "little")
+
+
+def header(made_s: int, *, functions: bool) -> bytes:
+    """Return the beginning of a file with the data of the second `made_s`."""
+    version = VERSION_WITH_FUNCTIONS if functions else VERSION
+    return b"REDIS%04d%c%b%b" % (version, model.AUX, _string(b"ctime"), _string(b"%d" % made_s))
+
+
+def select(database: int) -> bytes:
+    """Return what precedes the keys of a database."""
+    return model.SELECT.to_bytes() + _length(database)
+
+
+def record(key: bytes, value: Value, deadline: int | None) -> bytes:
+    """Return a key of the selected database."""
+    head = b"" if deadline is None else struct.pack("<Bq", model.DEADLINE_MS, deadline)
+    return b"".join((head, _TYPES[value.kind], _string(key), _content(value)))
+
+
+def library(code: bytes) -> bytes:
+    """Return a library of functions."""
+    return model.LIBRARY.to_bytes() + _string(code)
+
+
+def trailer(checksum: int) -> bytes:
+    """Return the end of a file whose bytes so far have this `crc64`."""
+    return model.END.to_bytes() + int.to_bytes(crc64(model.END.to_bytes(), checksum), 8, "little")

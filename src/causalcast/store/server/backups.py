@@ -1,0 +1,291 @@
+"""This module makes the backups of a running site: on request, by schedule, and for `redis-cli --rdb`.
+
+A `Cut` is encoded in short turns of the event loop, and threads do all that waits for the disk. A forked copy of the
+process finishes what no short turn can: large collections, and keys that are written faster than they are encoded.
+Forking for the whole backup, as Redis does, would double the memory, since Python writes to each object that it reads.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import gc
+import logging
+import math
+import os
+import signal
+import tempfile
+import threading
+import time
+import warnings
+from functools import partial
+from itertools import takewhile
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+
+from causalcast.store.data.cut import SEGMENT_BYTES, Cut, Merge
+from causalcast.store.data.digests import Digests
+from causalcast.store.errors import ReplyError
+from causalcast.store.resp import Reply, Several
+from causalcast.store.transfer.files import publish
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+
+    from causalcast.store.engine.client import Client
+    from causalcast.store.engine.engine import Engine
+
+logger = logging.getLogger("causalcast")
+T = TypeVar("T")
+
+LEAST_TURN_S: Final = 0.002
+MOST_TURN_S: Final = 0.008
+"""A turn takes as long as the site's other work since the last one, within these bounds."""
+MAX_ROUNDS: Final = 30
+"""After so many rounds over the keys that were written meanwhile, a forked copy finishes the cut."""
+COUNTED_CHANGES: Final = 100_000
+"""Writes are counted up to this, or to the schedule's largest count, since counting takes time from each."""
+RETRY_S: Final = 60.0
+"""The schedule waits so long after a backup that has failed."""
+POLL_S: Final = 0.05
+TICK_S: Final = 1.0
+
+
+class Backups:
+    """The backups of one life of a site, one at a time. `run` must be running."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._digests = Digests(engine.replica.keyspace)
+        self._cut: Cut | None = None
+        self._turn = asyncio.Lock()
+        self._wanted = asyncio.Event()
+        self._requests: list[asyncio.Future[str]] = []
+        """Each gets the error of the next backup, or an empty text."""
+        self._began: float | None = None
+        self._changes = sum(len(db.values) for db in engine.databases)
+        """Since the last backup. Those before this life are unknown, so each key counts as one."""
+        self._counted = COUNTED_CHANGES
+        self._saves = self._keys = self._bytes = 0
+        self._took, self._error = -1, ""
+        self._failed_at = -math.inf
+        self.saved_s = 0
+        """When the last backup was made, in seconds since 1970; 0 if there is none."""
+        with contextlib.suppress(OSError):
+            found = self._path.stat()
+            self.saved_s, self._bytes = int(found.st_mtime), found.st_size
+        self._since = time.monotonic() - (max(time.time() - self.saved_s, 0) if self.saved_s else 0)
+
+    @property
+    def _path(self) -> Path:
+        return Path(self._engine.config.dir, self._engine.config.dbfilename)
+
+    def note(self, payload: bytes) -> None:
+        """Take note of a batch that was sent or applied."""
+        if self._cut is not None or self._changes < self._counted:
+            written = self._digests.written(payload)
+            self._changes += len(written.names) + len(written.owners)
+            if self._cut is not None:
+                self._cut.note(written)
+
+    def report(self) -> dict[str, Any]:
+        """Return the fields of INFO's section `persistence`."""
+        return {
+            "rdb_changes_since_last_save": self._changes,
+            "rdb_bgsave_in_progress": int(self._began is not None or self._wanted.is_set()),
+            "rdb_last_save_time": self.saved_s,
+            "rdb_last_bgsave_status": "err" if self._error else "ok",
+            "rdb_last_bgsave_time_sec": self._took,
+            "rdb_current_bgsave_time_sec": -1 if self._began is None else int(time.monotonic() - self._began),
+            "rdb_saves": self._saves,
+            "rdb_last_save_keys": self._keys,
+            "rdb_last_save_bytes": self._bytes,
+            "rdb_last_error": " ".join(self._error.replace(",", " ").split()),
+        }
+
+    def start(self, *, schedule: bool) -> str:
+        """Carry out BGSAVE. Raises `ReplyError`."""
+        if self._began is not None and not schedule:
+            raise ReplyError("ERR Background save already in progress")
+        self._wanted.set()
+        return "Background saving started" if self._began is None else "Background saving scheduled"
+
+    async def save(self) -> str:
+        """Carry out SAVE: wait for a backup that begins after this call. Raises `ReplyError`."""
+        self._requests.append(request := asyncio.get_running_loop().create_future())
+        self._wanted.set()
+        if error := await request:
+            raise ReplyError(f"ERR {error}")
+        return "OK"
+
+    async def run(self) -> None:
+        """Make the backups that are asked for or due, until cancelled."""
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(TICK_S):
+                    await self._wanted.wait()
+            now, schedule = time.monotonic(), self._engine.config.schedule
+            self._counted = max([COUNTED_CHANGES, *(changes for _, changes in schedule)])
+            due = any(now - self._since >= seconds and self._changes >= changes for seconds, changes in schedule)
+            if self._wanted.is_set() or (due and now - self._failed_at >= RETRY_S):
+                requests, self._requests, self._began = self._requests, [], now
+                self._wanted.clear()
+                if not requests and self.saved_s == int(time.time()):
+                    await asyncio.sleep(1 - time.time() % 1)  # jobs wait for LASTSAVE to change
+                await self._save(self._path)
+                self._began, self._took = None, int(time.monotonic() - now)
+                for request in requests:
+                    if not request.done():
+                        request.set_result(self._error)
+
+    async def _save(self, path: Path) -> None:
+        try:
+            async with self._spooled(path.parent) as (merge, made_s, changes):
+                pieces = merge.pieces(made_s)
+                await _in_thread(lambda guarded: publish(path, guarded, self._engine.config.backups_kept), pieces)
+            self._bytes = path.stat().st_size
+        except Exception as error:  # a backup that fails must not end the site
+            self._failed_at, self._error = time.monotonic(), f"cannot write the backup {path}: {_reason(error)}"
+            logger.error("%s", self._error)
+            return
+        self._changes -= changes
+        self.saved_s = int(time.time())
+        self._since, self._saves, self._keys, self._error = time.monotonic(), self._saves + 1, merge.keys, ""
+        logger.info("%s has written the backup %s: %s keys", self._engine.name, path, f"{merge.keys:,}")
+
+    async def send(self, client: Client) -> Reply:
+        """Carry out SYNC: send a backup as a master sends one to a replica, and hang up. Raises `ReplyError`."""
+        folder = self._path.parent if os.access(self._path.parent, os.W_OK) else Path(tempfile.gettempdir())
+        with contextlib.ExitStack() as files:
+            try:
+                file = files.enter_context(tempfile.TemporaryFile(dir=folder, buffering=0))
+                async with _keeping_alive(client), self._spooled(folder) as (merge, made_s, _):
+                    await _in_thread(partial(_append, file), merge.pieces(made_s))
+            except OSError as error:
+                raise ReplyError(f"ERR cannot write a backup in {folder}: {_reason(error)}") from None
+            await client.send_raw(b"$%d\r\n" % file.tell())
+            file.seek(0)
+            with contextlib.suppress(OSError):  # the client sees that the file is cut short
+                while piece := await asyncio.to_thread(file.read, SEGMENT_BYTES):
+                    await client.send_raw(piece)
+        client.close()
+        return Several()
+
+    @contextlib.asynccontextmanager
+    async def _spooled(self, folder: Path) -> AsyncIterator[tuple[Merge, int, int]]:
+        """Make a cut; gives its file, its second, and the count of changes that it includes."""
+        async with self._turn:
+            spool = await asyncio.to_thread(lambda: tempfile.TemporaryFile(dir=folder, buffering=0))  # noqa: SIM115
+            try:
+                cut = self._cut = Cut(self._engine.databases)
+                try:
+                    is_done = await self._encode(cut, spool)
+                finally:
+                    self._cut = None
+                moment = int(time.time()), self._changes
+                if is_done and not cut.large:
+                    await _in_thread(partial(_append, spool), list(cut.finish()))
+                else:
+                    await self._finish_in_copy(cut, spool)
+                read, size = partial(os.pread, spool.fileno()), os.fstat(spool.fileno()).st_size
+                yield await _in_thread(lambda _: Merge(read, size), ()), *moment
+            finally:
+                await asyncio.to_thread(spool.close)  # freeing a large file takes time
+
+    async def _encode(self, cut: Cut, spool: IO[bytes]) -> bool:
+        """Return at the moment of the cut; false if writes have outrun the encoding."""
+        replica, rested = self._engine.replica, 0.0
+        while True:
+            replica.now = time.time_ns() // 1_000_000
+            if replica.context is not None:  # its writes show already
+                cut.note(self._digests.written(replica.payload()))
+            if cut.rounds > MAX_ROUNDS:
+                return False
+            end = time.monotonic() + (MOST_TURN_S if cut.rounds else min(max(rested, LEAST_TURN_S), MOST_TURN_S))
+            if cut.step(lambda end=end: time.monotonic() < end):  # type: ignore[misc]
+                return True
+            began, segments, cut.segments = time.monotonic(), cut.segments, []
+            await (_in_thread(partial(_append, spool), segments) if segments else asyncio.sleep(LEAST_TURN_S))
+            rested = time.monotonic() - began
+
+    async def _finish_in_copy(self, cut: Cut, spool: IO[bytes]) -> None:
+        self._engine.statistics.events["total_forks"] += 1
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of threads: it takes no lock
+            child = os.fork()
+        if not child:
+            _finish(cut, spool)
+        try:
+            while not (ended := os.waitpid(child, os.WNOHANG))[0]:
+                await asyncio.sleep(POLL_S)
+        except asyncio.CancelledError:
+            os.kill(child, signal.SIGKILL)
+            await asyncio.to_thread(os.waitpid, child, 0)
+            raise
+        if status := os.waitstatus_to_exitcode(ended[1]):
+            raise OSError(status, os.strerror(status) if status > 0 else f"its process was ended by signal {-status}")
+
+
+def _finish(cut: Cut, spool: IO[bytes]) -> NoReturn:
+    """Finish a cut in a forked process, parted from its parent's ports and files; the exit status is an `errno`."""
+    status = errno.EIO
+    try:
+        gc.disable()  # a collection would copy every page
+        signal.set_wakeup_fd(-1)
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, signal.SIG_DFL)
+        os.closerange(0, spool.fileno())
+        os.closerange(spool.fileno() + 1, max(map(int, os.listdir("/dev/fd"))) + 1)
+        with contextlib.suppress(OSError):
+            Path("/proc/self/oom_score_adj").write_bytes(b"1000")  # if memory runs out, Linux ends the copy first
+        _append(spool, cut.finish())
+        status = 0
+    except MemoryError:
+        status = errno.ENOMEM
+    except OSError as error:
+        status = error.errno or status
+    finally:
+        os._exit(status)
+
+
+def _append(file: IO[bytes], pieces: Iterable[bytes]) -> None:
+    with open(file.fileno(), "wb", buffering=SEGMENT_BYTES, closefd=False) as buffered:
+        buffered.writelines(pieces)
+
+
+async def _in_thread(work: Callable[[Iterator[bytes]], T], pieces: Iterable[bytes]) -> T:
+    """Run `work` on `pieces`. If cancelled, make the next piece fail, and wait: its files are about to be closed."""
+    cancelled = threading.Event()
+
+    def guarded() -> Iterator[bytes]:
+        yield from takewhile(lambda _: not cancelled.is_set(), pieces)
+        if cancelled.is_set():
+            raise InterruptedError
+
+    job = asyncio.get_running_loop().run_in_executor(None, work, guarded())
+    try:
+        return await asyncio.shield(job)
+    except asyncio.CancelledError:
+        cancelled.set()
+        await asyncio.gather(job, return_exceptions=True)
+        raise
+
+
+@contextlib.asynccontextmanager
+async def _keeping_alive(client: Client) -> AsyncIterator[None]:
+    """A master sends empty lines while it prepares its file, so that no time limit ends the wait."""
+
+    async def send() -> None:
+        while True:
+            await asyncio.sleep(TICK_S)
+            await client.send_raw(b"\n")
+
+    sending = asyncio.create_task(send())
+    try:
+        yield
+    finally:
+        sending.cancel()
+
+
+def _reason(error: Exception) -> str:
+    return error.strerror if isinstance(error, OSError) and error.strerror else f"{error!r} (this is a defect)"

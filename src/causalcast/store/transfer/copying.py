@@ -1,0 +1,221 @@
+"""This module copies a source once: into a running server, where it is then compared, or into a file."""
+
+from __future__ import annotations
+
+import math
+import tempfile
+import time
+from itertools import chain, islice
+from typing import IO, TYPE_CHECKING, Final
+
+from causalcast.store.data.keyspace import DATABASES
+from causalcast.store.errors import ReplyError, StoreError
+from causalcast.store.rdb import writing
+from causalcast.store.rdb.model import Entry, Library, crc64
+from causalcast.store.transfer.files import publish
+from causalcast.store.transfer.replication import receive_snapshot
+from causalcast.store.transfer.servers import Server, printable
+from causalcast.store.transfer.sources import RdbFile, Running
+from causalcast.store.transfer.writes import atomically, commands, difference, largest_element, loss, refusal
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+    from causalcast.store.resp import Arguments
+    from causalcast.store.transfer.report import Report
+    from causalcast.store.transfer.servers import Found
+    from causalcast.store.transfer.sources import Selection, Source
+
+INEXACT_MS: Final = 2000
+"""Deadlines count as equal within this where a server tells only the time that is left."""
+
+
+class Target:
+    """A server that takes a copy. With a database in its URL, it takes one database of the source there."""
+
+    def __init__(self, url: str, report: Report) -> None:
+        self.server, self._report = Server(url), report
+
+    def database(self, source_database: int) -> int:
+        """Return where the keys of a database go."""
+        return source_database if self.server.database is None else self.server.database
+
+    def require_one(self, databases: Iterable[int], title: str) -> None:
+        """Raise `StoreError` if several databases would be mixed in one."""
+        if self.server.database is not None and len(set(databases)) > 1:
+            raise StoreError(f"{title} has several databases: choose one with --db, or name none in the other URL")
+
+    def require_other(self, source: Running) -> dict[int, int]:
+        """Raise `StoreError` unless `source` can be copied here; returns the sizes of its databases."""
+        sizes: dict[int, int] = {}
+        for server in source.servers:
+            sizes |= {db: sizes.get(db, 0) + keys for db, keys in source.sizes(server).items()}
+            is_same = server.info(b"server").get("run_id") == self.server.info(b"server").get("run_id")
+            if is_same and self.server.database in {None, source.selection.database, *sizes}:
+                raise StoreError(
+                    f"{source.title} and {self.server.title} are the same server: give the site's URL as --site"
+                )
+        self.require_one(sizes, source.title)
+        return sizes
+
+    def value_limit(self) -> float:
+        """Return the size of the largest string that the server takes, as far as it tells."""
+        (reply,) = self.server.run([[b"CONFIG", b"GET", b"proto-max-bulk-len"]])
+        return int(reply[1]) if isinstance(reply, list) and reply else math.inf
+
+    def present(self, database: int, keys: Arguments) -> set[bytes]:
+        """Return which of these keys are there."""
+        replies = self.server.run([[b"EXISTS", key] for key in keys], self.database(database))
+        return {key for key, reply in zip(keys, replies, strict=True) if reply == 1}
+
+    def write(self, database: int, batch: dict[bytes, Found]) -> int:
+        """Replace keys, and remove those that are `None`; returns how many it has written."""
+        requests: dict[bytes, list[Arguments]] = {}
+        for key, found in batch.items():
+            writable, problem = (True, "") if found is None else loss(found)
+            self._report.note((database, key), problem)
+            if found is None:
+                requests[key] = [[b"DEL", key]]
+            elif writable and isinstance(found, Entry):
+                requests[key] = atomically(commands(found, has_pxat=self.server.has_exact_deadlines))
+        replies = iter(self.server.run(list(chain.from_iterable(requests.values())), self.database(database)))
+        count = len(requests)
+        for key, request in requests.items():
+            if error := refusal(list(islice(replies, len(request)))):
+                self._report.note((database, key), f"is not copied, or not whole: {error}")
+                count -= 1
+        return count
+
+    def compare(self, database: int, batch: dict[bytes, Found], *, exact: bool = True) -> Iterator[tuple[bytes, str]]:
+        """Yield each key with how it differs here from what the source had."""
+        slack = 0 if exact and self.server.has_exact_deadlines else INEXACT_MS
+        copies = self.server.read(self.database(database), list(batch))
+        for (key, original), copy in zip(batch.items(), copies, strict=True):
+            yield key, difference(original, copy, slack)
+
+    def load(self, libraries: list[Library], *, replace: bool = True) -> None:
+        """Load libraries of functions."""
+        requests = [[b"FUNCTION", b"LOAD", *[b"REPLACE"] * replace, library.code] for library in libraries]
+        for library, reply in zip(libraries, self.server.run(requests), strict=True):
+            if isinstance(reply, ReplyError) and (replace or "already exists" not in str(reply)):
+                self._report.note(title_of(library), f"is left behind: {reply}")
+
+
+def title_of(library: Library) -> str:
+    """Return how a report names a library."""
+    return f"the library {printable(library.code.splitlines()[0] if library.code else b'')!r}"
+
+
+def check(source: Source, value_limit: float, report: Report, *, remapped: bool = False) -> dict[int, int]:
+    """Read all of a source, and report what the store cannot keep; returns the sizes of its databases."""
+    sizes: dict[int, int] = {}
+    for database, batch in source.batches():
+        sizes[database] = sizes.get(database, 0) + len(batch)
+        for key, found in batch.items():
+            assert isinstance(found, Entry)
+            writable, problem = loss(found)
+            if database >= DATABASES and not remapped:
+                problem = f"is left behind: the store has {DATABASES} databases"
+            elif writable and (size := largest_element(found.value) + len(key)) > value_limit:
+                problem = f"is left behind, or not whole: {size:,} bytes in one piece exceed {value_limit:,}"
+            report.note((database, key), problem.replace("is ", "would be ", 1))
+        report.progress("checked", sum(sizes.values()))
+    return sizes
+
+
+def require_whole(source: Source, report: Report) -> None:
+    """Raise `StoreError` if `check` has found a problem."""
+    if report.problems:
+        raise StoreError(
+            f"{len(report.problems):,} of the keys in {source.title} cannot be kept whole, so nothing was written; "
+            "give --partial to copy what can be kept"
+        )
+
+
+def copy(source: Source, target: Target, report: Report, *, partial: bool = False, replace: bool = True) -> int:
+    """Copy all keys over those of the same names, then compare them; returns how many. Raises `StoreError`.
+
+    Unless `partial`, nothing is written of a file of which something cannot be kept. Without `replace`, keys that the
+    target has stay as they are; this takes memory for their names.
+    """
+    if isinstance(source, Running):
+        sizes, exact = target.require_other(source), all(each.has_exact_deadlines for each in source.servers)
+    else:
+        sizes, exact = check(source, target.value_limit(), report, remapped=target.server.database is not None), True
+        target.require_one(sizes, source.title)
+        if not partial:
+            require_whole(source, report)
+    total, count, done = sum(sizes.values()), 0, 0
+    spared: set[tuple[int, bytes]] = set()
+    for database, batch in source.batches():
+        done += len(batch)
+        present = () if replace else target.present(database, list(batch))
+        spared.update((database, key) for key in present)
+        count += target.write(database, {key: each for key, each in batch.items() if each and key not in present})
+        report.progress("copied", done, total)
+    target.load(source.libraries(), replace=replace)
+    done = 0
+    for database, batch in source.batches():
+        done += len(batch)
+        due: dict[bytes, Found] = {key: each for key, each in batch.items() if each and (database, key) not in spared}
+        for key, problem in target.compare(database, due, exact=exact):
+            if not problem or (database, key) not in report.problems:
+                report.note((database, key), problem)
+        report.progress("compared", done, total)
+    if isinstance(source, Running):
+        source.check_layout()
+    return count
+
+
+def save(source: Source, path: Path, report: Report) -> int:
+    """Write a source that is not live as an RDB file; returns the number of keys. Raises `StoreError`."""
+    count = 0
+
+    def body() -> Iterator[bytes]:
+        nonlocal count
+        yield writing.header(int(time.time()), functions=bool(libraries))
+        yield b"".join(writing.library(library.code) for library in libraries)
+        selected = None
+        for database, batch in source.batches():
+            if selected != database:
+                yield writing.select(selected := database)
+            entries = [each for each in batch.values() if isinstance(each, Entry)]
+            yield b"".join(writing.record(each.key, each.value, each.deadline) for each in entries)
+            count += len(entries)
+            report.progress("written", count)
+
+    def pieces() -> Iterator[bytes]:
+        checksum = 0
+        for piece in body():
+            checksum = crc64(piece, checksum)
+            yield piece
+        yield writing.trailer(checksum)
+
+    if isinstance(source, RdbFile):
+        check(source, math.inf, report)
+        require_whole(source, report)
+    libraries = source.libraries()
+    try:
+        publish(path, pieces())
+    except OSError as error:
+        raise StoreError(f"cannot write {path}: {error.strerror}") from None
+    return count
+
+
+def fetch(url: str, folder: Path, selection: Selection, report: Report) -> RdbFile:
+    """Return a backup of a running site, in a file without a name in `folder`. Raises `StoreError`."""
+    server = Server(url)
+    try:
+        file: IO[bytes]
+        with tempfile.TemporaryFile(dir=folder) as file:
+            server.ask(b"REPLCONF", b"rdb-only", b"1")
+            server.socket.sendall(b"SYNC\r\n")
+            receive_snapshot(server, file, lambda size: report.is_due() and report.say(f"received {size:,} bytes"))
+            if server.database is not None:
+                selection = selection._replace(database=server.database)
+            return RdbFile(file, f"the backup of {server.title}", selection)
+    except OSError as error:
+        raise StoreError(f"cannot write in {folder}: {error.strerror}") from None
+    finally:
+        server.close()

@@ -1,0 +1,442 @@
+"""This module keeps the store equal to a running Redis, as a replica does, until it is told to end.
+
+Each command of the master's stream is run again at the store. Where that cannot give the same result, its keys become
+*stale*: the command is unknown or refused there, or it meets a key that the store's clock has expired while the stream
+was behind. A stale key is read from the master together with the master's offset, and commands up to that offset are
+skipped for it. A command that names a stale key makes its other keys stale.
+
+Keys are compared while the stream goes on: all of them once, then those that were written since. So little is left to
+compare at the end, when the writers wait. A difference is reported and never mended, since the store's own clients may
+have made it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import time
+from collections import defaultdict, deque
+from itertools import chain, groupby, islice
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import causalcast.store.commands  # noqa: F401 - fills the table
+from causalcast.store.data.keyspace import DATABASES
+from causalcast.store.errors import ReplyError, StoreError
+from causalcast.store.rdb.model import Entry, RdbError
+from causalcast.store.rdb.reading import read_payload
+from causalcast.store.table import find
+from causalcast.store.transfer.replication import PATIENCE_S, PIECE_BYTES, Feed
+from causalcast.store.transfer.servers import KEYS_AT_ONCE, LinkLostError, fields_of, milliseconds, printable, slot_of
+from causalcast.store.transfer.sources import RdbFile, living
+from causalcast.store.transfer.writes import refusal
+
+if TYPE_CHECKING:
+    import threading
+    from collections.abc import Iterable, Iterator
+
+    from causalcast.store.resp import Arguments
+    from causalcast.store.transfer.copying import Target
+    from causalcast.store.transfer.report import Place, Report
+    from causalcast.store.transfer.servers import Found, Server
+    from causalcast.store.transfer.sources import Running
+
+POLL_S: Final = 0.02
+EXPIRY_MARGIN_MS: Final = 1000
+"""A key with so little time left may expire between the question and the command after it."""
+REFRESH_REST_S: Final = 0.1
+COMPARE_REST_S: Final = 1.0
+"""Reading stale keys, and a pass of comparisons, is followed by this rest and as long again as it took."""
+LAST_ROUNDS: Final = 5
+QUIET_S: Final = 0.25
+"""At the end, the master must take no write for so long in one of so many rounds."""
+
+_IGNORED: Final = {b"ping", b"replconf", b"script"}
+_REMOVALS: Final = {b"del", b"unlink"}
+_RELATIVE: Final = {b"expire", b"pexpire", b"setex", b"psetex"}
+"""Redis 6 passes these on as they came, and they would give later deadlines."""
+_GIVING_DEADLINES: Final = {b"expireat", b"pexpireat", b"getex", b"restore", b"rename", b"renamenx", b"set"}
+_ONLY_OF_GROUPS: Final = {b"xack", b"xclaim", b"xnack", b"xidmprecord"}
+"""While the store has no such commands, nothing that it keeps changes by them."""
+
+
+class _Step(NamedTuple):
+    """A command for the store. `probed` are its keys that may have expired there."""
+
+    database: int
+    transaction: int
+    command: Arguments
+    keys: list[Place]
+    probed: Arguments
+
+
+class _Shard:
+    """The copy of one master."""
+
+    def __init__(self, master: Server, source: Running, target: Target, report: Report) -> None:
+        self.master, self._source, self._target, self._report = master, source, target, report
+        self.feed = Feed(master)
+        self.uncompared: set[Place] = set()
+        self.stale: dict[Place, float] = {}
+        """For each key, the offset up to which the store has its writes already; infinite until it is read."""
+        self.writes = 0
+        """The commands so far, apart from removals, which expiry makes also at a master without clients."""
+        self.whole_pass: Iterator[tuple[int, Arguments]] | None = source.keys(master)
+        self._pass: Iterator[tuple[int, Arguments]] = iter(())
+        self._pass_began: float | None = None
+        self._next_pass = self._next_refresh = 0.0
+        self._volatile: set[int] = set()
+        """The hashes of all places that may have a deadline."""
+        self._touched: set[Place] = set()
+        self._flushes = self._database = 0
+        self._steps: list[_Step] = []
+        self._transaction: list[tuple[int, Arguments]] | None = None
+        self._samples: deque[tuple[float, int]] = deque()
+        """When the master was seen at which offset, as far as that is not applied."""
+
+    # The snapshot
+
+    def load(self, stop: threading.Event) -> int:
+        """Write the master's snapshot into the store; returns the number of keys."""
+        while not self.feed.has_snapshot.wait(POLL_S):
+            self.feed.check()
+            _require_going(stop)
+            if self._report.is_due():
+                self._report.say(f"received {self.feed.snapshot_bytes:,} bytes of the snapshot of {self.master.title}")
+        file = RdbFile(self.feed.snapshot, f"the snapshot of {self.master.title}", self._source.selection)
+        count, total = 0, sum(self._source.sizes(self.master).values())
+        for database, batch in living(map(self._noting_deadline, file.entries())):
+            _require_going(stop)
+            count += self._target.write(database, batch)
+            self._report.progress("copied", count, total)
+        self._target.load(file.libraries())
+        self.feed.snapshot.close()
+        return count
+
+    def _noting_deadline(self, entry: Entry) -> Entry:
+        if entry.deadline is not None:
+            self._volatile.add(hash((entry.database, entry.key)))
+        return entry
+
+    def own_keys(self, database: int) -> Iterator[Arguments]:
+        """Yield the keys at the store that stand for those of this master's database."""
+        has, slots = self._source.selection.has, self.master.slots
+        for keys in self._target.server.scan(self._target.database(database)):
+            if own := [key for key in keys if has(database, key) and (slots is None or slot_of(key) in slots)]:
+                yield own
+
+    # The stream
+
+    def advance(self, timeout: float) -> None:
+        """Apply the next piece of the stream, for which it waits so long."""
+        for offset, command in self.feed.take(timeout):
+            name = command[0].lower()
+            if name == b"multi":
+                self._transaction = []
+            elif name == b"exec":
+                for each in self._transaction or ():
+                    self._plan(*each, transaction=offset)
+                self._transaction = None
+            elif self._transaction is not None:
+                self._transaction.append((offset, command))
+            else:
+                self._plan(offset, command)
+        self._send()
+        if self._transaction is None:
+            self.feed.applied = self.feed.offset
+
+    def catch_up(self) -> None:
+        """Apply all that the master has run by now."""
+        offset = self._master_offset()
+        while self.feed.applied < offset:
+            self.advance(POLL_S)
+
+    def _master_offset(self) -> int:
+        return int(self.master.info(b"replication")["master_repl_offset"])
+
+    def lag(self) -> tuple[int, float]:
+        """Return by how many bytes of the stream, and about how many seconds, the store is behind."""
+        samples, now = self._samples, time.monotonic()
+        samples.append((now, offset := self._master_offset()))
+        while samples and samples[0][1] <= self.feed.applied:
+            samples.popleft()
+        return max(offset - self.feed.applied, 0), now - samples[0][0] if samples else 0.0
+
+    def _plan(self, offset: int, command: Arguments, transaction: int = 0) -> None:
+        name, selection = command[0].lower(), self._source.selection
+        if name == b"select":
+            self._database = int(command[1])
+        elif name in {b"flushdb", b"flushall"}:
+            self._flush([self._database] if name == b"flushdb" else range(DATABASES))
+        elif name == b"function":
+            self._change_functions(command)
+        elif name in {b"publish", b"spublish"}:
+            self._steps.append(_Step(self._database, transaction, command, [], []))
+        elif name not in _IGNORED:
+            named, repeatable = self._keys(name, command)
+            keys = [place for place in named if selection.has(*place)]
+            if not named and repeatable is not None:
+                self._report.note(f"{printable(name.upper())} at {self.master.title}", "cannot be followed")
+            if keys:
+                self._plan_write(offset, name, command, keys, transaction if repeatable and keys == named else None)
+
+    def _plan_write(
+        self, offset: int, name: bytes, command: Arguments, keys: list[Place], transaction: int | None
+    ) -> None:
+        """Without `transaction`, which is 0 outside of one, the command cannot be repeated."""
+        self._touched.update(keys)
+        if name in _REMOVALS:
+            self.uncompared.difference_update(keys)
+        else:
+            self.uncompared.update(keys)
+            self.writes += 1
+        if transaction is None or (self.stale and any(self.stale.get(place, 0) >= offset for place in keys)):
+            self.stale.update((place, math.inf) for place in keys if self.stale.get(place, 0) < offset)
+            return
+        options = [word.lower() for word in command[3:4]]
+        replaces = name in _REMOVALS or (name == b"set" and (len(command), options) in ((3, []), (5, [b"pxat"])))
+        probed = [] if replaces else [place[1] for place in keys if hash(place) in self._volatile]
+        if replaces and not (name == b"set" and options):
+            self._volatile.difference_update(map(hash, keys))
+        elif name in _GIVING_DEADLINES:
+            self._volatile.update(map(hash, keys))
+        for place in keys if replaces else ():
+            self._report.note(place, "")
+        self._steps.append(_Step(self._database, transaction, command, keys, probed))
+
+    def _keys(self, name: bytes, command: Arguments) -> tuple[list[Place], bool | None]:
+        """Return the keys of a command, and whether the store can repeat it; `None` if it need not."""
+        database, lowered = self._database, map(bytes.lower, command[3:])
+        try:
+            keys = find(command).keys(command)
+        except ReplyError:
+            if name in _ONLY_OF_GROUPS:
+                return [], None
+            (keys,) = self.master.run([[b"COMMAND", b"GETKEYS", *command]])
+            return [(database, key) for key in keys] if isinstance(keys, list) else [], False
+        places = [(database, key) for key in keys]
+        if name == b"move":
+            return [*places, (int(command[2]), command[1])], False
+        if name == b"copy":
+            options = list(lowered)
+            return [(int(options[options.index(b"db") + 1]) if b"db" in options else database, command[2])], False
+        if name == b"set":
+            return places, {b"ex", b"px"}.isdisjoint(lowered)
+        if name == b"restore":
+            return places, command[2] == b"0" or b"absttl" in lowered
+        return places, name not in _RELATIVE and name != b"sort"  # SORT reads keys that it does not name
+
+    def _send(self) -> None:
+        """Run the planned steps. Those of different databases commute."""
+        by_database: defaultdict[int, list[_Step]] = defaultdict(list)
+        for step in self._steps:
+            by_database[step.database].append(step)
+        self._steps = []
+        for database, steps in by_database.items():
+            units: list[list[_Step]] = []
+            for transaction, group in groupby(steps, lambda step: step.transaction):
+                some = list(group)
+                units += [some] if transaction else [[step] for step in some]
+            requests = list(map(_request, units))
+            replies = iter(self._target.server.run(list(chain(*requests)), self._target.database(database)))
+            spoiled: set[Place] = set()
+            for unit, request in zip(units, requests, strict=True):
+                keys = [place for step in unit for place in step.keys]
+                if not _has_worked(request, list(islice(replies, len(request)))) or not spoiled.isdisjoint(keys):
+                    spoiled.update(keys)
+            self.stale.update(dict.fromkeys(spoiled, math.inf))
+
+    def _flush(self, databases: Iterable[int]) -> None:
+        self._send()
+        self._flushes += 1
+        self.writes += 1
+        for database in databases:
+            if database < DATABASES or self._target.server.database is not None:
+                for keys in self.own_keys(database):
+                    self._target.write(database, dict.fromkeys(keys))
+            for subject in [each for each in self._report.problems if each[0] == database]:
+                self.uncompared.add((database, subject[1]))  # type: ignore[arg-type]
+        self.stale = dict.fromkeys(self.stale, math.inf)  # what was read ahead is gone too
+
+    def _change_functions(self, command: Arguments) -> None:
+        if not self._source.selection.patterns:
+            self._send()
+            if refusal(self._target.server.run([command])):  # FUNCTION RESTORE, or another master's copy of it
+                self._target.load(self._source.libraries())
+
+    # Stale keys
+
+    def refresh(self, *, at_once: bool = False) -> None:
+        """Read the stale keys from the master and write them, unless that rests."""
+        if not self.stale or (not at_once and time.monotonic() < self._next_refresh):
+            return
+        began, applied = time.monotonic(), self.feed.applied
+        self.stale = {place: until for place, until in self.stale.items() if until > applied}
+        for database, keys in _batches([place for place, until in self.stale.items() if until == math.inf]):
+            # In a cluster, a transaction may name one slot only.
+            groups = [keys] if self.master.slots is None else [[key] for key in keys]
+            requests = [[[b"MULTI"], *self._reads(group), [b"EXEC"]] for group in groups]
+            replies = iter(self.master.run(list(chain(*requests)), database))
+            batch: dict[bytes, Found] = {}
+            for group, request in zip(groups, requests, strict=True):
+                own = list(islice(replies, len(request)))
+                if error := refusal(own):
+                    offset, found = applied, dict.fromkeys(group, str(error))
+                else:
+                    offset, found = self._read(database, group, *own[-1])  # type: ignore[assignment]
+                batch.update(found)
+                self.stale.update(((database, key), offset) for key in group)
+            self._target.write(database, batch)
+        self._next_refresh = 2 * time.monotonic() - began + REFRESH_REST_S
+
+    def _reads(self, keys: Arguments) -> list[Arguments]:
+        reads = (each for key in keys for each in ([b"DUMP", key], self.master.deadline_request(key)))
+        return [[b"INFO", b"replication"], [b"PING" if self.master.has_exact_deadlines else b"TIME"], *reads]
+
+    def _read(self, db: int, keys: Arguments, info: bytes, clock: Any, *rest: Any) -> tuple[int, dict[bytes, Found]]:
+        now, found = 0 if self.master.has_exact_deadlines else milliseconds(clock), dict[bytes, "Found"]()
+        for key, dump, deadline in zip(keys, rest[::2], rest[1::2], strict=True):
+            try:
+                entry = dump and Entry(db, key, read_payload(dump), None if deadline < 0 else now + deadline)
+                found[key] = entry and self._noting_deadline(entry)
+            except RdbError as error:
+                found[key] = f"its DUMP {error}"
+        return int(fields_of(info)["master_repl_offset"]), found
+
+    # Comparing
+
+    def compare_some(self) -> bool:
+        """Compare the next batch of keys, unless that rests; returns whether there was one."""
+        if self.whole_pass is not None:
+            if batch := next(self.whole_pass, None):
+                self._compare(*batch)
+                return True
+            self.whole_pass = None
+        if self._pass_began is None and self.uncompared and time.monotonic() >= self._next_pass:
+            self._pass, self._pass_began = _batches(list(self.uncompared)), time.monotonic()
+        if batch := next(self._pass, None):
+            self._compare(*batch)
+        elif self._pass_began is not None:
+            self._next_pass, self._pass_began = 2 * time.monotonic() - self._pass_began + COMPARE_REST_S, None
+        return batch is not None
+
+    def _compare(self, database: int, keys: Arguments) -> None:
+        # A key that no command names from here to the master's offset after the read is the same at both moments.
+        self._touched.clear()
+        flushes, found = self._flushes, self.master.read(database, keys)
+        self.catch_up()
+        batch = {}
+        for key, each in zip(keys, found, strict=True):
+            place = database, key
+            if flushes != self._flushes or self.stale.get(place, 0) > self.feed.applied:
+                self.uncompared.add(place)
+            elif place not in self._touched:
+                self.uncompared.discard(place)
+                batch[key] = each
+        for key, problem in self._target.compare(database, batch, exact=self.master.has_exact_deadlines):
+            self._report.note((database, key), problem)
+
+    def forget_touched(self) -> None:
+        """Free what only a comparison under way needs."""
+        self._touched.clear()
+
+    def settle(self) -> None:
+        """Apply and compare all that the master has run by now."""
+        self.catch_up()
+        self.refresh(at_once=True)
+        while self.whole_pass is not None and self.compare_some():
+            if self._report.is_due():
+                self._report.say(f"still comparing the keys of {self.master.title}")
+        for batch in _batches(list(self.uncompared)):
+            self._compare(*batch)
+
+
+def _batches(places: list[Place]) -> Iterator[tuple[int, Arguments]]:
+    for database, group in groupby(sorted(places), lambda place: place[0]):
+        while keys := [key for _, key in islice(group, KEYS_AT_ONCE)]:
+            yield database, keys
+
+
+def _request(unit: list[_Step]) -> list[Arguments]:
+    commands = [each for step in unit for each in (*([b"PTTL", key] for key in step.probed), step.command)]
+    return [[b"MULTI"], *commands, [b"EXEC"]] if len(unit) > 1 else commands
+
+
+def _has_worked(request: list[Arguments], replies: list[Any]) -> bool:
+    if request[0] == [b"MULTI"] and isinstance(replies[-1], list):
+        request, replies = request[1:-1], replies[-1]
+    return not any(
+        isinstance(reply, ReplyError) or (command[0] == b"PTTL" and reply != -1 and reply < EXPIRY_MARGIN_MS)
+        for command, reply in zip(request, replies, strict=True)
+    )
+
+
+def _require_going(stop: threading.Event) -> None:
+    if stop.is_set():
+        raise StoreError("the copy was ended before it was whole; empty the store and follow again")
+
+
+def follow(source: Running, target: Target, report: Report, stop: threading.Event) -> int:
+    """Copy a source and follow its writes until `stop` is set; returns its number of keys. Raises `StoreError`."""
+    sizes = target.require_other(source)
+    if target.server.database is not None and source.selection.database is None:
+        source.selection = source.selection._replace(database=next(iter(sizes), 0))
+    chosen = source.selection.database
+    for database in target.server.sizes() if chosen is None else [chosen]:
+        for keys in target.server.scan(target.database(database)):
+            if any(source.selection.has(database, key) for key in keys):
+                raise StoreError(
+                    f"{target.server.title} has keys in database {target.database(database)} that following would mix "
+                    "with the copy; remove them first, or choose others with --match or --db"
+                )
+    evicted = target.server.info(b"stats").get("evicted_keys")
+    with contextlib.ExitStack() as exits:
+        shards = []
+        for master in source.servers:
+            master.patience = PATIENCE_S
+            shards.append(shard := _Shard(master, source, target, report))
+            exits.callback(shard.feed.close)
+        report.say(f"copied {sum(shard.load(stop) for shard in shards):,} keys; following, and comparing them")
+        try:
+            _keep_up(shards, report, stop)
+            if target.server.info(b"stats").get("evicted_keys") != evicted:
+                report.say(f"{target.server.title} has evicted keys, so all are compared again")
+                for shard in shards:
+                    shard.whole_pass = source.keys(shard.master)
+            _finish(shards, report, source.title)
+        except LinkLostError as error:
+            raise StoreError(f"{error}; the copy may lack the last writes") from None
+    source.check_layout()
+    return sum(keys for master in source.servers for keys in source.sizes(master).values())
+
+
+def _keep_up(shards: list[_Shard], report: Report, stop: threading.Event) -> None:
+    is_whole = busy = False
+    while not stop.is_set():
+        timeout, busy = 0 if busy else POLL_S / len(shards), False
+        for shard in shards:
+            shard.advance(timeout)
+            shard.refresh()
+            busy |= shard.feed.waiting > PIECE_BYTES or shard.compare_some()
+            shard.forget_touched()
+        if not is_whole and (is_whole := all(shard.whole_pass is None for shard in shards)):
+            report.say("ready to switch: stop the writers of the source, then end this with Ctrl-C or SIGTERM")
+        if report.is_due():
+            sizes, seconds = zip(*(shard.lag() for shard in shards), strict=True)
+            left = f"{sum(len(shard.uncompared) for shard in shards):,} keys to compare" if is_whole else "comparing"
+            report.say(
+                f"behind by {sum(sizes):,} bytes, {max(seconds):.0f} s; {left}; {len(report.problems):,} problems"
+            )
+
+
+def _finish(shards: list[_Shard], report: Report, title: str) -> None:
+    for _ in range(LAST_ROUNDS):
+        for shard in shards:
+            shard.settle()
+        writes = [shard.writes for shard in shards]
+        time.sleep(QUIET_S)
+        for shard in shards:
+            shard.catch_up()
+            shard.refresh(at_once=True)
+        if writes == [shard.writes for shard in shards] and not any(shard.uncompared for shard in shards):
+            return
+    report.note(title, "is still taking writes, and those from now on do not arrive; stop its writers first")

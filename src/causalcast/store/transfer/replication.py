@@ -1,0 +1,209 @@
+"""This module receives what a Redis sends to a replica: a snapshot, then a stream of the commands that it has run.
+
+A thread moves both into temporary files as fast as they come. Otherwise the master would hold them in its memory while
+the copy is slow, and give the replica up.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import ssl
+import tempfile
+import threading
+import time
+from typing import IO, TYPE_CHECKING, Final
+
+from causalcast.store.errors import ReplyError, StoreError
+from causalcast.store.resp import Arguments, RequestParser, encode
+from causalcast.store.transfer.servers import RETRY_S, TIMEOUT_S, LinkLostError, Server, printable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+PIECE_BYTES: Final = 2**16
+ACK_S: Final = 0.25
+PATIENCE_S: Final = 60.0
+"""For so long a master that cannot be reached is tried again."""
+VALKEY_VERSION: Final = b"9.1.0"
+"""Valkey sends deadlines of fields only to a replica that names a version which has them."""
+
+
+def _receive(server: Server, size: int = PIECE_BYTES) -> bytes:
+    try:
+        data: bytes = server.stream.read1(size)
+    except OSError as error:
+        raise LinkLostError(f"{server.title}: the connection is lost: {error}") from None
+    if not data:
+        raise LinkLostError(f"{server.title} has closed the connection; its log may say why")
+    return data
+
+
+def receive_snapshot(server: Server, file: IO[bytes], progress: Callable[[int], object]) -> None:
+    """Write the snapshot that a server is about to send. Raises `StoreError`, and `OSError` for the file."""
+    line = b""
+    while not line.endswith(b"\r\n"):
+        line = (line + _receive(server, 1)).lstrip(b"\n")
+        progress(0)
+    if not (line.startswith(b"$EOF:") or (line[:1] == b"$" and line[1:-2].isdigit())):
+        raise StoreError(f"{server.title} sends no snapshot: {printable(line[1:-2])}")
+    if line[1:2].isdigit():
+        while left := int(line[1:]) - file.tell():
+            file.write(_receive(server, min(left, PIECE_BYTES)))
+            progress(file.tell())
+    else:  # it ends with this mark, and nothing follows until that is acknowledged
+        mark, last = line[5:-2], b""
+        while last != mark:
+            file.write(data := _receive(server))
+            last = (last + data)[-len(mark) :]
+            progress(file.tell())
+        file.truncate(file.tell() - len(mark))
+    file.flush()
+
+
+class Feed:
+    """A replica's link to one master. Offsets count the bytes of the master's stream. Close it after use."""
+
+    def __init__(self, master: Server) -> None:
+        self.snapshot = tempfile.TemporaryFile()  # noqa: SIM115 - see `close`
+        self.snapshot_bytes = 0
+        self.has_snapshot = threading.Event()
+        self.offset = 0
+        """Of the end of what `take` has given."""
+        self.applied = 0
+        """The offset that is acknowledged to the master; for the caller to set."""
+        self._server = Server(master.url, master.address)
+        self._spool = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115
+        self._spooled = self._taken = 0
+        """Positions in the spool, which is emptied whenever they meet."""
+        self._received = 0
+        self._changed = threading.Condition()
+        self._parser = RequestParser()
+        self._failure: StoreError | None = None
+        self._closed = False
+        self._thread = threading.Thread(target=self._run, daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """Detach from the master."""
+        self._closed = True
+        with contextlib.suppress(OSError):
+            self._server.socket.shutdown(socket.SHUT_RDWR)
+        self._thread.join(TIMEOUT_S)
+        for each in (self._server, self.snapshot, self._spool):
+            each.close()
+
+    def check(self) -> None:
+        """Raise the `StoreError` that has ended the link, if any."""
+        if self._failure is not None:
+            raise self._failure
+
+    @property
+    def waiting(self) -> int:
+        """The bytes that have come and are not taken."""
+        return self._spooled - self._taken
+
+    def take(self, timeout: float) -> list[tuple[int, Arguments]]:
+        """Return the next commands, each with the offset of its end; waits so long for some. Raises `StoreError`."""
+        with self._changed:
+            if not self._changed.wait_for(lambda: self.waiting, timeout):
+                self.check()
+                return []
+            data = os.pread(self._spool.fileno(), min(self.waiting, PIECE_BYTES), self._taken)
+            self._taken += len(data)
+            if not self.waiting:
+                self._spooled = self._taken = self._spool.truncate(self._spool.seek(0))
+            end = self._received - self.waiting
+        commands, offset = [], self.offset
+        for command in self._parser.feed(data):
+            commands.append((offset := offset + len(encode(command)), command))
+        if self._parser.error:
+            raise StoreError(f"{self._server.title} has sent a command that cannot be read: {self._parser.error}")
+        self.offset = end - self._parser.held
+        return commands
+
+    def _run(self) -> None:
+        server = self._server
+        try:
+            _, history, offset = self._attach(b"?", -1)
+            self._received = self.offset = self.applied = int(offset)
+            receive_snapshot(server, self.snapshot, lambda size: setattr(self, "snapshot_bytes", size))
+            self.has_snapshot.set()
+            while not self._closed:
+                self._listen()
+                history = self._resume(history)
+        except StoreError as error:
+            self._failure = error
+        except OSError as error:
+            self._failure = StoreError(f"cannot write in {tempfile.gettempdir()}: {error.strerror}; set TMPDIR")
+
+    def _attach(self, history: bytes, offset: int) -> Arguments:
+        greetings = [[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"], [b"REPLCONF", b"version", VALKEY_VERSION]]
+        self._server.run(greetings)
+        (reply,) = self._server.run([[b"PSYNC", history, b"%d" % offset]])
+        if isinstance(reply, ReplyError) and str(reply).startswith(("LOADING", "NOMASTERLINK")) and offset >= 0:
+            raise LinkLostError(str(reply))
+        if not isinstance(reply, bytes) or (offset < 0 and len(reply.split()) != 3):
+            raise StoreError(
+                f"{self._server.title} takes no replica: {reply!s}; "
+                "allow its user PSYNC and REPLCONF, or import without --follow"
+            )
+        return reply.split()
+
+    def _listen(self) -> None:
+        """Keep the stream until the link breaks."""
+        # The reader's buffer may hold the beginning of the stream, and is of no use after a timeout.
+        link = self._server.socket
+        try:
+            link.sendall(encode([b"REPLCONF", b"ACK", b"%d" % self.applied]))
+            link.setblocking(False)
+            data = b""
+            with contextlib.suppress(ssl.SSLWantReadError):
+                data = self._server.stream.read1(PIECE_BYTES)
+            link.settimeout(ACK_S)
+        except OSError:
+            return
+        heard = acknowledged = time.monotonic()
+        while (now := time.monotonic()) < heard + TIMEOUT_S or data:
+            if data:
+                self._keep(data)
+                heard, data = now, b""
+            try:
+                if now >= acknowledged + ACK_S:
+                    link.sendall(encode([b"REPLCONF", b"ACK", b"%d" % self.applied]))
+                    acknowledged = now
+                with contextlib.suppress(TimeoutError):
+                    if not (data := link.recv(PIECE_BYTES)):
+                        return
+            except OSError:
+                return
+
+    def _keep(self, data: bytes) -> None:
+        with self._changed:
+            rest = memoryview(data)
+            while rest:
+                rest = rest[self._spool.write(rest) :]
+            self._spooled += len(data)
+            self._received += len(data)
+            self._changed.notify()
+
+    def _resume(self, history: bytes) -> bytes:
+        give_up = time.monotonic() + PATIENCE_S
+        while not self._closed:
+            try:
+                self._server.connect()
+                answer, *renamed = self._attach(history, self._received + 1)
+            except LinkLostError:
+                if time.monotonic() > give_up:
+                    raise
+                time.sleep(RETRY_S)
+                continue
+            if answer != b"CONTINUE":
+                # A new snapshot might be that of an empty Redis, and must not replace what clients may use by now.
+                raise StoreError(
+                    f"{self._server.title} cannot go on where the link broke, since it has restarted or its "
+                    "repl-backlog-size is too small; empty the store and follow again"
+                )
+            return renamed[0] if renamed else history
+        return history

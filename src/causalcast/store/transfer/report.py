@@ -1,0 +1,47 @@
+"""This module keeps what a copy has left behind, and shows its progress."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+from causalcast.store.resp import quoted
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+Place: TypeAlias = tuple[int, bytes]
+"""A database of the source, and a key."""
+
+PROGRESS_S: Final = 2.0
+SHOWN_KEY_BYTES: Final = 128
+
+
+class Report:
+    """The problems of one copy. Each is said once, when it is found."""
+
+    def __init__(self, say: Callable[[str], object]) -> None:
+        self.say = say
+        self.problems: dict[Place | str, str] = {}
+        self._next_progress = time.monotonic() + PROGRESS_S
+
+    def note(self, subject: Place | str, problem: str) -> None:
+        """Record the present problem of a key or other subject; an empty one clears it."""
+        if not problem:
+            self.problems.pop(subject, None)
+        elif self.problems.get(subject) != problem:
+            self.problems[subject] = problem
+            if not isinstance(subject, str):
+                subject = quoted([subject[1][:SHOWN_KEY_BYTES]]) + f" (db {subject[0]})" * bool(subject[0])
+            self.say(f"{subject} {problem}")
+
+    def is_due(self) -> bool:
+        """Return whether it is time to say how far the work is; then that is not so again for `PROGRESS_S`."""
+        if due := (now := time.monotonic()) >= self._next_progress:
+            self._next_progress = now + PROGRESS_S
+        return due
+
+    def progress(self, verb: str, count: int, total: int = 0) -> None:
+        """Say how many keys are done, if that is due. `total` may be an estimate, or 0."""
+        if self.is_due():
+            self.say(f"{verb} {count:,}{f' of {total:,}' if count <= total else ''} keys")

@@ -1,0 +1,283 @@
+"""This module talks to a Redis, a node of a Redis Cluster, or a site, and reads keys with ordinary commands.
+
+redis-py understands the URL and logs in. The replies are read here, at a fraction of its cost and as they were sent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import struct
+import time
+from binascii import crc_hqx
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from urllib.parse import urlsplit
+
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from causalcast.store.errors import ReplyError, StoreError
+from causalcast.store.rdb.model import HASH, LIST, SET, STREAM, STRING, ZSET, Entry, Group, Library, Value
+from causalcast.store.resp import Arguments, encode
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+Found: TypeAlias = Entry | str | None
+"""A key, why it cannot be read, or that there is none."""
+
+KEYS_AT_ONCE: Final = 500
+FIELDS_AT_ONCE: Final = 1000
+TIMEOUT_S: Final = 60.0
+RETRY_S: Final = 0.5
+SLOTS: Final = 16_384
+
+_READS: Final[dict[str, tuple[bytes, ...]]] = {
+    STRING: (b"GET",),
+    HASH: (b"HGETALL",),
+    SET: (b"SMEMBERS",),
+    ZSET: (b"ZRANGE", b"0", b"-1", b"WITHSCORES"),
+    LIST: (b"LRANGE", b"0", b"-1"),
+    STREAM: (b"XRANGE", b"-", b"+"),
+}
+
+
+class LinkLostError(StoreError):
+    """A server cannot be reached, or its connection has ended."""
+
+
+def slot_of(key: bytes) -> int:
+    """Return the slot of a key in a Redis Cluster."""
+    tag, closed, _ = key.partition(b"{")[2].partition(b"}")
+    return crc_hqx(tag if tag and closed else key, 0) % SLOTS
+
+
+def printable(text: bytes) -> str:
+    """Return a server's words for a message."""
+    return repr(text[:300])[2:-1].replace("\\'", "'")
+
+
+class Server:
+    """One connection. Methods raise `StoreError`. `address` takes the place of that in the URL."""
+
+    def __init__(self, url: str, address: tuple[str, int] | None = None) -> None:
+        try:
+            parts = urlsplit(url)
+            if parts.scheme != "unix" and "@" in parts.path + parts.fragment:
+                raise ValueError  # the password has ended the address
+            pool = redis.ConnectionPool.from_url(url, protocol=2, socket_timeout=TIMEOUT_S, retry=Retry(NoBackoff(), 0))
+            settings = pool.connection_kwargs
+            if address:
+                settings["host"], settings["port"] = address
+            self._connection: Any = pool.make_connection()
+        except (ValueError, TypeError):  # their texts may quote a part of the password
+            raise StoreError(
+                "a URL is not like redis://USER:PASSWORD@HOST:PORT/DB; in a password, write / ? # @ as %2F %3F %23 %40"
+            ) from None
+        self.url, self.address = url, address
+        self.title = (
+            parts.path
+            if parts.scheme == "unix"
+            else f"{settings.get('host', 'localhost')}:{settings.get('port', 6379)}"
+        )
+        self.database: int | None = settings.get("db")
+        """The one that the URL names."""
+        self.patience = 0.0
+        """For so many seconds a request is repeated on a new connection. Set it only where all requests read."""
+        self.slots: frozenset[int] | None = None
+        """Those of a node of a cluster."""
+        self._has_field_deadlines = True
+        self.connect()
+        (probe,) = self.run([[b"PEXPIRETIME", b""]])
+        self.has_exact_deadlines = not (isinstance(probe, ReplyError) and str(probe).startswith(("ERR", "NOPERM")))
+        """Before Redis 7.0, only the time that is left can be asked for."""
+
+    def connect(self) -> None:
+        """Make a new connection."""
+        self._connection.disconnect()
+        try:
+            self._connection.connect()
+        except redis.RedisError as error:
+            raise LinkLostError(f"{self.title}: {error}") from None
+        self.socket = self._connection._sock
+        self.stream = self.socket.makefile("rb")
+        self._selected = self.database or 0
+
+    def close(self) -> None:
+        """End the connection."""
+        self._connection.disconnect()
+        self.stream.close()
+
+    def run(self, commands: Sequence[Arguments], database: int | None = None) -> list[Any]:
+        """Return the replies, in which a refusal is a `ReplyError`."""
+        give_up = time.monotonic() + self.patience
+        while True:
+            try:
+                if database is not None and database != self._selected:
+                    (reply,) = self._exchange([[b"SELECT", b"%d" % database]])
+                    if isinstance(reply, ReplyError):
+                        return [reply] * len(commands)
+                    self._selected = database
+                return self._exchange(commands)
+            except LinkLostError:
+                if time.monotonic() >= give_up:
+                    raise
+            time.sleep(RETRY_S)
+            with contextlib.suppress(LinkLostError):
+                self.connect()
+
+    def _exchange(self, commands: Sequence[Arguments]) -> list[Any]:
+        try:
+            self.socket.sendall(b"".join(map(encode, commands)))
+            return self._replies(len(commands))
+        except (OSError, EOFError) as error:
+            raise LinkLostError(f"{self.title}: the connection is lost: {error}") from None
+        except ValueError:
+            raise StoreError(f"{self.title} does not answer as a Redis does") from None
+
+    def _replies(self, count: int) -> list[Any]:
+        readline, read = self.stream.readline, self.stream.read
+        replies: list[Any] = []
+        outer: list[tuple[list[Any], int]] = []
+        while len(replies) < count or outer:
+            if len(replies) == count:
+                replies, count = outer.pop()
+                continue
+            if not (line := readline()).endswith(b"\n"):
+                raise EOFError("the server has closed it")
+            mark, text = line[:1], line[1:-2]
+            if mark == b"$" and text != b"-1":
+                replies.append(read(int(text)))
+                if len(read(2)) < 2:
+                    raise EOFError("the server has closed it")
+            elif mark == b"*" and text != b"-1":
+                outer.append((replies, count))
+                replies.append(replies := [])  # the method is that of the outer list
+                count = int(text)
+            elif mark in b"+-":
+                replies.append(text if mark == b"+" else ReplyError(printable(text)))
+            elif line != b"\n":  # which a master sends while it prepares its data
+                number = int(text)
+                replies.append(number if mark == b":" else None)
+        return replies
+
+    def ask(self, *words: bytes, database: int | None = None) -> Any:
+        """Return the reply to a command that must succeed."""
+        (reply,) = self.run([list(words)], database)
+        if isinstance(reply, ReplyError):
+            raise StoreError(f"{self.title} refuses {words[0].decode()}: {reply}")
+        return reply
+
+    def info(self, section: bytes) -> dict[str, str]:
+        """Return the fields of a section of INFO."""
+        return fields_of(self.ask(b"INFO", section))
+
+    def sizes(self) -> dict[int, int]:
+        """Return the number of keys in each database that has some."""
+        return {int(db): int(keys) for db, keys in re.findall(rb"db(\d+):keys=(\d+)", self.ask(b"INFO", b"keyspace"))}
+
+    def layout(self) -> dict[tuple[str, int], frozenset[int]] | None:
+        """Return the slots of each master of this server's cluster, if it is in one."""
+        (about,) = self.run([[b"INFO", b"cluster"]])
+        if not isinstance(about, bytes) or fields_of(about).get("cluster_enabled") != "1":
+            return None
+        slots: dict[tuple[str, int], frozenset[int]] = {}
+        for first, last, (host, port, *_), *_ in self.ask(b"CLUSTER", b"SLOTS"):
+            address = host.decode() if host else getattr(self._connection, "host", "localhost"), port
+            slots[address] = slots.get(address, frozenset()).union(range(first, last + 1))
+        return slots
+
+    def scan(self, database: int) -> Iterator[Arguments]:
+        """Yield the keys of a database in batches. A key may come twice."""
+        cursor = None
+        while cursor != b"0":
+            cursor, keys = self.ask(b"SCAN", cursor or b"0", b"COUNT", b"%d" % KEYS_AT_ONCE, database=database)
+            yield keys
+
+    def libraries(self) -> list[Library]:
+        """Return the libraries of functions; a server before Redis 7.0 has none."""
+        (found,) = self.run([[b"FUNCTION", b"LIST", b"WITHCODE"]])
+        if isinstance(found, ReplyError):
+            if str(found).startswith("NOPERM"):
+                raise PermissionError(str(found))
+            return []
+        return [Library(each[-1]) for each in found]
+
+    def read(self, database: int, keys: Arguments) -> list[Found]:
+        """Return keys, each read whole at a moment of its own."""
+        kinds = [
+            each.decode("latin-1") if isinstance(each, bytes) else each
+            for each in self.run([[b"TYPE", key] for key in keys], database)
+        ]
+        commands = [[b"TIME"]] * (not self.has_exact_deadlines)
+        for key, kind in zip(keys, kinds, strict=True):
+            if words := _READS.get(kind):
+                commands += [words[0], key, *words[1:]], self.deadline_request(key)
+                commands += [[b"XINFO", b"STREAM", key]] * (kind == STREAM)
+        replies = iter(self.run(commands, database))
+        now = 0 if self.has_exact_deadlines else milliseconds(next(replies))
+        found: list[Found] = []
+        for key, kind in zip(keys, kinds, strict=True):
+            if kind in _READS:
+                found.append(_entry(database, key, kind, now, *islice(replies, 2 + (kind == STREAM))))
+            elif isinstance(kind, ReplyError):
+                found.append(str(kind))
+            else:
+                found.append(None if kind == "none" else Entry(database, key, Value(kind, None)))
+        return self._with_field_deadlines(database, found) if self._has_field_deadlines else found
+
+    def deadline_request(self, key: bytes) -> Arguments:
+        """Return the command that gives a deadline, or without `has_exact_deadlines` the time until then."""
+        return [b"PEXPIRETIME" if self.has_exact_deadlines else b"PTTL", key]
+
+    def _with_field_deadlines(self, database: int, found: list[Found]) -> list[Found]:
+        asked = []
+        for at, entry in enumerate(found):
+            if isinstance(entry, Entry) and entry.value.kind == HASH:
+                fields = iter(entry.value.content)
+                while some := list(islice(fields, FIELDS_AT_ONCE)):
+                    asked.append((at, entry.value, [b"HPEXPIRETIME", entry.key, b"FIELDS", b"%d" % len(some), *some]))
+        for (at, value, command), reply in zip(asked, self.run([each[2] for each in asked], database), strict=True):
+            if isinstance(reply, list):
+                deadlines = {field: end for field, end in zip(command[4:], reply, strict=False) if end > 0}
+                value.field_deadlines = (value.field_deadlines or {}) | deadlines or None
+            elif str(reply).startswith("ERR unknown command"):
+                self._has_field_deadlines = False
+            else:
+                found[at] = str(reply)
+        return found
+
+
+def fields_of(info: bytes) -> dict[str, str]:
+    """Return the fields of a reply to INFO."""
+    return dict(re.findall(r"^(\w+):(.*?)\r?$", info.decode("latin-1"), re.MULTILINE))
+
+
+def milliseconds(reply: Any) -> int:
+    """Return the time in a reply to TIME, or this machine's if that was refused."""
+    return int(reply[0]) * 1000 + int(reply[1]) // 1000 if isinstance(reply, list) else time.time_ns() // 10**6
+
+
+def _id(text: bytes) -> bytes:
+    return struct.pack(">QQ", *map(int, text.split(b"-")))
+
+
+def _entry(database: int, key: bytes, kind: str, now: int, content: Any, deadline: Any, about: Any = None) -> Found:
+    if deadline == -2 or content is None or (content == [] and kind != STREAM):
+        return None
+    for reply in (content, deadline, about):
+        if isinstance(reply, ReplyError):
+            return str(reply)
+    value = Value(kind, content)
+    if kind == SET:
+        value.content = dict.fromkeys(content, b"")
+    elif kind in {HASH, ZSET}:
+        value.content = dict(zip(content[::2], map(float if kind == ZSET else bytes, content[1::2]), strict=True))
+    elif kind == STREAM:
+        facts = dict(zip(about[::2], about[1::2], strict=True))
+        value.content = _id(facts[b"last-generated-id"]), [(_id(text), words) for text, words in content]
+        value.groups = [Group(b"", b"", {}, {})] * facts[b"groups"] or None  # no more is read while they are not kept
+        value.producers = facts.get(b"pids-tracked", 0)
+    return Entry(database, key, value, None if deadline < 0 else now + deadline)

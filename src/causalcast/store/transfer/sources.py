@@ -1,0 +1,194 @@
+"""This module gives the keys of a file, a journal or a running server in one form, as often as they are asked for."""
+
+from __future__ import annotations
+
+import contextlib
+import mmap
+import os
+import stat
+from itertools import groupby
+from typing import IO, TYPE_CHECKING, Final, NamedTuple, Protocol, TypeAlias
+
+from causalcast.store.data.database import Database
+from causalcast.store.data.keyspace import LIBRARIES
+from causalcast.store.data.operations import NEVER, key_of
+from causalcast.store.data.portable import value_of
+from causalcast.store.data.replica import Replica
+from causalcast.store.errors import StoreError
+from causalcast.store.patterns import matcher
+from causalcast.store.rdb.model import STREAM, STRING, Entry, Library, RdbError
+from causalcast.store.rdb.reading import read_file
+from causalcast.store.transfer.servers import KEYS_AT_ONCE, SLOTS, Found, Server
+from causalcast.store.transfer.writes import BYTES_AT_ONCE, now_ms, unexpired
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from causalcast import State
+    from causalcast.store.transfer.report import Report
+
+Batch: TypeAlias = tuple[int, dict[bytes, Found]]
+"""Some keys of one database."""
+
+_ELEMENT_BYTES: Final = 64
+"""What an element of a collection counts towards the size of a batch."""
+
+
+class Selection(NamedTuple):
+    """The keys that are to be copied: of one database or all, and those that match any pattern or all."""
+
+    database: int | None = None
+    patterns: Sequence[bytes] = ()
+
+    def has(self, database: int, key: bytes) -> bool:
+        """Return whether a key is selected."""
+        if self.database is not None and database != self.database:
+            return False
+        return not self.patterns or any(matcher(pattern)(key) for pattern in self.patterns)
+
+
+class Source(Protocol):
+    """Selected keys. Methods raise `StoreError`."""
+
+    title: str
+    is_live: bool
+    """Whether it is a server, whose keys may change and cannot be checked beforehand."""
+
+    def batches(self) -> Iterator[Batch]:
+        """Yield the keys that have not expired."""
+
+    def libraries(self) -> list[Library]:
+        """Return the libraries of functions, unless patterns select the keys. Call it after `batches` has ended."""
+
+
+def _batched(entries: Iterable[Entry]) -> Iterator[Batch]:
+    for database, group in groupby(entries, lambda entry: entry.database):
+        batch: dict[bytes, Found] = {}
+        size = 0
+        for entry in group:
+            batch[entry.key] = entry
+            size += _weight(entry)
+            if len(batch) == KEYS_AT_ONCE or size > BYTES_AT_ONCE:
+                yield database, batch
+                batch, size = {}, 0
+        if batch:
+            yield database, batch
+
+
+def _weight(entry: Entry) -> int:
+    kind, content = entry.value.kind, entry.value.content
+    return len(content) if kind == STRING else _ELEMENT_BYTES * len(content[1] if kind == STREAM else content or ())
+
+
+class RdbFile:
+    """An open RDB file, which is only read. It stays the same file if a newer backup takes its name."""
+
+    is_live = False
+
+    def __init__(self, file: IO[bytes], title: str, selection: Selection) -> None:
+        self.title, self._selection = title, selection
+        self._libraries: list[Library] = []
+        if not stat.S_ISREG((about := os.fstat(file.fileno())).st_mode):
+            raise StoreError(f"{title} is no regular file, and must be read more than once; copy it into one")
+        self._data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) if about.st_size else b""
+
+    def entries(self) -> Iterator[Entry]:
+        """Yield the selected keys, also those that have expired."""
+        libraries = []
+        try:
+            for record in read_file(self._data):
+                if isinstance(record, Library):
+                    libraries.append(record)
+                elif self._selection.has(record.database, record.key):
+                    yield record
+        except RdbError as error:
+            raise StoreError(f"{self.title} {error}") from None
+        self._libraries = [] if self._selection.patterns else libraries
+
+    def batches(self) -> Iterator[Batch]:
+        return living(self.entries())
+
+    def libraries(self) -> list[Library]:
+        return self._libraries
+
+
+def living(entries: Iterable[Entry]) -> Iterator[Batch]:
+    """Yield, in batches, what has not expired of these keys."""
+    return _batched(filter(None, (unexpired(entry, now_ms()) for entry in entries)))
+
+
+class JournalRows:
+    """The keys in the rows of a site's journal. They take as much memory as at the site."""
+
+    is_live = False
+
+    def __init__(self, state: State, title: str, selection: Selection) -> None:
+        self.title, self._selection = title, selection
+        if not state:
+            raise StoreError(f"{title} is the journal of no store")
+        replica = Replica("", state, 0, "")
+        self._databases = [Database(replica, number, lambda *_: None) for number in range(LIBRARIES + 1)]
+
+    def batches(self) -> Iterator[Batch]:
+        return living(entry for db in self._databases[:LIBRARIES] for entry in self._entries(db, self._selection))
+
+    def libraries(self) -> list[Library]:
+        entries = () if self._selection.patterns else self._entries(self._databases[LIBRARIES], Selection())
+        return [Library(entry.value.content) for entry in entries]
+
+    @staticmethod
+    def _entries(db: Database, selection: Selection) -> Iterator[Entry]:
+        for key in map(key_of, list(db.values)):
+            if selection.has(db.number, key) and (value := value_of(db, key)):
+                yield Entry(db.number, key, value, None if (deadline := db.deadline(key)) == NEVER else deadline)
+
+
+class Running:
+    """A running server, or all masters of the cluster that it belongs to. Close it after use."""
+
+    is_live = True
+
+    def __init__(self, url: str, selection: Selection, report: Report) -> None:
+        self._report = report
+        with contextlib.ExitStack() as undo:
+            self._first = first = Server(url)
+            undo.callback(first.close)
+            self.title, self._layout = first.title, first.layout()
+            self.selection = selection if first.database is None else selection._replace(database=first.database)
+            self.servers = [first] if self._layout is None else []
+            for address, slots in (self._layout or {}).items():
+                self.servers.append(server := Server(url, address))
+                undo.callback(server.close)
+                server.slots = slots
+            self.close = undo.pop_all().close
+        if self._layout is not None and (unserved := SLOTS - sum(map(len, self._layout.values()))):
+            report.note(f"the cluster of {self.title}", f"has no master for {unserved:,} slots")
+
+    def sizes(self, server: Server) -> dict[int, int]:
+        """Return the number of keys in each selected database of a server."""
+        return {db: keys for db, keys in server.sizes().items() if self.selection.database in {None, db}}
+
+    def keys(self, server: Server) -> Iterator[tuple[int, list[bytes]]]:
+        """Yield the selected keys of a server, in batches of one database."""
+        for database in self.sizes(server):
+            for keys in server.scan(database):
+                if selected := [key for key in keys if self.selection.has(database, key)]:
+                    yield database, selected
+
+    def batches(self) -> Iterator[Batch]:
+        for server in self.servers:
+            for database, keys in self.keys(server):
+                yield database, dict(zip(keys, server.read(database, keys), strict=True))
+
+    def libraries(self) -> list[Library]:
+        try:
+            servers = () if self.selection.patterns else self.servers
+            return list(dict.fromkeys(library for server in servers for library in server.libraries()))
+        except PermissionError as error:
+            self._report.note(f"the functions of {self.title}", f"cannot be read: {error}")
+            return []
+
+    def check_layout(self) -> None:
+        """Report a cluster whose slots have moved, since keys on their way may have been missed."""
+        if self._layout is not None and self._first.layout() != self._layout:
+            self._report.note(f"the slots of {self.title}", "have moved during the copy; copy again")

@@ -1,0 +1,142 @@
+"""This module turns a key into the ordinary commands that replace it, and judges whether a copy equals it."""
+
+from __future__ import annotations
+
+import time
+from itertools import chain
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.data.portable import obstacle, unkept
+from causalcast.store.errors import ReplyError
+from causalcast.store.rdb.model import HASH, ID_BYTES, LIST, SET, STREAM, STRING, ZSET, Entry, Value, id_text
+from causalcast.store.rdb.writing import payload
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from causalcast.store.resp import Arguments, Reply
+    from causalcast.store.transfer.servers import Found
+
+BYTES_AT_ONCE: Final = 2**20
+ELEMENTS_AT_ONCE: Final = 1000
+"""Of one command, unless a single element is larger."""
+WORD_BYTES: Final = 16
+"""What a word counts beside its content."""
+CLOCKS_MS: Final = 3000
+"""A key that expires within this may be gone at one side only."""
+
+_ADDING: Final = {HASH: b"HSET", SET: b"SADD", ZSET: b"ZADD", LIST: b"RPUSH"}
+
+
+def now_ms() -> int:
+    """Return the time by which deadlines are judged."""
+    return time.time_ns() // 10**6
+
+
+def unexpired(entry: Entry, now: int) -> Entry | None:
+    """Return what is left of a key at the time `now`."""
+    if entry.deadline is not None and entry.deadline <= now:
+        return None
+    if not (deadlines := entry.value.field_deadlines):
+        return entry
+    content = {field: value for field, value in entry.value.content.items() if deadlines.get(field, now + 1) > now}
+    value = Value(HASH, content, {field: at for field, at in deadlines.items() if at > now} or None)
+    return Entry(entry.database, entry.key, value, entry.deadline) if content else None
+
+
+def size_of(words: Iterable[bytes]) -> int:
+    """Return about how many bytes words take in a request."""
+    return sum(len(word) + WORD_BYTES for word in words)
+
+
+def largest_element(value: Value) -> int:
+    """Return the bytes of the largest part of a value that one command must carry."""
+    if value.kind == STRING:
+        return len(value.content)
+    return max((sum(map(len, words)) for words in _elements(value)), default=0)
+
+
+def _elements(value: Value) -> Iterable[Iterable[bytes]]:
+    if value.kind == ZSET:
+        return ((repr(score).encode(), member) for member, score in value.content.items())
+    if value.kind == STREAM:
+        return ((id_text(stream_id), *words) for stream_id, words in value.content[1])
+    return value.content.items() if value.kind == HASH else zip(value.content)
+
+
+def commands(entry: Entry, *, has_pxat: bool = True) -> list[Arguments]:
+    """Return the commands that replace a key, without what the store does not keep. It must have no `obstacle`."""
+    key, value = entry.key, entry.value
+    if value.kind == STRING and entry.deadline is not None and has_pxat:
+        return [[b"SET", key, value.content, b"PXAT", b"%d" % entry.deadline]]
+    if value.kind == STRING:
+        made = [[b"SET", key, value.content]]
+    else:
+        made = [[b"DEL", key], *(_stream(key, value) if value.kind == STREAM else _collection(key, value))]
+    return made if entry.deadline is None else [*made, [b"PEXPIREAT", key, b"%d" % entry.deadline]]
+
+
+def _collection(key: bytes, value: Value) -> Iterator[Arguments]:
+    some: list[Iterable[bytes]] = []
+    size = 0
+    for words in _elements(value):
+        size += (own := sum(map(len, words)))
+        if some and (size > BYTES_AT_ONCE or len(some) == ELEMENTS_AT_ONCE):
+            yield [_ADDING[value.kind], key, *chain.from_iterable(some)]
+            some, size = [], own
+        some.append(words)
+    yield [_ADDING[value.kind], key, *chain.from_iterable(some)]
+
+
+def _stream(key: bytes, value: Value) -> Iterator[Arguments]:
+    top, entries = value.content
+    if top == bytes(ID_BYTES):  # only XGROUP makes such a stream
+        yield [b"RESTORE", key, b"0", payload(value)]
+        return
+    yield from ([b"XADD", key, *words] for words in _elements(value))
+    if not entries or top != entries[-1][0]:  # so that a deleted ID is not given again
+        yield [b"XADD", key, id_text(top), b"", b""]
+        yield [b"XDEL", key, id_text(top)]
+
+
+def atomically(made: list[Arguments]) -> list[Arguments]:
+    """Return commands as a transaction, unless they are one or too large for that."""
+    if len(made) == 1 or size_of(chain.from_iterable(made)) > BYTES_AT_ONCE:
+        return made
+    return [[b"MULTI"], *made, [b"EXEC"]]
+
+
+def refusal(replies: list[Reply]) -> ReplyError | None:
+    """Return the first error among the replies to `atomically`."""
+    within = replies[-1] if isinstance(replies[-1], list) else ()
+    return next((reply for reply in chain(replies, within) if isinstance(reply, ReplyError)), None)
+
+
+def loss(found: Entry | str) -> tuple[bool, str]:
+    """Return whether a key of the source can be written, and what a report says of it; empty if all is kept."""
+    if isinstance(found, str):
+        return False, f"cannot be read: {found}"
+    if reason := obstacle(found.value):
+        return False, f"is left behind: {reason}"
+    return True, (parts := unkept(found.value)) and f"is copied without its {parts}"
+
+
+def difference(original: Found, copy: Found, slack_ms: int = 0) -> str:
+    """Return what a report says of a key and its copy; empty if they are equal, deadlines within `slack_ms`."""
+    if isinstance(copy, str):
+        return f"cannot be read back: {copy}"
+    alone = copy if original is None else original if copy is None else None
+    if isinstance(alone, Entry) and alone.deadline is not None and alone.deadline < now_ms() + CLOCKS_MS:
+        return ""
+    if original is None:
+        return "" if copy is None else "is in the copy only"
+    writable, problem = loss(original)
+    if isinstance(original, str) or not writable:
+        return problem
+    if copy is None:
+        return "is missing from the copy: it was refused, evicted or removed there, or is new at the source"
+    if (original.value.kind, original.value.content) != (copy.value.kind, copy.value.content):
+        return problem or "differs from its copy: it was written at one side since"
+    if abs((original.deadline or 0) - (copy.deadline or 0)) > slack_ms:
+        return "has another deadline than its copy"
+    return problem

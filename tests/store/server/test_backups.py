@@ -1,0 +1,174 @@
+"""Backups of real sites, and stores that are founded or mended from them."""
+
+from __future__ import annotations
+
+import os
+import random
+import resource
+import subprocess
+import threading
+
+import pytest
+import redis
+
+from causalcast.cli.app import _run
+from causalcast.store.rdb.model import Entry
+from causalcast.store.rdb.reading import read_file
+from causalcast.store.transfer.files import publish
+from harness.processes import RunError
+from harness.redis_data import contents, fill
+from harness.store_sites import Cluster, connect, redis_server, until
+from tests.store.rdb.samples import FILES, KEPT
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("site"), direct=True) as cluster:
+        yield cluster.add("paris")
+
+
+@pytest.fixture
+def site(running):
+    running.client.pipeline().flushall().function_flush().config_set("save", "").execute()
+    return running
+
+
+def keys_in(path):
+    return {each.key: each.value.content for each in read_file(path.read_bytes()) if isinstance(each, Entry)}
+
+
+def loaded(path):
+    with redis_server("--dir", str(path.parent), "--dbfilename", path.name) as port:
+        return contents(port)
+
+
+def test_every_way_gives_a_private_file_that_redis_loads_and_info_describes(site, tmp_path):
+    fill(site.port, random.Random(1), 12)
+    site.client.rpush("large", *range(5000))
+    expected, file, before = contents(site.port), site.folder / "dump.rdb", site.client.lastsave()
+    assert site.client.bgsave(schedule=False)
+    until(lambda: site.client.lastsave() > before)
+    about = site.client.info("persistence")
+    assert (about["rdb_last_save_keys"], about["rdb_last_save_bytes"]) == (13, file.stat().st_size)
+    assert (about["rdb_changes_since_last_save"], about["rdb_bgsave_in_progress"]) == (0, 0)
+    assert (loaded(file), file.stat().st_mode & 0o777, b"paris" in file.read_bytes()) == (expected, 0o600, False)
+    subprocess.run(["redis-cli", "-p", str(site.port), "--rdb", tmp_path / "a.rdb"], check=True, capture_output=True)
+    assert _run(["store", "export", str(tmp_path / "b.rdb"), f"--port={site.port}"]) == 0
+    assert keys_in(tmp_path / "a.rdb") == keys_in(tmp_path / "b.rdb") == keys_in(file)
+
+
+def test_no_transaction_is_torn_in_a_backup_under_writes(site):
+    site.client.mset(dict.fromkeys(range(4000), 0))
+    done = threading.Event()
+
+    def transfer():
+        rng, client = random.Random(1), connect(site.port)
+        while not done.is_set():
+            client.pipeline().decr(rng.randrange(4000)).incr(rng.randrange(4000)).execute()
+
+    (writer := threading.Thread(target=transfer)).start()
+    try:
+        for _ in range(4):
+            site.client.save()
+            assert sum(map(int, keys_in(site.folder / "dump.rdb").values())) == 0
+    finally:
+        done.set()
+        writer.join()
+
+
+def test_a_scheduled_backup_after_a_flush_leaves_the_one_before_to_undo_it(site, capsys):
+    site.client.mset({"order:1": "paid", "order:2": "open", "cache": 1})
+    site.client.save()
+    site.client.pipeline().flushall().set("order:2", "paid").config_set("save", "3600 1 0 2").execute()
+    until(lambda: keys_in(site.folder / "dump.rdb") == {b"order:2": b"paid"})
+    line = ["store", "import", str(max(site.folder.glob("dump-*.rdb"))), f"--port={site.port}"]
+    assert _run([*line, "--match=order:*", "--only-missing"]) == 0
+    assert (site.client.mget("order:1", "order:2", "cache"), capsys.readouterr().out[:11]) == (
+        [b"paid", b"paid", None],
+        "imported 1 ",
+    )
+
+
+@pytest.mark.parametrize("elements", [1, 5000])
+def test_a_backup_that_finds_no_room_says_so_and_leaves_the_last(tmp_path, elements):
+    with Cluster(tmp_path, direct=True, journaled=False) as cluster:
+        site = cluster.add("paris")
+        assert site.client.info("persistence")["rdb_last_save_time"] == 0
+        site.client.save()
+        site.client.rpush("list", *[bytes(200_000 // elements)] * elements)
+        files, limits = {*tmp_path.iterdir()}, resource.getrlimit(resource.RLIMIT_FSIZE)
+        resource.prlimit(site.process.pid, resource.RLIMIT_FSIZE, (100_000, limits[1]))
+        for words in (["SAVE"], ["SHUTDOWN", "SAVE"], ["SYNC"]):
+            with pytest.raises(redis.ResponseError, match="File too large"):
+                site.client.execute_command(*words)
+        assert site.client.info("persistence")["rdb_last_bgsave_status"] == "err"
+        assert ({*tmp_path.iterdir()}, keys_in(tmp_path / "dump.rdb")) == (files, {})
+        resource.prlimit(site.process.pid, resource.RLIMIT_FSIZE, limits)
+        site.client.shutdown(save=True)
+        assert (site.process.wait(), [*keys_in(tmp_path / "dump.rdb")]) == (0, [b"list"])
+
+
+def test_clients_cannot_aim_a_backup_at_another_file_and_replicas_are_turned_away(site):
+    for setting in (("dir", "/"), ("dbfilename", "../x.rdb"), ("dbfilename", "paris.journal"), ("save", "60")):
+        with pytest.raises(redis.ResponseError, match="CONFIG SET failed"):
+            site.client.config_set(*setting)
+    assert site.client.config_get("dir") == {"dir": str(site.folder)}
+    with pytest.raises(redis.ResponseError, match="no replicas"):
+        connect(site.port).execute_command("PSYNC", "?", -1)
+
+
+def test_only_so_many_backups_stay_and_a_draft_that_fails_leaves_nothing(tmp_path):
+    def failing():
+        yield b"half"
+        raise OSError
+
+    path = tmp_path / "dump.rdb"
+    for number in range(5):
+        publish(path, [b"%d" % number], kept=3)
+        os.utime(path, (number, number))
+    (killed := tmp_path / ".dump.rdb.abc.draft").touch()
+    os.utime(killed, (0, 0))
+    with pytest.raises(OSError):  # noqa: PT011
+        publish(path, failing(), kept=3)
+    assert [each.read_bytes() for each in sorted(tmp_path.iterdir())] == [b"2", b"3", b"4"]
+
+
+def test_nothing_is_written_of_a_file_that_is_damaged_or_cannot_be_kept_whole(site, tmp_path, capsys):
+    data, file = FILES["redis-8"].read_bytes(), tmp_path / "file.rdb"
+    for content, text in ((data[:-20], "cut short"), (data[:-1] + b"?", "checksum"), (data, "no type 'vectorset'")):
+        file.write_bytes(content)
+        assert _run(["store", "import", str(file), f"--port={site.port}"]) == 2
+        assert (text in capsys.readouterr().err, contents(site.port)) == (True, {})
+    assert _run(["store", "import", str(file), f"--port={site.port}", "--db=15"]) == 0
+    assert _run(["store", "import", str(file), f"--port={site.port}", "--partial"]) == 1
+    assert '"small" (db 1) is copied without its deadlines of fields' in capsys.readouterr().err
+    assert {(each.database, each.key) for each in KEPT} < contents(site.port).keys()
+
+
+def test_a_store_is_founded_from_a_backup_and_from_a_killed_journal_which_stay_as_they_are(cluster, tmp_path, capsys):
+    def unchanged():
+        return {path: path.read_bytes() for path in tmp_path.glob("paris.journal*")}
+
+    line = ["store", "export", str(tmp_path / "out.rdb"), f"--from-journal={tmp_path / 'paris.journal'}"]
+    paris = cluster.add("paris", f"--restore={FILES['redis-7']}", "--partial", "--home=*list=tokyo")
+    assert '"grouped" (db 1) would be copied without its consumer groups' in paris.log.read_text()
+    paris.client.set("later", 1)
+    expected = contents(paris.port)
+    assert len(expected) == len(KEPT) + 5
+    assert (_run(line), "stop it first" in capsys.readouterr().err) == (2, True)
+    paris.kill()
+    files = unchanged()
+    assert (_run(line), loaded(tmp_path / "out.rdb")) == (0, expected)
+    cluster.sites.clear()
+    (tmp_path / "lima.journal.restoring").touch()
+    with pytest.raises(RunError, match="was cut short"):
+        cluster.add("lima")
+    lima = cluster.add("lima", "--restore=paris.journal")
+    assert (contents(lima.port), unchanged(), (tmp_path / "lima.journal.restoring").exists()) == (
+        expected,
+        files,
+        False,
+    )
+    lima.kill()
+    with pytest.raises(RunError, match=r"lima\.journal holds one"):
+        lima.start()
