@@ -36,8 +36,9 @@ _READS: Final = {
     b"list": "LRANGE {} 0 -1",
     b"stream": "XRANGE {} - +",
 }
-_WRITES: Final = """set K V; set K V px 30; set K V ex 5000; set K V xx keepttl; mset K V K V; incr K; incrbyfloat K 0.5;
-    append K V; setrange K 3 V; setbit K 9 1; getdel K; getex K px 40; del K K; expire K 5000; pexpire K 20; persist K;
+_WRITES: Final = """set K V; set K V px 30; set K V ex 5000; set K V xx keepttl; mset K V K V; incr K;
+    incrbyfloat K 0.5; append K V; setrange K 3 V;
+    setbit K 9 1; getdel K; getex K px 40; del K K; expire K 5000; pexpire K 20; persist K;
     rename K K; copy K K replace; move K 1; copy K K db 1 replace; hset K V V; hincrby K n 2; hincrbyfloat K x 0.25;
     hdel K V; sadd K V V; spop K; smove K K V; sunionstore K K K; rpush K V V; lpush K V; lpop K; ltrim K 0 5;
     lmove K K left right; linsert K before V V; sort K alpha store K; zadd K 1.5 V; zincrby K 0.1 V; zpopmin K;

@@ -110,6 +110,7 @@ def _take_port(conf: RedisConf, texts: dict[str, str]) -> None:
 def _take_files(conf: RedisConf, texts: dict[str, str]) -> None:
     """A Redis that keeps its data in either way becomes a site with a journal."""
     folder = Path(texts.pop("dir", ""))
+    conf.settings.append(f"dbfilename={Path(JOURNAL).stem}.rdb")
     if acl_file := texts.pop("aclfile", ""):
         conf.options["acl-file"] = str(folder / acl_file)
     if texts.pop("appendonly", "no").lower() == "yes" or texts.get("save") != "":

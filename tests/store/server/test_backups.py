@@ -89,18 +89,22 @@ def test_a_scheduled_backup_after_a_flush_leaves_the_one_before_to_undo_it(site,
     )
 
 
-@pytest.mark.parametrize("elements", [1, 5000])
-def test_a_backup_that_finds_no_room_says_so_and_leaves_the_last(tmp_path, elements):
+def test_a_backup_that_cannot_be_written_says_so_and_leaves_the_last(tmp_path):
+    (file := tmp_path / "dump.rdb").write_bytes(FILES["redis-7"].read_bytes())
     with Cluster(tmp_path, direct=True, journaled=False) as cluster:
         site = cluster.add("paris")
         assert site.client.info("persistence")["rdb_last_save_time"] == 0
+        with pytest.raises(redis.ResponseError, match="no site wrote that file"):
+            site.client.save()
+        file.unlink()
         site.client.save()
-        site.client.rpush("list", *[bytes(200_000 // elements)] * elements)
         files, limits = {*tmp_path.iterdir()}, resource.getrlimit(resource.RLIMIT_FSIZE)
         resource.prlimit(site.process.pid, resource.RLIMIT_FSIZE, (100_000, limits[1]))
-        for words in (["SAVE"], ["SHUTDOWN", "SAVE"], ["SYNC"]):
-            with pytest.raises(redis.ResponseError, match="File too large"):
-                site.client.execute_command(*words)
+        for elements in ([bytes(200_000)], range(5000)):  # a forked process writes the long list
+            site.client.rpush("list", *elements)
+            for words in (["SAVE"], ["SHUTDOWN", "SAVE"], ["SYNC"]):
+                with pytest.raises(redis.ResponseError, match="File too large"):
+                    site.client.execute_command(*words)
         assert site.client.info("persistence")["rdb_last_bgsave_status"] == "err"
         assert ({*tmp_path.iterdir()}, keys_in(tmp_path / "dump.rdb")) == (files, {})
         resource.prlimit(site.process.pid, resource.RLIMIT_FSIZE, limits)
@@ -150,7 +154,7 @@ def test_a_store_is_founded_from_a_backup_and_from_a_killed_journal_which_stay_a
         return {path: path.read_bytes() for path in tmp_path.glob("paris.journal*")}
 
     line = ["store", "export", str(tmp_path / "out.rdb"), f"--from-journal={tmp_path / 'paris.journal'}"]
-    paris = cluster.add("paris", f"--restore={FILES['redis-7']}", "--partial", "--home=*list=tokyo")
+    paris = cluster.add("paris", f"--restore={FILES['redis-7']}", "--partial", "--home=large*=paris,a,b")
     assert '"grouped" (db 1) would be copied without its consumer groups' in paris.log.read_text()
     paris.client.set("later", 1)
     expected = contents(paris.port)

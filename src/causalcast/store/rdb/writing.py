@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 VERSION: Final = 9
 VERSION_WITH_FUNCTIONS: Final = 10
+HEADER_BYTES: Final = 16
+"""Those before the time."""
 NODE_ENTRIES: Final = 100
 NODE_BYTES: Final = 4096
 """A node of a stream ends at either bound, as by Redis's default settings."""
@@ -88,6 +90,11 @@ def header(made_s: int, *, functions: bool) -> bytes:
     """Return the beginning of a file with the data of the second `made_s`."""
     version = VERSION_WITH_FUNCTIONS if functions else VERSION
     return b"REDIS%04d%c%b%b" % (version, model.AUX, _string(b"ctime"), _string(b"%d" % made_s))
+
+
+def is_own(beginning: bytes) -> bool:
+    """Return whether the first `HEADER_BYTES` of a file are those of `header`. Redis begins with its own version."""
+    return beginning in {header(0, functions=each)[:HEADER_BYTES] for each in (False, True)}
 
 
 def select(database: int) -> bytes:

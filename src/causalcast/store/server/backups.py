@@ -27,12 +27,14 @@ from typing import IO, TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 from causalcast.store.data.cut import SEGMENT_BYTES, Cut, Merge
 from causalcast.store.data.digests import Digests
 from causalcast.store.errors import ReplyError
+from causalcast.store.rdb.writing import HEADER_BYTES, is_own
 from causalcast.store.resp import Reply, Several
 from causalcast.store.transfer.files import publish
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 
+    from causalcast.datatypes.comparing.comparison import Written
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.engine import Engine
 
@@ -73,8 +75,9 @@ class Backups:
         self.saved_s = 0
         """When the last backup was made, in seconds since 1970; 0 if there is none."""
         with contextlib.suppress(OSError):
-            found = self._path.stat()
-            self.saved_s, self._bytes = int(found.st_mtime), found.st_size
+            if not _is_foreign(self._path):
+                found = self._path.stat()
+                self.saved_s, self._bytes = int(found.st_mtime), found.st_size
         self._since = time.monotonic() - (max(time.time() - self.saved_s, 0) if self.saved_s else 0)
 
     @property
@@ -84,10 +87,13 @@ class Backups:
     def note(self, payload: bytes) -> None:
         """Take note of a batch that was sent or applied."""
         if self._cut is not None or self._changes < self._counted:
-            written = self._digests.written(payload)
-            self._changes += len(written.names) + len(written.owners)
-            if self._cut is not None:
-                self._cut.note(written)
+            self.note_keys(self._digests.written(payload))
+
+    def note_keys(self, written: Written) -> None:
+        """Take note of writes, also of those that take effect after their batch."""
+        self._changes += len(written.names) + len(written.owners)
+        if self._cut is not None:
+            self._cut.note(written)
 
     def report(self) -> dict[str, Any]:
         """Return the fields of INFO's section `persistence`."""
@@ -141,6 +147,8 @@ class Backups:
 
     async def _save(self, path: Path) -> None:
         try:
+            if await asyncio.to_thread(_is_foreign, path):
+                raise FileExistsError(errno.EEXIST, "no site wrote that file; move it away, or set dbfilename or dir")
             async with self._spooled(path.parent) as (merge, made_s, changes):
                 pieces = merge.pieces(made_s)
                 await _in_thread(lambda guarded: publish(path, guarded, self._engine.config.backups_kept), pieces)
@@ -224,6 +232,13 @@ class Backups:
             raise
         if status := os.waitstatus_to_exitcode(ended[1]):
             raise OSError(status, os.strerror(status) if status > 0 else f"its process was ended by signal {-status}")
+
+
+def _is_foreign(path: Path) -> bool:
+    """Whether another program's file has this name, such as the snapshot of a Redis that still runs."""
+    with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
+        return not is_own(file.read(HEADER_BYTES))
+    return False
 
 
 def _finish(cut: Cut, spool: IO[bytes]) -> NoReturn:

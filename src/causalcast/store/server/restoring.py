@@ -85,7 +85,8 @@ class Restore:
                     return reply
             return None
 
-        await run([b"FLUSHALL"], [b"FUNCTION", b"FLUSH"])  # of an attempt that was cut short
+        for db in engine.databases:
+            db.flush()  # what an attempt that was cut short has left
         for database, batch in self._source.batches():
             if await run([b"SELECT", b"%d" % database]):
                 continue
