@@ -90,8 +90,9 @@ def run(direction: str, options: Transfer) -> bool:
                 count = follow(source, target, report, exits.enter_context(_stopping()))
             else:
                 count = copy(source, target, report, partial=options.partial, replace=not options.only_missing)
-    problems = f"; {len(report.problems):,} problems are named above" if report.problems else ""
-    print(f"{direction}ed {count:,} keys{problems}")
+    print(f"{direction}ed {count:,} keys")
+    if report.problems:
+        report.say(f"the copy is not complete; problems named above: {len(report.problems):,}")
     return not report.problems
 
 

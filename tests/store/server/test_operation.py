@@ -275,7 +275,7 @@ def test_export_and_import_keep_all_types_and_deadlines(cluster, capsys):
         assert (cluster.converge(), capsys.readouterr().out) == (digest, "exported 12 keys\nimported 12 keys\n")
         connect(port, db=3).xgroup_create("s", "group")
         assert _run(["store", "import", *line]) == 1
-    assert '"s" is copied without its consumer groups' in capsys.readouterr().err
+    assert '"s" (db 3) is copied without its consumer groups' in capsys.readouterr().err
     assert _run(["store", "import", site.url, "--site", site.url]) == 2
 
 
