@@ -116,12 +116,11 @@ class Minima:
 
     def __init__(self, lanes: Lanes, vectors: Mapping[int, int], meter: Meter, slots: int) -> None:
         """`vectors` by slot, of so many `slots`; the others take no part."""
-        first = 1 << (slots - 1).bit_length()
         nobody = lanes.guard - (lanes.guard >> (lanes.width - 1))
-        tree = [nobody] * first + [vectors.get(slot, nobody) for slot in range(first)]
-        for place in range(first - 1, 0, -1):
+        tree = [nobody] * slots + [vectors.get(slot, nobody) for slot in range(slots)]
+        for place in range(slots - 1, 0, -1):
             tree[place] = tree[2 * place] and lanes.meet(tree[2 * place], tree[2 * place + 1])
-        self._first = first
+        self._first = slots
         self._lanes = lanes
         self._meter = meter
         self._tree = tree

@@ -379,7 +379,8 @@ class TCB:
         """What all other members have; this one has what is delivered here, which is all that they can have."""
         others = [slot for slot in range(len(self._roster)) if slot != self._my_slot] or [self._my_slot]
         heard = {slot: self._lanes.pack(self._heard[slot]) if self._deliveries else 0 for slot in others}
-        return Minima(self._lanes, heard, self._meter, len(self._roster))
+        # A full tree, in which each member's word costs the same number of `operations`.
+        return Minima(self._lanes, heard, self._meter, 1 << (len(self._roster) - 1).bit_length())
 
     def _widen(self) -> None:
         """Repack all vectors for larger counts."""

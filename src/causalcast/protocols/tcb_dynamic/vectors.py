@@ -33,6 +33,8 @@ class Vectors:
         self.heard: dict[ProcessId, int] = {}
         """By member that is counted, the past of its latest dot or phantom that counts here."""
         self._stable = 0
+        self.places: dict[ProcessId, int] = {}
+        """By member that is counted, its slot in `all_have`."""
         self.all_have: Minima | None = None
         """`None`: nobody else is counted, so that all that is delivered is stable."""
 
@@ -77,7 +79,7 @@ class Vectors:
         if member in self.heard:
             self.heard[member] = past
             assert self.all_have is not None
-            if not self.all_have.put(self.view.slots[member], past):
+            if not self.all_have.put(self.places[member], past):
                 return []
         elif self.all_have is not None:
             return []
@@ -100,8 +102,9 @@ class Vectors:
 
     def recount(self) -> None:
         """Who is counted has changed: `heard` has."""
-        vectors = {self.view.slots[member]: past for member, past in self.heard.items()}
-        self.all_have = Minima(self.lanes, vectors, self._meter, len(self.view)) if vectors else None
+        self.places = {member: place for place, member in enumerate(self.heard)}
+        vectors = dict(enumerate(self.heard.values()))
+        self.all_have = Minima(self.lanes, vectors, self._meter, len(vectors)) if vectors else None
 
     def widen(self, nodes: Iterable[DotNode]) -> None:
         """Lanes for larger counts."""
