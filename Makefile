@@ -40,6 +40,7 @@ chaos: $(VENV)/.has-store $(VENV)/.has-audit $(VENV)/.has-java ## Members killed
 	@$(BIN)/python -m chaos --seconds $(SECONDS)
 	@$(BIN)/python -m chaos.replicas --seconds $$(( ($(SECONDS) + 2) / 3 ))
 	@$(BIN)/python -m chaos.store --seconds $$(( ($(SECONDS) + 2) / 3 ))
+	@$(BIN)/python -m chaos.homes --seconds $$(( ($(SECONDS) + 2) / 3 ))
 	@$(BIN)/python -m chaos.upgrade --seconds $$(( ($(SECONDS) + 9) / 10 ))
 	@$(BIN)/python -m chaos.rollbacks --seconds $(SECONDS)
 	@$(BIN)/python -m chaos.damage

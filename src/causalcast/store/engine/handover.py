@@ -85,4 +85,5 @@ def summary(engine: Engine) -> dict[str, int]:
         "listed": len(homes),
         "here": sum(placement.site_of(home) == engine.name and not placement.changing for home in homes),
         "unreachable": sum(not engine.homes.reachable(home) for home in homes),
+        "votes": int(not placement.awaits_horizon),
     }

@@ -1,0 +1,458 @@
+"""Real engines with homes on a simulated causal broadcast, under random faults, judged by what their clients saw.
+
+A message is delivered once, after its past, from any linked site that has it. Stability is reported as early as any
+protocol could. A crash keeps the rows of the last batch. Time is that of `tests.clock`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import itertools
+import random
+import time
+from collections import Counter, deque
+
+from causalcast import State, Tag, member_name
+from causalcast.datatypes.comparing.comparison import Comparison
+from causalcast.model import Roster
+from causalcast.runtime.hosts.state import Table
+from causalcast.store.config import Config
+from causalcast.store.data.digests import Digests
+from causalcast.store.data.operations import NEWEST_FORMAT, Probe, key_of
+from causalcast.store.data.replica import Replica
+from causalcast.store.engine.acl import Users
+from causalcast.store.engine.client import Block, Client, Wait
+from causalcast.store.engine.engine import Engine
+from causalcast.store.engine.expiry import sweep
+from causalcast.store.errors import ReplyError
+from causalcast.store.resp import NULL_ARRAY, encode, words
+from harness.linearizability import Call, judge
+from tests import clock
+from tests.store.world import changed
+
+STEP_S, STEPS, STEPS_PER_TICK = 0.01, 400, 5
+TTL_MS = 1500
+LIVES = 4
+ROSTER = Roster([name + (f"+{life:08x}" if life else "") for name in "abcde" for life in range(LIVES)])
+ROUGH = ("cut", "heal", "heal", "crash", "claim", "claim", "claim", "hand over")
+SCENARIOS = {  # sites, lengths of the list (the first at the start), faults
+    "3 sites": (3, (3,), ROUGH),
+    "5 sites": (5, (5,), ROUGH),
+    "3 sites, lost disks": (3, (3,), (*ROUGH, "new disk", "new disk")),
+    "5 sites, new tables, lost disks": (5, (3, 4, 5), (*ROUGH, "heal", "table", "new disk")),
+    "3 sites, tables of one or three": (3, (1, 3), (*ROUGH, "heal", "table", "table")),
+    "2 sites, one home": (2, (1,), (*ROUGH, "hand over", "table")),
+}
+OTHER_WRITES = [
+    "incr x",
+    "set x 5 px 200",
+    "append x y",
+    "del x",
+    "pexpire x 100",
+    "hincrby xh f 1",
+    "hset xh g 1",
+    "del xh",
+    "pexpire xh 300",
+    "rpush xl a",
+    "lpop xl",
+    "zincrby xz 1 m",
+    "zrem xz m",
+    "incr plain",
+    "flushdb",
+]
+"""In another database, on keys that gain and lose a home. Sites must end equal."""
+
+
+class ViolationError(Exception):
+    pass
+
+
+def require(holds, text):
+    if not holds:
+        raise ViolationError(text)
+
+
+class Session(Client):
+    def __init__(self, site, database=0):
+        super().__init__(site.engine, site.engine.users.default, database)
+        self.id, self._site, self._requests, self._closed = 1, site, deque(), False
+
+    def pipeline(self, _ahead):
+        return self._requests
+
+    def close(self):
+        self._closed = True
+
+    async def run(self, commands):
+        """Yield the replies to a pipeline until the connection is closed; an error is a `ReplyError`."""
+        self._requests += commands
+        while self._requests and not self._closed:
+            self._site.read_clock()
+            reply = self.engine.execute(self, self._requests.popleft())
+            while isinstance(reply, Wait):
+                try:
+                    reply = await reply.start()
+                except ReplyError as error:
+                    reply = error
+            self.engine.follow_up()
+            self._site.flush()
+            replies = io.BytesIO(encode(NULL_ARRAY if isinstance(reply, Block) else reply))
+            while replies.tell() < len(replies.getbuffer()):
+                yield _parsed(replies)
+
+
+def _parsed(replies):
+    line = replies.readline()[:-2]
+    if line[:1] in b"+-":
+        return ReplyError(line[1:].decode()) if line[:1] == b"-" else line[1:].decode()
+    number = int(line[1:])
+    if line[:1] == b":" or number < 0:
+        return number if line[:1] == b":" else None
+    return replies.read(number + 2)[:-2] if line[:1] == b"$" else [_parsed(replies) for _ in range(number)]
+
+
+class Site:
+    def __init__(self, world, identity, rows, counts):
+        self.world, self.identity, self.rows, self.counts = world, identity, rows, counts
+        self.name, self.slot = member_name(identity), ROSTER.slots[identity]
+        self.skew = world.rng.choice((0, 1, 1, 1000)) * world.rng.randint(-TTL_MS, TTL_MS)
+        self.unstable, self.tasks, self.up = [], set(), False
+
+    def start(self):
+        self._table = Table()
+        self._table.load(self.rows.items())
+        self._table.on_change = lambda: None
+        self.replica = Replica(self.identity, State(self._table), 2**24, "test")
+        self.read_clock()
+        (config := Config()).update({"home-timeout": "1500", "failover-timeout": "200", "home-errors": "loading"})
+        self.engine = Engine(self.replica, self, config, Users(), self.world.flags)
+        self.homes, self.up, self._probed = self.engine.homes, True, None
+        self.comparison = Comparison(self.identity, Digests(self.replica.keyspace), self.replica.timeline, self._note)
+        self.flush()
+
+    def crash(self):
+        self.up = False
+        for task in self.tasks:
+            task.cancel()
+
+    def spawn(self, coroutine):
+        self.tasks.add(task := asyncio.create_task(coroutine))
+        task.add_done_callback(self._ended)
+        return task
+
+    def _ended(self, task):
+        self.tasks.remove(task)
+        if not task.cancelled() and task.exception():
+            self.world.errors.append(task.exception())
+
+    # `Sites`
+
+    def others(self):
+        return [each.identity for each in self.world.sites.values() if each is not self]
+
+    def connected(self):
+        """A link seems to stand for a while after it has failed."""
+        return [each.identity for each in self.world.sites.values() if {self.name, each.name} in self.world.believed]
+
+    def has_room(self):
+        return True
+
+    has_room_to_remove = has_room
+
+    def refusal(self):
+        return ""
+
+    def read_clock(self):
+        self.replica.now = 1_700_000_000_000 + int(1000 * (time.monotonic() - self.world.began)) + self.skew
+
+    def applied(self, names):
+        self.comparison.record_late(names)
+
+    def soon(self):
+        """The next step flushes."""
+
+    def flush(self):
+        if self.replica.context is not None:
+            self.counts[self.slot] += 1
+            tag = Tag(self.identity, self.counts[self.slot], (), tuple(self.counts), ROSTER)
+            self.world.logs.setdefault(self.slot, []).append((tag, payload := self.replica.payload()))
+            self.unstable.append(tag)
+            self.replica.sent()
+            self.comparison.record(self.identity, tag.counter, payload)
+        self.replica.save()
+        changed(self.rows, self._table.drain())
+
+    def _note(self, note):
+        self.replica.begin()
+        self.replica.note = note
+        self.flush()
+
+    # Steps
+
+    def receive(self):
+        """Deliver one message, and return whether there was one."""
+        world, counts = self.world, self.counts
+        heads = [(slot, *log[counts[slot]]) for slot, log in world.logs.items() if len(log) > counts[slot]]
+        world.rng.shuffle(heads)
+        for slot, tag, payload in heads:
+            ready = (slot, self.name) not in world.slow and all(
+                tag.counts[each] <= counts[each] for each in world.logs if each != slot
+            )
+            if ready and any(x.counts[slot] > counts[slot] and world.linked(self, x) for x in world.sites.values()):
+                self.flush()
+                self.read_clock()
+                counts[slot] += 1
+                self.unstable.append(tag)
+                self._apply(tag, payload)
+                return True
+        return False
+
+    def _apply(self, tag, payload):
+        wall_ms, signals = self.engine.receive(tag, payload)
+        self.comparison.record(tag.origin, tag.counter, payload)
+        for each in signals:
+            if isinstance(each, bytes):
+                self.comparison.hear(tag, each)
+                self.comparison.check()
+            elif isinstance(each, Probe):
+                self.engine.formats.announced[tag.origin] = each.newest_format
+                self.homes.probed(each, tag.origin)
+            else:
+                self.homes.hear(each, tag, wall_ms)
+        self.homes.step()
+        self.engine.follow_up()
+        self.flush()
+
+    def tick(self):
+        self.flush()
+        self._stabilize()
+        self.read_clock()
+        sweep(self.engine, 100)
+        self.homes.tick(1000 * STEP_S * STEPS_PER_TICK)
+        if self._probed != (connected := self.connected()):
+            self._probed = connected
+            self.replica.emit(Probe(self.replica.now, NEWEST_FORMAT, self.homes.placement.flags))
+        if self.replica.keyspace.unsettled and self.replica.timeline.idle:
+            self.replica.begin()
+        self.engine.follow_up()
+        self.flush()
+        while self.comparison.step(time.monotonic(), connected):
+            pass
+        require(not any(self.comparison.differences.values()), "a comparison has found a difference")
+
+    def _stabilize(self):
+        living, pasts = {each.slot: each.counts for each in self.world.sites.values()}, []
+        for slot in {*living, *self.world.logs}:
+            log, taken = self.world.logs.get(slot, ()), self.counts[slot]
+            if taken < len(log):
+                pasts.append(log[taken][0].counts)
+            elif slot in living:
+                pasts.append(living[slot])
+        least, waiting, self.unstable = list(map(min, zip(*pasts, strict=True))), self.unstable, []
+        for tag in waiting:
+            if least[ROSTER.slots[tag.origin]] >= tag.counter:
+                self.replica.stable(tag)
+            else:
+                self.unstable.append(tag)
+        self.replica.settle(10**6)
+
+    def content(self):
+        self.replica.now = 0
+        return {n: (db.plain(key_of(n)), db.deadlines.get(n)) for db in self.engine.databases[:2] for n in db.values}
+
+
+class Run:
+    def __init__(self, seed, scenario):
+        self.rng = random.Random(f"{scenario} {seed}")
+        self._size, self._lengths, self._faults = SCENARIOS[scenario]
+        listed = ",".join("abcde"[: self._lengths[0]])
+        self.flags = [(b"h:*", listed), (b"x*", listed)]
+        self.sites, self.logs, self.errors, self.history, self.counts = {}, {}, [], [], Counter()
+        self._cut, self.believed, self.slow, self._tokens = [], [], set(), {}
+        self._numbers, self._steps = itertools.count(1), itertools.count()
+
+    def linked(self, one, other):
+        return one.up and other.up and one is not other and {one.name, other.name} not in self._cut
+
+    def _add(self, identity, contact=None):
+        if contact:
+            contact.flush()
+        rows, counts = (dict(contact.rows), list(contact.counts)) if contact else ({}, [0] * len(ROSTER))
+        site = self.sites[member_name(identity)] = Site(self, identity, rows, counts)
+        site.start()
+
+    async def run(self):
+        """Raises `ViolationError`."""
+        rng, self.began = self.rng, time.monotonic()
+        for name in "abcde"[: self._size]:
+            self._add(name, self.sites.get("a"))
+        rate, busy, slow = rng.choice((0.02, 0.05, 0.1)), rng.choice((0.2, 0.6)), rng.choice((0.1, 0.3))
+        try:
+            for step in range(STEPS):
+                if step % 10 == 0:
+                    self.slow = {pair for pair in itertools.product(self.logs, self.sites) if rng.random() < slow}
+                site = rng.choice(list(self.sites.values()))
+                if rng.random() < (rate if site.up else 0.1):
+                    self._fault(rng.choice(self._faults), site)
+                elif rng.random() < busy and site.up and len(site.tasks) < 3:
+                    site.spawn(self._other_write(site) if rng.random() < 0.3 else self._calls(site, self._draw(site)))
+                await self._step()
+            await self._finish()
+        finally:
+            for site in self.sites.values():
+                site.crash()
+
+    async def _step(self):
+        number, sites = next(self._steps), list(self.sites.values())
+        if number % 20 == 0:
+            self.believed = [{x.name, y.name} for x, y in itertools.combinations(sites, 2) if self.linked(x, y)]
+        for place, site in enumerate(sites):
+            if site.up:
+                for _ in range(self.rng.choice((0, 0, 1, 1, 2, 20))):
+                    if not site.receive():
+                        break
+                if (number + place) % STEPS_PER_TICK == 0:
+                    site.tick()
+                if number % 150 == 75 and not place:
+                    site.comparison.begin()
+                site.flush()
+        await asyncio.sleep(STEP_S)
+        if self.errors:
+            raise self.errors[0]
+
+    # Clients
+
+    def _draw(self, site):
+        kinds = self.rng.choices(("acquire", "push", "pop", "incr"), (3, 2, 2, 2), k=self.rng.choice((1, 1, 2, 3)))
+        if site.name in self._tokens and self.rng.random() < 0.2:
+            kinds[0] = "release"
+        return kinds
+
+    async def _calls(self, site, kinds):
+        """Send a pipeline, and return whether all of it was answered."""
+        calls, last = [], {}
+        for kind in kinds:
+            key = {"acquire": "h:lock", "release": "h:lock", "incr": "h:counter"}.get(kind, "h:queue")
+            value = self._tokens.pop(site.name, 0) if kind == "release" else next(self._numbers)
+            calls.append(call := Call(kind, key, value, time.monotonic(), TTL_MS, last.get(key)))
+            last[key] = call
+        self.history += calls
+        waiting = deque(calls)
+        async for reply in Session(site).run([list(map(str.encode, call.command())) for call in calls]):
+            call = waiting.popleft()
+            if isinstance(reply, ReplyError):
+                require(str(reply).startswith("LOADING"), f"a client got {reply}")
+                self.history.remove(call)  # so it must not have run
+                continue
+            call.end(time.monotonic(), reply)
+            if call.kind == "acquire" and call.reply:
+                self._tokens[site.name] = call.value
+            elif call.kind == "incr":
+                require(int(site.engine.databases[0].get(b"h:counter") or 0) >= reply, "a read missed its own write")
+        return all(call.ended < float("inf") for call in calls)
+
+    async def _other_write(self, site):
+        async for reply in Session(site, 1).run([words(self.rng.choice(OTHER_WRITES).encode())]):
+            require("CROSSHOME" not in str(reply) and "internal" not in str(reply), f"a client got {reply}")
+
+    # Faults
+
+    def _fault(self, kind, site):
+        rng, names = self.rng, list(self.sites)
+        self.counts[kind if site.up else "restart"] += 1
+        if not site.up:
+            site.start()
+        elif kind == "cut":
+            side, pairs = set(rng.sample(names, rng.randint(1, len(names) // 2))), itertools.combinations(names, 2)
+            ragged = rng.random() < 0.1
+            self._cut = [{*pair} for pair in pairs if (rng.random() < 0.5 if ragged else len(side & {*pair}) == 1)]
+        elif kind == "heal":
+            self._cut = []
+        elif kind == "crash":
+            site.crash()
+        elif kind == "new disk":
+            self._replace(site)
+        else:
+            site.read_clock()
+            self._meddle(kind, site)
+            site.homes.step(forced=True)
+            site.engine.follow_up()
+
+    def _meddle(self, kind, site):
+        rng, placement = self.rng, site.homes.placement
+        if kind == "table":  # also while sites are away, which the command refuses
+            listed = [",".join(rng.sample(list(self.sites), rng.choice(self._lengths))) for _ in range(2)]
+            homes = [(b"h:*", listed[0]), (b"x*", rng.choice(listed))][: rng.choice((1, 2, 2))]
+            placement._send(homes, self.flags, "a")
+        elif terms := placement.current.get(placement.of(b"h:")):
+            if kind == "hand over":
+                terms.offer(rng.choice(list(self.sites)))
+            elif terms.votes and not terms.single and site.name in terms.sites:
+                terms.claim(site.name)  # a failure detector that is wrong at will
+
+    def _replace(self, site):
+        """A disk is lost, of one voter at a time. Of its messages, all sites get those that another has."""
+        others = [each for each in self.sites.values() if each is not site]
+        settled = all(each.up and not each.homes.placement.awaits_horizon for each in self.sites.values())
+        if settled and site.slot % LIVES < LIVES - 1:
+            site.crash()
+            for slot in self.logs.keys() - {each.slot for each in others}:
+                del self.logs[slot][max(each.counts[slot] for each in others) :]
+            self._add(ROSTER.names[site.slot + 1], self.rng.choice(others))
+
+    # The end
+
+    async def _until(self, holds, text):
+        for _ in range(1500):
+            if holds():
+                return
+            await self._step()
+        raise ViolationError(text)
+
+    async def _served(self, site, kinds, attempts=1):
+        for _ in range(attempts):
+            await self._until((task := site.spawn(self._calls(site, kinds))).done, "a client waits for ever")
+            if task.result():
+                return
+        raise ViolationError("a client is not served")
+
+    async def _finish(self):
+        self._cut, self.slow, sites = [], set(), list(self.sites.values())
+        for site in sites:
+            if not site.up:
+                site.start()
+        await self._until(
+            lambda: not any(each.tasks or each.homes.placement.awaits_horizon for each in sites), "no rest"
+        )
+        for site in sites:
+            await self._served(site, ["incr"], attempts=3)
+        terms = (placement := sites[0].homes.placement).current[placement.of(b"h:")]
+        if len(terms.sites) > 2:
+            home = terms.log.promised.site
+            self._cut = [{home, name} for name in self.sites]
+            await self._served(next(each for each in sites if each.name != home), ["incr"], attempts=3)
+            self._cut = []
+        await self._served(sites[0], ["incr", *["pop"] * sum(call.kind == "push" for call in self.history)], attempts=3)
+        verdicts = judge(self.history)
+        require(False not in verdicts.values(), f"not linearizable: {verdicts}")
+        await self._until(lambda: not any(each.replica.keyspace.deadlines["A"] for each in sites), "a lock never ends")
+        await self._until(lambda: self._is_at_rest(sites), "entries or metadata are left")
+        require(all(each.content() == sites[0].content() for each in sites), "sites differ")
+        self.counts.update(
+            undecided=list(verdicts.values()).count(None),
+            answered=sum(call.ended < float("inf") for call in self.history),
+            unanswered=sum(call.ended == float("inf") for call in self.history),
+            terms=terms.log.promised.number,
+        )
+
+    def _is_at_rest(self, sites):
+        staged = any(terms.log.staged for each in sites for terms in each.homes.placement.logs.values())
+        unsettled = any(each.replica.keyspace.unsettled for each in sites)
+        return not (staged or unsettled) and all(each.counts == sites[0].counts for each in sites)
+
+
+def run(seed, scenario):
+    """Return the counts of one run. Raises `ViolationError`."""
+    clock.run((world := Run(seed, scenario)).run())
+    return world.counts

@@ -1,0 +1,86 @@
+"""Random schedules of sites with homes. `CAUSALCAST_STORE_RUNS=6000` gives 100 of each kind, and tries every rule."""
+
+from __future__ import annotations
+
+import inspect
+import math
+import sys
+import textwrap
+
+import pytest
+
+from causalcast.datatypes.comparing.comparison import Comparison
+from causalcast.store.engine.homes import Homes
+from causalcast.store.engine.placement import Placement
+from causalcast.store.engine.staging import Staging
+from causalcast.store.engine.terms import Terms
+from harness.linearizability import Call, is_linearizable
+from tests.store.engine.homes_world import SCENARIOS, ViolationError, run
+from tests.store.world import RUNS
+
+SEEDS = max(RUNS // 60, 1)
+THREE, FIVE, DISKS, _, TABLES, TWO = SCENARIOS
+RULES = {  # the scenario, and a change to the source that takes the rule out
+    "an entry needs a majority": (THREE, Terms, "decide", "self.is_majority(staged.haves)", "at.term == log.promised"),
+    "no vote after a fence": (THREE, Terms, "_vote", "position.term == log.promised and ", ""),
+    "a term needs a majority": (THREE, Terms, "may_begin", "self.is_majority(self.log.fences)", "True"),
+    "a request runs only in its term": (THREE, Homes, "serve", "request.term ==", "request.term <="),
+    "resend only after the first entry": (THREE, Homes, "_is_void", "log.applied.term", "log.promised"),
+    "only a single home fences itself": (TWO, Terms, "_consider", "if self.single:", "if self.claim(successor):"),
+    "deadlines move with the home": (THREE, Staging, "_move_deadlines", "max(at + lead, 1)", "at"),
+    "doubters claim": (THREE, Terms, "tick", "self.claim(me)", "pass"),
+}
+RARELY_NEEDED = {
+    "continue from staged entries too": (FIVE, Terms, "highest", "max(self.log.staged,", "max((),"),
+    "continue from the highest term": (FIVE, Terms, "highest", "default=", "key=lambda at: at.place, default="),
+    "the promise is stored": (THREE, Placement, "_open", "    terms =", "    log.promised = log.applied.term; terms ="),
+    "a restarted home begins a new term": (THREE, Terms, "_vote", "self.claim(me)", "self._tip = self.highest"),
+    "a new identity waits to vote": (DISKS, Placement, "_new_voter", "timeline.epoch + 1", "timeline.horizon"),
+    "a table waits for the horizon": (TABLES, Placement, "enforce", ">= stored.table.epoch", ">= -9"),
+    "only entries remove expired keys": (THREE, Homes, "expires", "self.placement.is_direct(home)", "True"),
+    "comparisons know of entries": (FIVE, Comparison, "record_late", "Written(names,", "Written((),"),
+}
+
+
+def take_out(monkeypatch, owner, name, old, new):
+    """Replace a piece of the source of a method or property."""
+    member = inspect.getattr_static(owner, name)
+    source = textwrap.dedent(inspect.getsource(getattr(member, "fget", member)))
+    assert source.count(old) == 1, f"{name} has changed: say anew how the rule is taken out"
+    made = {}
+    exec(f"from __future__ import annotations\n{source.replace(old, new)}", vars(sys.modules[owner.__module__]), made)
+    monkeypatch.setattr(owner, name, made[name])
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_a_lock_a_queue_and_a_counter_are_linearizable_and_all_sites_end_equal(scenario):
+    assert sum(run(seed, scenario)["answered"] for seed in range(2 * SEEDS)) > 20 * SEEDS
+
+
+@pytest.mark.parametrize("rule", RULES | RARELY_NEEDED if SEEDS > 1 else RULES)
+def test_a_schedule_fails_without_the_rule(monkeypatch, rule):
+    scenario, *change = (RULES | RARELY_NEEDED)[rule]
+    take_out(monkeypatch, *change)
+    with pytest.raises(ViolationError):  # noqa: PT012 - any one of the runs
+        for seed in range(1000):
+            run(seed, scenario)
+
+
+@pytest.mark.parametrize(
+    ("history", "verdict"),
+    [
+        ([("incr", 0, 0, 5, 2), ("incr", 0, 1, 2, 1)], True),
+        ([("incr", 0, 0, 1, 2), ("incr", 0, 2, 3, 1)], False),
+        ([("incr", 0, 0, math.inf, None), ("incr", 0, 2, 3, 1), ("incr", 0, 4, 5, 3)], True),
+        ([("incr", 0, 0, 1, 2), ("incr", 0, 2, math.inf, None)], False),
+        ([("push", 7, 0, 1, 1), ("pop", 0, 2, 3, None)], False),
+        ([("push", 7, 0, 1, 1), ("push", 8, 2, 3, 2), ("pop", 0, 4, 5, 8)], False),
+        ([("acquire", 7, 0, 1, 1), ("acquire", 8, 8, 9, 1)], False),
+        ([("acquire", 7, 0, 1, 1), ("acquire", 8, 8, 10, 1)], True),
+        ([("acquire", 7, 0, 1, 1), ("release", 7, 2, 5, 1), ("acquire", 8, 3, 4, 1)], True),
+    ],
+)
+def test_the_judge_knows_good_histories_from_bad_ones(history, verdict):
+    calls = [Call(kind, "k", value, began, 10_000, None, *end) for kind, value, began, *end in history]
+    assert is_linearizable(calls) is verdict
