@@ -36,6 +36,7 @@ nav:
   - Replicate data:
       - Replicated data types: library/datatypes.md
       - A Redis at several sites: store/store.md
+      - Exact locks and queues: store/homes.md
       - Running the store: store/store-operation.md
       - Backups: store/backup.md
       - Moving in and out: store/moving-in.md

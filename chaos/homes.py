@@ -102,7 +102,7 @@ def home_of(cluster: Cluster) -> SiteProcess:
     found: list[SiteProcess] = []
 
     def look() -> bool:
-        found[:] = [site for site in cluster.sites if site.client.info("causal")["homes"]["here"]]
+        found[:] = [site for site in cluster.sites if site.client.info("causal")["homes_here"]]
         return len(found) == 1
 
     until(look, "one home")
@@ -185,7 +185,7 @@ def main() -> int:
 
 def _is_whole(site: SiteProcess, size: int) -> bool:
     figures = site.client.info("causal")
-    return bool(figures["sites"] == figures["sites_connected"] == size and figures["homes"]["votes"])
+    return bool(figures["sites"] == figures["sites_connected"] == size and figures["homes_settled"])
 
 
 if __name__ == "__main__":

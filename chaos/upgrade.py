@@ -2,6 +2,7 @@
 
 The first site ends by SIGKILL, so that new code replays the old code's journal, and the others by SIGTERM. While the
 versions are mixed, a new site joins through an old one, an old site joins through a new one, and a link is cut.
+The home of a queue gets three sites as soon as it may.
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+import redis
+
 from causalcast import __version__
 from chaos.store import Workload, verdict
 from harness.processes import RunError
@@ -27,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 NAMES: Final = ("paris", "tokyo", "lima")
-STEPS: Final = 8
+STEPS: Final = 9
 """Each step is followed by an equal share of the run's time."""
 
 
@@ -52,8 +55,15 @@ class Upgrade:
         with cluster.apart(tokyo):
             self.workload.run(self._pause)
         self._step("tokyo was cut off", lambda: None)
+        try:
+            paris.causal("HOME", "queue", ",".join(NAMES))
+        except redis.ResponseError as error:
+            print(f"CAUSAL HOME is refused: {error}")
+        else:
+            raise RunError("the table of homes was changed while old sites were members")
         for site in (tokyo, lima, cluster.sites[-1]):
             self._step(f"{site.name} is upgraded", partial(_upgrade, site, gently=True))
+        self._step("the queue's home gets three sites", partial(paris.causal, "HOME", "queue", ",".join(NAMES)))
 
     def _step(self, title: str, action: Callable[[], object]) -> None:
         before = self.workload.outcomes["done"]

@@ -239,7 +239,7 @@ class Site:
         self.flush()
         while self.comparison.step(time.monotonic(), connected):
             pass
-        require(not any(self.comparison.differences.values()), "a comparison has found a difference")
+        self.world.counts["differences"] += any(self.comparison.differences.values())
 
     def _stabilize(self):
         living, pasts = {each.slot: each.counts for each in self.world.sites.values()}, []
@@ -439,6 +439,7 @@ class Run:
         await self._until(lambda: not any(each.replica.keyspace.deadlines["A"] for each in sites), "a lock never ends")
         await self._until(lambda: self._is_at_rest(sites), "entries or metadata are left")
         require(all(each.content() == sites[0].content() for each in sites), "sites differ")
+        require(not self.counts["differences"], "a comparison has raised a false alarm")
         self.counts.update(
             undecided=list(verdicts.values()).count(None),
             answered=sum(call.ended < float("inf") for call in self.history),

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import random
+import shutil
 import time
 
+from causalcast.store.server import site
 from tests import clock
+from tests.store.data.test_convergence import GROUPS, draw
 from tests.store.server.nearby import run
 
 NAMES = ("paris", "london", "tokyo")
@@ -89,3 +93,126 @@ def test_a_single_home_is_lent_while_its_site_restarts(tmp_path):
         assert await home_of(await sites.dial("paris")) == "tokyo"
 
     run(tmp_path, scenario, homes=[(b"h*", "paris")])
+
+
+def test_the_table_changes_under_load_and_follows_flags_only_when_all_agree(tmp_path, caplog):
+    async def scenario(sites):
+        paris, tokyo = await sites.dial("paris"), await sites.dial("tokyo")
+        counting = Counting(await sites.dial("paris"), await sites.dial("tokyo"))
+        assert "'toyko' is no site of this store (is it tokyo?)" in await paris("causal home h* toyko")
+        assert "different sites" in await paris("causal home h* tokyo,tokyo")
+        for listed in ("tokyo,paris", "paris"):
+            assert await tokyo(f"causal home h* {listed}") == "OK"
+            await counting.go_on()
+            assert await home_of(paris) == listed[:5]
+        await counting.end()
+        assert "is pariss, but 'pariss' is no site of this store (is it paris?)" in caplog.text
+        sites.homes = [(b"h*", "tokyo")]
+        await sites.stop("tokyo")
+        await sites.connected()
+        assert "tokyo cannot be reached" in await paris("causal home h* paris")
+        await sites.start("tokyo")
+        await clock.until(lambda: "--home has no effect until all sites have the same" in caplog.text)
+        tokyo = await sites.dial("tokyo")
+        assert set(await asyncio.gather(paris("set h:lock 1 nx"), tokyo("set h:lock 2 nx"))) == {"OK", None}
+        await sites.stop("paris")
+        await sites.start("paris")
+        await clock.until(lambda: sites.engine("paris").homes.patterns == sites.homes)
+        assert await tokyo.pipeline('causal home h* ""', "causal homes", "set h:lock 3 nx") == ["OK", [], None]
+
+    run(tmp_path, scenario, homes=[(b"h*", "paris"), (b"typo", "pariss")])
+
+
+def test_homes_do_not_move_before_all_sites_are_upgraded(tmp_path, monkeypatch):
+    monkeypatch.setattr(site, "NEWEST_FORMAT", 1)
+
+    async def scenario(sites):
+        sites.homes = [(b"h*", "paris,tokyo")]
+        for name in ("paris", "tokyo"):
+            await sites.kill(name)
+            await sites.start(name)
+        await sites.connected()
+        tokyo = await sites.dial("tokyo")
+        counting = Counting(await sites.dial("paris"), await sites.dial("tokyo"))
+        await counting.go_on()
+        for line in ("causal home h* tokyo", "causal handover tokyo"):
+            assert "needs store format 2, which is not known to be read by paris" in await tokyo(line)
+        assert sites.engine("paris").replica.format == 1
+        monkeypatch.setattr(site, "NEWEST_FORMAT", 2)
+        await clock.until(lambda: sites.engine("tokyo").homes.placement.in_force)
+        assert await tokyo("causal handover tokyo h*") == 1
+        await counting.end()
+
+    run(tmp_path, scenario)
+
+
+def test_a_home_that_is_restored_from_a_backup_gives_way_and_votes_again(tmp_path):
+    @at_three_sites(tmp_path)
+    async def _(sites):
+        counting = Counting(await sites.dial("tokyo"))
+        for source, target in ((tmp_path / "paris", tmp_path / "backup"), (tmp_path / "backup", tmp_path / "paris")):
+            await counting.go_on()
+            await sites.kill("paris")
+            shutil.copy(source, target)
+            await sites.start("paris")
+            await clock.until(lambda: sites.servers["paris"].ready and sites.engine("paris").homes.reachable(ALL))
+            await counting.go_on()
+        await clock.until(lambda: sites.servers["paris"].ready and sites.engine("paris").replica.identity != "paris")
+        await clock.until(lambda: not sites.engine("paris").homes.placement.awaits_horizon)
+        await sites.kill("london")
+        await counting.end()
+
+
+def test_commands_give_the_same_replies_and_data_with_entries_as_without(tmp_path):
+    templates = ";".join([*GROUPS, "del K;persist K;expireat K 400000000N"]).split(";")
+    templates = [each for each in templates if not any(word in each for word in (" T", "*", "flushall"))]
+    rng, final = random.Random(1), ["dbsize", "expiretime k", "expiretime l", "type k", "type l"]
+    pipelines = [[draw(rng, templates) for _ in range(rng.choice((1, 30)))] + final for _ in range(15)]
+
+    async def scenario(sites):
+        tokyo, found = await sites.dial("tokyo"), []
+        for listed in ("paris", "paris,tokyo"):
+            assert await tokyo.pipeline(f"causal home * {listed}", "flushall", "dbsize") == ["OK", "OK", 0]
+            found.append([await tokyo.pipeline(*lines) for lines in pipelines])
+        assert found[0] == found[1]
+        await (await sites.dial("paris")).until("causal digest", await tokyo("causal digest"))
+
+    run(tmp_path, scenario)
+
+
+def test_only_entries_write_the_keys_of_a_home_with_several_sites(tmp_path):
+    async def scenario(sites):
+        paris, tokyo, ear = await sites.dial("paris"), await sites.dial("tokyo"), await sites.dial("paris")
+        assert await ear("subscribe news") == ["subscribe", "news", 1]
+        for line in (paris, tokyo):
+            for mixed in ("mset h 1 k 1", "eval \"redis.call('set', 'k', 1) redis.call('set', 'h', 1)\" 0"):
+                assert (await line(mixed)).startswith("-CROSSHOME keys of the home paris,tokyo cannot be written")
+            assert "CROSSHOME" in await line("eval \"return redis.call('flushall')\" 0")
+            assert "CROSSHOME" in (await line.pipeline("multi", "flushdb", "exec"))[2][0]
+        assert await paris.pipeline("dbsize", "mset k 1 l 2") == [0, "OK"]
+
+        script = "eval \"redis.call('publish', 'news', redis.call('incr', 'h')) return redis.call('get', 'k')\" 0"
+        assert [await paris(script), await tokyo(script)] == ["1", "1"]
+        assert [(await ear.read())[2] for _ in range(2)] == ["1", "2"]
+
+        await paris.until("get h", "2")
+        await asyncio.gather(paris("watch h"), tokyo("watch h"))
+        rivals = await asyncio.gather(*(line.pipeline("multi", "incr h", "exec") for line in (paris, tokyo)))
+        assert [each[2] for each in rivals] == [[3], None]
+
+        await tokyo("set h:brief 1 px 300")
+        await clock.until(lambda: not any(sites.engine(name).databases[0].deadlines for name in sites.servers))
+
+        entry = "causal lost entry certain gone 1 1 1"
+        report = (await paris.pipeline("multi", entry, "incrby h 5", "incrby k 5", "exec"))[-1]
+        assert report[2:] == ["failed", '0 "incrby" "h" "5"']
+
+        await paris.pipeline("config set maxmemory-policy allkeys-random", "config set maxmemory 1")
+        assert (await tokyo("incr h")).startswith("-OOM")
+        assert await tokyo("keys *") == ["h"]
+        await paris("config set maxmemory 0")
+
+        assert await tokyo.pipeline("set k 1", "flushdb", "dbsize") == ["OK", "OK", 0]
+        await paris.until("dbsize", 0)
+
+    run(tmp_path, scenario, homes=[(b"h*", "paris,tokyo")])

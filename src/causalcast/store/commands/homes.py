@@ -19,11 +19,13 @@ from causalcast.store.table import NO_KEYS, command
 if TYPE_CHECKING:
     from causalcast.store.data.database import Database
     from causalcast.store.engine.client import Client
+    from causalcast.store.engine.engine import Engine
     from causalcast.store.engine.terms import Terms
     from causalcast.store.resp import Arguments, Reply
 
 CHANGE_S: Final = 30.0
 """How long CAUSAL HOME waits for its table to come into force."""
+GREETING_S: Final = 2.0
 FLUSHED_AT_ONCE: Final = 1000
 _ADMIN: Final = "admin noscript no_multi"
 
@@ -45,26 +47,28 @@ def _homes(client: Client, _args: Arguments) -> Reply:
 
 @command("causal|home", 4, _ADMIN, NO_KEYS)
 def _home(client: Client, args: Arguments) -> Reply:
-    engine, pattern = client.engine, args[2]
-    placement = engine.homes.placement
-    matcher(pattern)
+    matcher(pattern := args[2])  # refuses one that is too long
     try:
         home = check_home(args[3].decode()) if args[3] else ""
     except ValueError as error:
         raise ReplyError(f"ERR {error}") from None
+    return Wait(partial(_change, client.engine, pattern, home), finite=True)
+
+
+async def _change(engine: Engine, pattern: bytes, home: str) -> Reply:
+    placement = engine.homes.placement
+    # A site that has just joined has not said yet what it reads.
+    await until(lambda: engine.formats.announced.keys() >= set(engine.sites.connected()), time.monotonic() + GREETING_S)
     if not engine.sites.has_room():
         raise ReplyError(engine.sites.refusal() or "TRYAGAIN this site cannot send now")
+    engine.sites.read_clock()
     placement.change(pattern, home)
     engine.sites.soon()
-
-    async def in_force() -> Reply:
-        if not await until(lambda: not placement.changing, time.monotonic() + CHANGE_S):
-            raise ReplyError("TIMEOUT the change takes effect once every site has it; until then homed writes wait")
-        if placement.table and dict(placement.table.homes).get(pattern, "") != home:
-            raise ReplyError("ERR another site has changed the table at the same time; see CAUSAL HOMES, and repeat")
-        return "OK"
-
-    return Wait(in_force, finite=True)
+    if not await until(lambda: not placement.changing, time.monotonic() + CHANGE_S):
+        raise ReplyError("TIMEOUT the change takes effect once every site has it; until then homed writes wait")
+    if placement.table and dict(placement.table.homes).get(pattern, "") != home:
+        raise ReplyError("ERR another site has changed the table at the same time; see CAUSAL HOMES, and repeat")
+    return "OK"
 
 
 @command("causal|handover", -3, _ADMIN, NO_KEYS)

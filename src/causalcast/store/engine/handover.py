@@ -82,8 +82,7 @@ def summary(engine: Engine) -> dict[str, int]:
     placement = engine.homes.placement
     homes = {home for _, home in (placement.table.homes if placement.table else placement.patterns)}
     return {
-        "listed": len(homes),
-        "here": sum(placement.site_of(home) == engine.name and not placement.changing for home in homes),
-        "unreachable": sum(not engine.homes.reachable(home) for home in homes),
-        "votes": int(not placement.awaits_horizon),
+        "homes_here": sum(placement.site_of(home) == engine.name and not placement.changing for home in homes),
+        "homes_unreachable": sum(not engine.homes.reachable(home) for home in homes),
+        "homes_settled": int(not placement.awaits_horizon),
     }

@@ -214,8 +214,8 @@ class Placement:
             logger.info("the homes are now: %s", _listed(self.patterns))
         self._admit_votes()
 
-    def change(self, pattern: bytes, home: str) -> int:
-        """Send a table in which a pattern has that home, or none; returns its version. Raises `ReplyError`."""
+    def change(self, pattern: bytes, home: str) -> None:
+        """Send a table in which a pattern has that home, or none. Raises `ReplyError`."""
         engine = self._engine
         engine.formats.require(TABLE_FORMAT, "CAUSAL HOME")
         self.require_members(sites_of(home) if home else [])
@@ -235,14 +235,13 @@ class Placement:
             raise ReplyError(f"ERR '{shown(pattern)}' is no pattern of the table; CAUSAL HOMES lists them")
         if len(msgspec.msgpack.encode(list(homes.items()))) > MAX_TABLE_BYTES:
             raise ReplyError(f"ERR the table of homes has at most {MAX_TABLE_BYTES} bytes; use fewer, wider patterns")
-        return self._send(list(homes.items()), table.flags, table.seeder)
+        self._send(list(homes.items()), table.flags, table.seeder)
 
-    def _send(self, homes: Patterns, flags: Patterns, seeder: str) -> int:
+    def _send(self, homes: Patterns, flags: Patterns, seeder: str) -> None:
         self._engine.make_way()
         table = Table(self._next_version(), homes, flags, seeder, self._replica.begin().epoch)
         self._replica.emit(table)
         self.take(table)
-        return table.version
 
     def _next_version(self) -> int:
         count = self.table.version >> 32 if self.table else 0
