@@ -1,4 +1,4 @@
-"""Random schedules of sites with homes. `CAUSALCAST_STORE_RUNS=6000` gives 100 of each kind, and tries every rule."""
+"""Random schedules of sites with homes. `CAUSALCAST_STORE_RUNS=3000` gives 100 of each kind, and tries every rule."""
 
 from __future__ import annotations
 
@@ -29,17 +29,20 @@ RULES = {  # the scenario, and a change to the source that takes the rule out
     "only a single home fences itself": (TWO, Terms, "_consider", "if self.single:", "if self.claim(successor):"),
     "deadlines move with the home": (THREE, Staging, "_move_deadlines", "max(at + lead, 1)", "at"),
     "doubters claim": (THREE, Terms, "tick", "self.claim(me)", "pass"),
-}
-RARELY_NEEDED = {
     "continue from staged entries too": (FIVE, Terms, "highest", "max(self.log.staged,", "max((),"),
-    "continue from the highest term": (FIVE, Terms, "highest", "default=", "key=lambda at: at.place, default="),
     "the promise is stored": (THREE, Placement, "_open", "    terms =", "    log.promised = log.applied.term; terms ="),
-    "a restarted home begins a new term": (THREE, Terms, "_vote", "self.claim(me)", "self._tip = self.highest"),
     "a new identity waits to vote": (DISKS, Placement, "_new_voter", "timeline.epoch + 1", "timeline.horizon"),
     "a table waits for the horizon": (TABLES, Placement, "enforce", ">= stored.table.epoch", ">= -9"),
     "only entries remove expired keys": (THREE, Homes, "expires", "self.placement.is_direct(home)", "True"),
     "comparisons know of entries": (FIVE, Comparison, "record_late", "Written(names,", "Written((),"),
 }
+QUICKLY_MISSED = [
+    "an entry needs a majority",
+    "a term needs a majority",
+    "deadlines move with the home",
+    "doubters claim",
+    "only entries remove expired keys",
+]
 
 
 def take_out(monkeypatch, owner, name, old, new):
@@ -58,9 +61,9 @@ def test_a_lock_a_queue_and_a_counter_are_linearizable_and_all_sites_end_equal(s
     assert sum(run(seed, scenario)["answered"] for seed in range(2 * SEEDS)) > 20 * SEEDS
 
 
-@pytest.mark.parametrize("rule", RULES | RARELY_NEEDED if SEEDS > 1 else RULES)
+@pytest.mark.parametrize("rule", RULES if SEEDS > 1 else QUICKLY_MISSED)
 def test_a_schedule_fails_without_the_rule(monkeypatch, rule):
-    scenario, *change = (RULES | RARELY_NEEDED)[rule]
+    scenario, *change = RULES[rule]
     take_out(monkeypatch, *change)
     with pytest.raises(ViolationError):  # noqa: PT012 - any one of the runs
         for seed in range(1000):

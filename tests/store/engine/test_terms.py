@@ -13,8 +13,8 @@ from causalcast.protocols import BroadcastMessage, stack
 from causalcast.protocols.dissemination import Direct
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
-from causalcast.store.data.operations import LogId, Term
-from causalcast.store.engine.terms import Log, Terms
+from causalcast.store.data.operations import Entry, LogId, Position, Term
+from causalcast.store.engine.terms import NO_ENTRY, Log, Terms
 from tests.store.engine.test_homes_schedules import RULES, take_out
 from tests.store.world import RUNS
 
@@ -146,7 +146,26 @@ def test_every_request_is_applied_once_and_in_one_order_everywhere(case):
     assert outcome.exhausted, outcome.found
 
 
-@pytest.mark.parametrize("rule", ["an entry needs a majority", "no vote after a fence", "a term needs a majority"])
-def test_the_explorer_finds_a_schedule_that_needs_the_rule(monkeypatch, rule):
-    take_out(monkeypatch, *RULES[rule][1:])
-    assert CASES["a take-over"]().found.violation.property != "error"
+@pytest.mark.parametrize(
+    ("case", "change"),
+    [
+        ("a take-over", RULES["an entry needs a majority"][2:]),
+        ("a take-over", RULES["no vote after a fence"][2:]),
+        ("a take-over", RULES["a term needs a majority"][2:]),
+        ("a take-over", RULES["continue from staged entries too"][2:]),
+        ("two sites hand over", RULES["only a single home fences itself"][2:]),
+        ("a restart", ("_vote", "self.claim(me)", "self._tip = self.highest")),
+    ],
+)
+def test_the_explorer_finds_a_schedule_that_needs_the_rule(monkeypatch, case, change):
+    take_out(monkeypatch, Terms, *change)
+    assert (CASES | LARGE_CASES)[case]().found.violation.property != "error"
+
+
+def test_a_successor_continues_from_the_highest_term_and_not_from_the_longest_chain():
+    log, sent = Log(LogId(1, "a,b,c"), Term(0, "a")), []
+    terms = Terms("d", log, sent.append, id)
+    first, longer, higher = Position(Term(1, "a"), 1), Position(Term(2, "a"), 2), Position(Term(3, "b"), 1)
+    for position, parent in ((first, NO_ENTRY), (longer, first), (higher, NO_ENTRY)):
+        terms.take(Entry(log.id, position, parent, b""), position.term.site)
+    assert (terms.decide(), terms.highest) == ([], higher)
