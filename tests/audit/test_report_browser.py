@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import json
-import os
-import shutil
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from selenium import webdriver
-from selenium.webdriver.chrome.options import Options
-from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
 from causalcast.audit.report import render_report
 from tests.audit.results import FAIL, PASS, RESULTS
+from tests.browser import chromium
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -58,26 +54,8 @@ return found.sort((a, b) => a[0] - b[0]);
 
 @pytest.fixture(scope="module")
 def chrome() -> Iterator[Chrome]:
-    browser = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
-    driver = shutil.which("chromedriver")
-    assert None not in (browser, driver), "no Chromium with its chromedriver found: run make browser"
-    options = Options()
-    options.binary_location = str(browser)
-    options.add_argument("--headless=new")
-    options.add_argument("--disable-gpu")
-    options.add_argument("--disable-dev-shm-usage")
-    options.add_argument("--disable-background-networking")
-    options.add_argument("--disable-software-rasterizer")
-    options.add_argument("--disable-smooth-scrolling")
-    # One renderer for all pages, in place of a new process for each.
-    options.add_argument("--disable-site-isolation-trials")
-    options.add_argument("--disable-features=BackForwardCache,RenderDocument,SpareRendererForSitePerProcess")
-    if os.geteuid() == 0:
-        options.add_argument("--no-sandbox")
-    options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
-    running = webdriver.Chrome(options=options, service=Service(driver))
-    yield running
-    running.quit()
+    with chromium() as running:
+        yield running
 
 
 @cache
