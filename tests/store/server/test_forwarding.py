@@ -27,7 +27,9 @@ def at_two_sites(tmp_path, **settings):
 def test_a_pipeline_for_one_home_takes_one_round_trip(tmp_path):
     @at_two_sites(tmp_path)
     async def _(sites):
-        tokyo, began = await sites.dial("tokyo"), time.monotonic()
+        tokyo = await sites.dial("tokyo")
+        await tokyo("del q")
+        began = time.monotonic()
         lines = [f"lpush q {'x' * 200}", "llen q", "get other", "multi", f"{BY_SHA} qn", "incr beside", "exec"] * 100
         replies = await tokyo.pipeline([b"eval", COUNT, b"1", b"qn"], *lines)
         assert replies[-7:] == [100, 100, None, "OK", "QUEUED", "QUEUED", [101, 100]]
@@ -174,3 +176,18 @@ def test_a_site_that_stops_loses_no_job_that_its_workers_pop_and_record(tmp_path
         await asyncio.sleep(1)
         left, taken = await paris.pipeline("llen q", "scard q-taken")
         assert (left + taken, 0 < taken < 100) == (100, True)
+
+
+def test_a_script_travels_only_to_a_home_that_lacks_it(tmp_path):
+    @at_two_sites(tmp_path)
+    async def _(sites):
+        paris, tokyo = await sites.dial("paris"), await sites.dial("tokyo")
+        await tokyo("del q")
+        line = f"evalsha {await tokyo([b'script', b'load', COUNT + bytes(100_000).replace(bytes(1), b' ')])} 1 q"
+        replica, sizes = sites.engine("tokyo").replica, []
+        payload = replica.payload
+        replica.payload = lambda: sizes.append(len(made := payload())) or made
+        assert [await tokyo(line) for _ in range(3)] == [1, 2, 3]
+        await paris("script flush")
+        assert await tokyo.pipeline("multi", "incr q", line, "exec", line) == ["OK", "QUEUED", "QUEUED", [4, 5], 6]
+        assert sum(sizes) // 100_000 == 2

@@ -19,6 +19,8 @@ NEWEST_FORMAT: Final = 2
 NEVER: Final = 2**63
 """The deadline of a key without one: later than all others."""
 NO_KIND: Final = ""
+LACKS_SCRIPT: Final = b"?"
+"""A reply between sites, which no command gives: it is no RESP."""
 
 Name: TypeAlias = str
 """A key with its database: one letter, then the key's bytes as Latin-1. It also names the key's row."""
@@ -158,9 +160,11 @@ class Forward(_Operation, tag=6):
     more: list[list[list[bytes]]] = []
     """What follows in the client's pipeline: single commands, and transactions from MULTI to EXEC."""
     scripts: list[bytes] = []
-    """The sources that EVALSHA names in `more`."""
+    """Sources for the home's cache."""
     term: tuple[int, Term] | None = None
     """The version of the table and the term in which alone it may run. Without them, `home` is a site."""
+    needs: list[bytes] = []
+    """The scripts that EVALSHA names. A home that lacks one runs nothing, and replies `LACKS_SCRIPT`."""
 
 
 class Answer(_Operation, tag=7):

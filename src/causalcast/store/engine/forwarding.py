@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.commands.common import timeout_seconds
-from causalcast.store.data.operations import Forward
+from causalcast.store.data.operations import LACKS_SCRIPT, Forward
 from causalcast.store.engine.client import Block, Wait
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError
 from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, Several, encode
@@ -32,6 +32,8 @@ MAX_RUN_BYTES: Final = 2**20
 """Of a run's requests, and of its writes and replies. The first request of a run may be larger."""
 RETURN_POLL_S: Final = 0.05
 """How often a request looks whether its home is back."""
+_NEEDS_FORMAT: Final = 2
+"""Sites that read it know `Forward.needs`. For others a script travels whole."""
 _ARGUMENT_BYTES: Final = 5
 """The most that a message adds to an argument."""
 _POPS: Final = {
@@ -58,7 +60,8 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
     elif not engine.homes.reachable(home) and not engine.homes.expected(home):
         raise ReplyError(f"HOMEDOWN {engine.homes.absence(home)}")
     engine.require_writable()
-    commands, watched = [_portable(client, *step) for step in steps], None
+    sources: dict[bytes, bytes] = {}
+    commands, watched = _prepare(client, steps, sources), None
     if client.queued is not None:
         if any(entry.local for entry, _ in steps):
             raise ReplyError(f"ERR a transaction that runs at {home} cannot change the connection or the server")
@@ -68,16 +71,24 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
     request = request_for(client, home, commands, watched)
     if watched is None and "blocking" in steps[0][0].flags:
         return Wait(partial(send_alone, client, request, block))
-    return Wait(partial(_send_run, client, request), finite=True)
+    return Wait(partial(_send_run, client, request, sources), finite=True)
 
 
-def _portable(client: Client, entry: Command, args: Arguments) -> Arguments:
-    try:
-        return client.engine.scripts.portable(entry, args)
-    except ReplyError:
-        if client.queued is None:
-            raise
-        return args  # as in Redis, an unknown script fails by itself, and the rest of its transaction runs
+def _prepare(client: Client, steps: list[tuple[Command, Arguments]], sources: dict[bytes, bytes]) -> list[Arguments]:
+    """Return the commands for a home, and add the scripts that they name to `sources`. Raises `ReplyError`."""
+    engine, commands = client.engine, [args for _, args in steps]
+    for at, (entry, args) in enumerate(steps):
+        try:
+            portable = engine.scripts.portable(entry, args)
+        except ReplyError:
+            if client.queued is None:
+                raise
+            continue  # as in Redis, an unknown script fails by itself, and the rest of its transaction runs
+        if portable is not args and engine.formats.lagging(_NEEDS_FORMAT):
+            commands[at] = portable
+        elif portable is not args:
+            sources[args[1].lower()] = portable[1]
+    return commands
 
 
 def request_for(client: Client, home: str, commands: list[Arguments], watched: dict[Name, bytes] | None) -> Forward:
@@ -129,16 +140,20 @@ async def send_alone(client: Client, request: Forward, block: Block | None = Non
 # Runs
 
 
-async def _send_run(client: Client, request: Forward) -> Reply:
+async def _send_run(client: Client, request: Forward, sources: dict[bytes, bytes]) -> Reply:
     homes = client.engine.homes
     try:
         await homes.reach(request.home)
         if homes.takes_runs(request.home):
-            _gather(client, request, reads=True)
+            _gather(client, request, sources, reads=True)
+        request.needs = list(sources)
         with client.engine.draining.request():
-            answer = await homes.ask(client, request)
+            # Every site stores each request, and the scripts of a queue are many times as long as its jobs.
+            if (answer := await homes.ask(client, request)).reply == LACKS_SCRIPT:
+                request.needs, request.scripts, request.number = [], list(sources.values()), 0
+                answer = await homes.ask(client, request)
     except NotRunError as error:
-        _gather(client, request, reads=False)  # else each write of a pipeline would wait as long
+        _gather(client, request, sources, reads=False)  # else each write of a pipeline would wait as long
         return _failed(client, request, error)
     except UnansweredError as error:
         return _failed(client, request, error)
@@ -168,34 +183,32 @@ def _drop(client: Client, count: int) -> None:
         pipeline.popleft()
 
 
-def _gather(client: Client, request: Forward, *, reads: bool) -> None:
+def _gather(client: Client, request: Forward, sources: dict[bytes, bytes], *, reads: bool) -> None:
     """Add to a request what can go along from the client's pipeline. A read goes only on the way to a write."""
     engine = client.engine
-    request.more, request.scripts = [], []
+    request.more = []
     if client.muted:
         return
-    room = min(MAX_RUN_BYTES, engine.replica.value_limit) - _size(request.commands)
+    room = min(MAX_RUN_BYTES, engine.replica.value_limit) - _size([*request.commands, list(sources.values())])
     pipeline = itertools.islice(client.pipeline(MAX_RUN_BYTES), MAX_RUN_COMMANDS)
     units: list[list[Arguments]] = []
-    sources: dict[bytes, None] = {}
     try:
         for unit in _units(pipeline):
-            steps = [(find(args), args) for args in (unit[1:-1] if len(unit) > 1 else unit)]
+            inner = slice(1, -1) if len(unit) > 1 else slice(None)
+            steps = [(find(args), args) for args in unit[inner]]
             if not all(_may_travel(client, *step) for step in steps) or (len(unit) > 1 and client.watched):
                 break
             homes = engine.homes.written(steps)
             if homes != {request.home} and not (reads and not homes and all(_is_read(*step) for step in steps)):
                 break
-            for entry, args in steps:
-                if entry.name.startswith("eval") and (source := engine.scripts.portable(entry, args)[1]) != args[1]:
-                    room -= 0 if source in sources else len(source) + _ARGUMENT_BYTES
-                    sources[source] = None
-            if (room := room - _size(unit)) < 0:
+            named: dict[bytes, bytes] = {}
+            unit[inner] = _prepare(client, steps, named)
+            if (room := room - _size([*unit, [named[sha] for sha in named.keys() - sources.keys()]])) < 0:
                 break
+            sources |= named
             units.append(unit)
             if homes:
                 request.more += units
-                request.scripts += itertools.islice(sources, len(request.scripts), None)
                 units.clear()
     except ReplyError:
         pass  # the request gets this error when its turn comes
