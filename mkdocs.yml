@@ -35,6 +35,8 @@ nav:
       - Multicast over a tree: library/locamu.md
   - Replicate data:
       - Replicated data types: library/datatypes.md
+      - Replicas in a web service: library/web.md
+      - Testing an application: library/testing.md
       - A Redis at several sites: store/store.md
       - Exact locks and queues: store/homes.md
       - Running the store: store/store-operation.md

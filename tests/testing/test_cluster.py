@@ -6,6 +6,7 @@ import asyncio
 import socket
 import threading
 import time
+from pathlib import Path
 
 import pytest
 
@@ -134,10 +135,11 @@ def test_mistakes_of_the_test_and_failures_in_the_background_are_raised() -> Non
                 call()
 
 
-def test_the_fixture_prints_the_seed_of_a_failure(pytester: pytest.Pytester, monkeypatch) -> None:
+def test_the_fixture_runs_the_example_and_prints_the_seed_of_a_failure(pytester: pytest.Pytester, monkeypatch) -> None:
     monkeypatch.setenv("CAUSALCAST_SEED", "77")
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    pytester.makepyfile("def test(causal_cluster): assert causal_cluster.replica('a')")
+    example = Path(__file__).parents[2] / "examples" / "web" / "test_cart.py"
+    pytester.makepyfile(example.read_text() + "def test(causal_cluster): assert causal_cluster.replica('a')")
     result = pytester.runpytest_inprocess("-p", "causalcast.pytest_plugin")
-    result.assert_outcomes(failed=1)
+    result.assert_outcomes(passed=2, failed=1)
     result.stdout.fnmatch_lines(["Repeat this run with CAUSALCAST_SEED=77", "*start a"])

@@ -4,8 +4,8 @@
         replica.counter("visits").increment()
 
 The names below are public. From the bottom: `timeline` (order and stability of batches), `base` (the contract of a
-type), one module for each type, `storage` and `document` (one member's copy). Only `feed`, `comparer`, `host` and
-`replica` do I/O.
+type), one module for each type, `storage` and `document` (one member's copy). Those do no I/O. `host` runs a document
+on a group, and `replica` is its interface. `slots`, `machine` and `workers` fit it to a web server, `sync` to threads.
 """
 
 from causalcast.datatypes.changes import Change

@@ -7,7 +7,7 @@ import logging
 import weakref
 from collections import deque
 from contextlib import suppress
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from causalcast.model import NoRoomError
 
@@ -75,18 +75,18 @@ class Feed:
             while self._untold:
                 for key, (selection, callback) in list(self.callbacks.items()):
                     if key in self.callbacks and (wanted := selection.narrow(self._untold[0])):
-                        _call(callback, wanted)
+                        tell(callback, wanted, wanted.dot)
                 self._untold.popleft()
         finally:
             self._untold.clear()
 
 
-def _call(callback: Callable[[Change], object], change: Change) -> None:
+def tell(callback: Callable[[Any], object], change: object, occasion: object) -> None:
     """Nothing that a subscriber raises may reach the writer or the group: the batch is applied and sent."""
     try:
         callback(change)
     except BaseException as error:
-        _log.exception("the subscriber %r failed at batch %s", callback, change.dot)
+        _log.exception("the subscriber %r failed at %s", callback, occasion)
         if isinstance(error, KeyboardInterrupt):  # it was meant for the program, which gets it between two batches
             with suppress(RuntimeError):
                 asyncio.get_running_loop().call_soon(_interrupt)

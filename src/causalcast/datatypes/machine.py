@@ -56,7 +56,7 @@ class Machine:
         join: Sequence[str],
         options: dict[str, Any],
     ) -> None:
-        self.slots = Slots(folder)
+        self.slots = Slots(folder, lambda number: _shifted(self._reached, number))
         self._name, self._options = name, options
         self._listen = Address.parse(listen)
         self._reached = self._listen if advertise is None else Address.parse(advertise)
@@ -83,7 +83,7 @@ class Machine:
                 observe=observe,
                 listen=_shifted(self._listen, slot.number),
                 advertise=_shifted(self._reached, slot.number),
-                join=[*(_shifted(self._reached, number) for number in self.slots.used()), *self._others],
+                join=self._contacts(slot),
                 journal=slot.journal,
                 **self._options,
             )
@@ -105,6 +105,11 @@ class Machine:
                 await host.stop(None, leave=False)
                 raise
             return host
+
+    def _contacts(self, slot: Slot) -> list[str]:
+        # A slot that is vacant now may soon run here. Slot 0 may have to found, and so lists nothing in vain.
+        here = [_shifted(self._reached, number) for number in self.slots.used()] if slot.number else []
+        return list(dict.fromkeys((*self.slots.addresses(), *here, *self._others)))
 
 
 class Caretaker:

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import msgspec
 
 from causalcast.datatypes.copies import check_use
+from causalcast.datatypes.feed import tell
 from causalcast.datatypes.options import require_plain
 from causalcast.datatypes.values import checked_text, pack, refusal, unpack
 from causalcast.model import CausalcastError
-from causalcast.printable import logger_named
 
 if TYPE_CHECKING:
     import asyncio
@@ -46,8 +46,6 @@ _Place: TypeAlias = tuple[str, str]
 """A room and a name in it."""
 _Entry: TypeAlias = tuple[int, bytes]
 """The time of a value in microseconds, and the packed value."""
-
-_log = logger_named("causalcast.datatypes")
 
 
 class _Note(msgspec.Struct, array_like=True):
@@ -100,12 +98,7 @@ class PresenceTable:
             del self.held[holder]
         for room, callback in list(self.callbacks.values()):
             if room in changed:
-                try:
-                    callback(set(changed[room]))
-                except (KeyboardInterrupt, SystemExit):
-                    raise
-                except BaseException:
-                    _log.exception("the subscriber %r of presence failed", callback)
+                tell(callback, set(changed[room]), "a change of presence")
 
     def forget_own(self) -> None:
         """Drop the entries of this process without telling anybody."""

@@ -162,13 +162,12 @@ class Replica(SharedMap):
 
     def submit(self, function: Callable[[], _T]) -> Future[_T]:
         """From another thread: run `function` as one batch on the replica's loop, once there is room to send."""
-        batch = self._document.batch
         require_plain(function)
         self._host.check_process()
 
         async def run() -> _T:
             await self.wait_for_room()
-            with batch():
+            with self._document.batch():
                 return function()
 
         return asyncio.run_coroutine_threadsafe(run(), self._host.loop)

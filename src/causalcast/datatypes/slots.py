@@ -6,6 +6,7 @@
 | `machine` | the first part of the members' names |
 | `N.lock` | held by the process that runs slot N; the kernel lets go of it when that process ends |
 | `N/journal*` | the journal of slot N |
+| `N/address` | where the slot was last reached; processes in different containers may share the folder |
 | `N/identities` | those whose lost writes this slot applies again: its own, and those of slots that it took over |
 | `N/leaving` | marks a slot whose data another slot has, and whose member is to leave |
 """
@@ -24,7 +25,7 @@ from causalcast.runtime import JournalError
 from causalcast.runtime.journal.disk import sync_folder
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
 MAX_SLOTS: Final = 256
 MAX_IDENTITIES: Final = 4096
@@ -34,7 +35,7 @@ MAX_IDENTITIES: Final = 4096
 class Slot:
     """A slot that this process holds until `release`. Its methods raise `OSError`."""
 
-    def __init__(self, folder: Path, number: int, lock: int) -> None:
+    def __init__(self, folder: Path, number: int, lock: int, address: str) -> None:
         self.number = number
         self._path = folder / str(number)
         self._lock = lock
@@ -43,8 +44,9 @@ class Slot:
             if not self._path.exists():
                 self._path.mkdir()
                 sync_folder(self._path)
-            known = self._path / "identities"
-            self.identities = known.read_text(encoding="utf-8").splitlines() if known.exists() else []
+            if _lines(self._path / "address") != [address]:
+                write_lines(self._path / "address", [address.encode()])
+            self.identities = _lines(self._path / "identities")
         except BaseException:
             self.release()
             raise
@@ -77,8 +79,10 @@ class Slot:
 class Slots:
     """The slots in a folder, which is made if it is not there. The methods raise `OSError`."""
 
-    def __init__(self, folder: str | os.PathLike[str]) -> None:
+    def __init__(self, folder: str | os.PathLike[str], address_of: Callable[[int], str]) -> None:
+        """`address_of` tells where a slot is reached if this process runs it."""
         self.folder = Path(folder).absolute()
+        self._address_of = address_of
 
     def machine(self, given: str | None, default: str) -> str:
         """Return the machine's name in this folder. The first call sets it, so a new host name changes nothing.
@@ -101,13 +105,18 @@ class Slots:
         names = os.listdir(self.folder)
         return sorted({0, *(int(name) for name in names if name.isdecimal() and int(name) < MAX_SLOTS)})
 
+    def addresses(self) -> list[str]:
+        """Return where the used slots were last reached."""
+        with self._alone():
+            return [address for number in self.used() for address in _lines(self.folder / str(number) / "address")]
+
     def claim(self, preferred: int | None = None) -> Slot:
         """Take a free slot, one with files if possible. Raises `JournalError` if there is none."""
         with self._alone():
             used = sorted(self.used(), key=lambda number: (number != preferred, not self._has(number)))
             for number in dict.fromkeys((*used, *range(MAX_SLOTS))):
                 if not self._has(number, "leaving") and (lock := self._lock(number)) is not None:
-                    return Slot(self.folder, number, lock)
+                    return Slot(self.folder, number, lock, self._address_of(number))
         raise JournalError(f"all {MAX_SLOTS} slots of {self.folder} are taken; run fewer workers on this machine")
 
     def vacant(self) -> list[int]:
@@ -124,7 +133,7 @@ class Slots:
         """Take a slot if it is still used and vacant."""
         with self._alone():
             lock = self._lock(number) if number in self.used() else None
-            return None if lock is None else Slot(self.folder, number, lock)
+            return None if lock is None else Slot(self.folder, number, lock, self._address_of(number))
 
     def _has(self, number: int, name: str = "") -> bool:
         return (self.folder / str(number) / name).exists()
@@ -148,3 +157,10 @@ class Slots:
                 yield
             finally:
                 fcntl.flock(lock, fcntl.LOCK_UN)  # a child that was forked meanwhile shares the lock
+
+
+def _lines(path: Path) -> list[str]:
+    try:
+        return path.read_text(encoding="utf-8").splitlines()
+    except FileNotFoundError:
+        return []

@@ -245,7 +245,7 @@ class Worker(Replica):
             await asyncio.wait(self._tasks)
         finally:
             try:
-                if self._has_opened():
+                if self._has_opened() and self._host.loop is asyncio.get_running_loop():  # else it was closed there
                     await self._host.stop(timeout, leave=leave and not self._host.ended)
             finally:
                 self._newest = None
