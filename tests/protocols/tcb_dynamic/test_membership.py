@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import random
+from itertools import product
 from typing import Any
 
 import msgspec
@@ -228,6 +229,58 @@ def test_a_member_that_reads_slowly_blocks_nobody_by_its_leave_or_its_presence()
     through(run, "cat", "bob")
     assert [type(event) for event in run.ports["bob"].queue] == [MembershipChanged, Delivered, Stable]
     judged(run)
+
+
+class CountedWalks(dict):
+    """Counts how often it is gone through."""
+
+    walks = 0
+
+    def __iter__(self):
+        self.walks += 1
+        return super().__iter__()
+
+    def __reversed__(self):
+        self.walks += 1
+        return super().__reversed__()
+
+    def values(self):
+        self.walks += 1
+        return super().values()
+
+
+@pytest.mark.parametrize("absent", ["ann", "cat"], ids=["the one that proposes it", "one that must take it"])
+def test_messages_do_not_walk_the_graph_while_a_forgetting_waits_for_an_absent_member(absent: str) -> None:
+    run = world("ann bob cat dan")
+    run.do(Leave("dan"))
+    rest = ("ann", "bob", "cat")
+    for name in rest:
+        through(run, "dan", name)
+        take_all(run, name)
+    for name in rest:
+        run.broadcast(name, b"has the leave")
+    present = [name for name in rest if name != absent]
+    for sender, receiver in product(rest, present):
+        if sender != receiver:
+            through(run, sender, receiver)
+            take_all(run, receiver)
+    graphs = [run.processes[name].ordering.graph for name in present]
+    for graph in graphs:
+        assert not graph.has_of("dan")
+        graph.nodes = CountedWalks(graph.nodes)
+    for sender, receiver in [present, present[::-1]] * 20:
+        run.broadcast(sender, b"meanwhile")
+        through(run, sender, receiver)
+        take_all(run, receiver)
+    assert all("dan" in others(run, name) for name in present)
+    assert [graph.nodes.walks for graph in graphs] == [0, 0]
+    judged(run)
+    assert others(run, "bob") == ["ann", "cat"]
+
+
+def take_all(run: World, name: str) -> None:
+    while run.ports[name].queue:
+        run.do(Take(name))
 
 
 def test_one_that_joins_meanwhile_gets_what_the_leaver_had_sent() -> None:
