@@ -8,7 +8,7 @@ import logging
 import os
 import socket
 import threading
-from concurrent.futures import Future
+from concurrent.futures import CancelledError, Future
 from socketserver import TCPServer, ThreadingMixIn
 from typing import TYPE_CHECKING, Any, Final
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
@@ -34,6 +34,12 @@ REQUESTS: Final = 64
 """Served at once; more are hung up on."""
 POLL_SECONDS: Final = 0.2
 """How often the server looks whether it is to end, and the notifier whether anything has changed."""
+_PAGE_HEADERS: Final = (
+    ("Content-Type", "text/html; charset=utf-8"),
+    ("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; img-src data:"),
+    ("Cache-Control", "no-store"),
+)
+_BUSY_PAGE: Final = "<!doctype html><meta http-equiv=refresh content=2><title>causalcast</title>It is loading or busy."
 
 
 def why_not_ready(status: Status) -> str:
@@ -97,12 +103,14 @@ async def serving(
     metrics: bool,
     collectors: Iterable[Collector] = (),
     loading: Callable[[], bool] = bool,
+    page: Callable[[], str] | None = None,
 ) -> AsyncIterator[None]:
     """Serve the probes of `group`, which need not be entered yet, and perhaps its metrics. Raises `ListenError`.
 
-    While `loading()`, which any thread may call, the event loop is busy and the member alive, but not ready.
+    While `loading()`, which any thread may call, the event loop is busy and the member alive, but not ready. `page` is
+    called in the event loop, and gives the HTML for a browser that asks for `/`.
     """
-    application = _application(group, _metrics(group, collectors) if metrics else None, loading)
+    application = _application(group, _metrics(group, collectors) if metrics else None, loading, page)
     try:
         server = _Server(address)
     except OSError as error:
@@ -129,7 +137,9 @@ def _metrics(group: Observable, collectors: Iterable[Collector]) -> WSGIApplicat
     return make_wsgi_app(registry)
 
 
-def _application(group: Observable, metrics: WSGIApplication | None, loading: Callable[[], bool]) -> WSGIApplication:
+def _application(
+    group: Observable, metrics: WSGIApplication | None, loading: Callable[[], bool], page: Callable[[], str] | None
+) -> WSGIApplication:
     loop = asyncio.get_running_loop()
 
     def probe(path: str) -> str:
@@ -142,16 +152,28 @@ def _application(group: Observable, metrics: WSGIApplication | None, loading: Ca
             return "loading its data" if path == "/readyz" else ""
         return "the event loop does not answer"
 
+    def show(render: Callable[[], str]) -> tuple[str, str]:
+        async def rendered() -> str:
+            return render()
+
+        if not loading() and not loop.is_closed():
+            with contextlib.suppress(TimeoutError, CancelledError):
+                return "200 OK", asyncio.run_coroutine_threadsafe(rendered(), loop).result(ANSWER_SECONDS)
+        return "503 Service Unavailable", _BUSY_PAGE
+
     def application(request: WSGIEnvironment, respond: StartResponse) -> Iterable[bytes]:
         path = request["PATH_INFO"].rstrip("/")
+        headers = [("Content-Type", "text/plain; charset=utf-8")]
         if path in ("/livez", "/readyz"):
             fault = probe(path)
             code, text = ("503 Service Unavailable", fault) if fault else ("200 OK", "ok")
+        elif page is not None and not path and "text/html" in request.get("HTTP_ACCEPT", ""):
+            (code, text), headers = show(page), list(_PAGE_HEADERS)
         elif metrics is not None:
             return metrics(request, respond)
         else:
             code, text = "404 Not Found", "ask for /livez or /readyz"
-        respond(code, [("Content-Type", "text/plain; charset=utf-8")])
+        respond(code, headers)
         return [] if request["REQUEST_METHOD"] == "HEAD" else [f"{text}\n".encode()]
 
     return application

@@ -126,6 +126,8 @@ _PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "notify-keyspace-events": _events,
     "slowlog-log-slower-than": partial(_number, -1, INT_MAX),
     "slowlog-max-len": partial(_number, 0, 2**31),
+    "latency-monitor-threshold": partial(_number, 0, INT_MAX),
+    "catch-up-timeout": partial(_number, -1, 2**31),
     "script-time-limit": partial(_number, 1, 2**31),
     "home-timeout": partial(_number, 1, 2**31),
     "failover-timeout": partial(_number, 100, 2**31),
@@ -156,6 +158,9 @@ class Config:
         self.notify_keyspace_events = ""
         self.slowlog_log_slower_than = 10_000
         self.slowlog_max_len = 128
+        self.latency_monitor_threshold = 0
+        self.catch_up_timeout = -1
+        """Milliseconds after which a starting site serves although it is behind; -1 is never."""
         self.script_time_limit = 1000
         """Milliseconds of processor time, after which a script is ended and rolled back."""
         self.home_timeout = 4000

@@ -10,7 +10,7 @@ import msgspec
 from causalcast.datatypes.timeline import Timeline
 from causalcast.store.data import places, rows
 from causalcast.store.data.keyspace import Keyspace
-from causalcast.store.data.operations import FORMAT, NEWEST_FORMAT, Flush, Put, Write, pack, unpack
+from causalcast.store.data.operations import FORMAT, NEWEST_FORMAT, Entry, Flush, Publish, Put, Write, pack, unpack
 from causalcast.store.data.repair import Repair
 from causalcast.store.data.replayed import Replayed
 from causalcast.store.data.values import String
@@ -28,6 +28,7 @@ BATCH_BYTES: Final = 256 * 1024
 _HEADER_BYTES: Final = 64
 _REPLAY_BYTES: Final = 800
 """The most that a `LostId` takes in a message."""
+_WRITES: Final = frozenset((Put, Write, Flush, Entry, Publish))
 _encode_into: Final = msgspec.msgpack.Encoder().encode_into
 
 
@@ -73,7 +74,7 @@ class Replica:
         self._replays: list[LostId] = []
         """Those of the open batch."""
         self._batch_limit = payload_limit - _HEADER_BYTES
-        self._count = self._serial = 0
+        self._count = self._serial = self._remarks = 0
         self._timeline_changed = False
         self._settling: list[Name] = []
         self._settled_to: int | None = None
@@ -98,7 +99,14 @@ class Replica:
             del batch[size:]
             raise TooLargeError(self.value_limit)
         self._count += 1
+        if type(operation) not in _WRITES:
+            self._remarks += 1
         return self.context or self.begin()
+
+    @property
+    def writes(self) -> int:
+        """How many writes and published messages the open batch has."""
+        return max(self._count - self._remarks, 0)
 
     def mark(self) -> tuple[int, int]:
         """The present end of the batch, for `since`."""
@@ -177,7 +185,7 @@ class Replica:
         """Close the batch."""
         self.timeline.record(self.begin())
         self.batch.clear()
-        self.note = b""
+        self.note, self._remarks = b"", 0
         while self._replays:
             self._replayed.add(self._unmark())
         self.context, self._count, self._serial, self._timeline_changed = None, 0, 0, True

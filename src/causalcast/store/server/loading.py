@@ -3,42 +3,35 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from causalcast import CausalcastError
 from causalcast.store.engine.acl import DEFAULT
-from causalcast.store.engine.info import REDIS_VERSION, as_field, as_text
+from causalcast.store.engine.info import REDIS_VERSION, as_text
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import Arguments, Reply, RequestParser, Verbatim, encode
 from causalcast.store.table import find
-from causalcast.version import __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast import Group, Status
+    from causalcast import Group
     from causalcast.store.engine.acl import User, Users
+    from causalcast.store.server.server import Server
 
 MAX_REQUEST_BYTES: Final = 64 * 1024
 """Of all requests of one connection, which is closed beyond that."""
-_LOADING: Final = "LOADING this site is reading its journal or joining the other sites"
-_ZERO: Final = (
-    "sites", "sites_connected", "accepts_writes", "unstable_batches", "oldest_unstable_seconds", "unsettled_keys",
-    "clocks_off", "comparisons", "differing_keys", "held_messages", "lost_commands", "isolated",
-)  # fmt: skip
+_LOADING: Final = "LOADING this site is reading its journal, joining the other sites or catching up with them"
 
 
 class Loading(asyncio.Protocol):
     """One such client. It can log in, and use INFO, CAUSAL RESYNC and FOUND. Anything else gets -LOADING and closes it.
 
-    `group` gives the member that is entering; without it every command is refused. The connection is in `connections`
+    Without a `server` every command is refused. The connection is in `connections`
     while it is open.
     """
 
-    def __init__(self, users: Users, group: Callable[[], Group] | None, connections: set[Loading]) -> None:
-        self._users, self._group, self._connections = users, group, connections
+    def __init__(self, users: Users, server: Server | None, connections: set[Loading]) -> None:
+        self._users, self._server, self._connections = users, server, connections
         self._user: User | None = None
         self._resp3 = False
         self._parser = RequestParser()
@@ -78,7 +71,7 @@ class Loading(asyncio.Protocol):
 
     def _answer(self, args: Arguments) -> None:
         words = [word.lower() for word in args[:2]]
-        if self._group is None:
+        if self._server is None:
             self._refuse()
         elif words[0] == b"auth" and len(args) in {2, 3}:
             self._log_in(args[1] if args[2:] else DEFAULT, args[-1])
@@ -89,14 +82,16 @@ class Loading(asyncio.Protocol):
             self._reply(ReplyError("ERR unknown subcommand") if words[1] == b"maint_notifications" else "OK")
         elif words[0] == b"info":
             self._authorize(args)
-            self._reply(Verbatim(as_text(self._sections(self._group().name))))
+            self._reply(Verbatim(as_text(self._server.sections())))
         elif words == [b"causal", b"resync"]:
             self._authorize(args)
-            self._serving = asyncio.create_task(self._resync(self._group(), args[2][:256].decode(errors="replace")))
+            self._serving = asyncio.create_task(
+                self._resync(self._server.site.group, args[2][:256].decode(errors="replace"))
+            )
         elif words == [b"causal", b"found"]:
             self._authorize(args)
             try:
-                self._group().found()
+                self._server.site.group.found()
             except RuntimeError:
                 raise ReplyError(_LOADING) from None
             self._reply("OK")
@@ -108,7 +103,7 @@ class Loading(asyncio.Protocol):
             self._transport.write(encode(reply, self._resp3))
 
     def _refuse(self) -> None:
-        status = self._status() if self._user else None
+        status = self._server.status_if_begun() if self._server and self._user else None
         self._reply(ReplyError(f"{_LOADING}; INFO tells of a conflict" if status and status.conflict else _LOADING))
         self._transport.close()
 
@@ -129,26 +124,6 @@ class Loading(asyncio.Protocol):
             raise ReplyError("NOAUTH Authentication required.")
         if self._user.objection(entry, args) is not None:
             raise ReplyError(f"NOPERM this user has no permissions to run the '{entry.name}' command")
-
-    def _status(self) -> Status | None:
-        with contextlib.suppress(RuntimeError):  # entering has not begun
-            return self._group().status() if self._group else None
-        return None
-
-    def _sections(self, name: str) -> dict[str, dict[str, Any]]:
-        status = self._status()
-        return {
-            "Server": {"redis_version": REDIS_VERSION, "causalcast_version": __version__},
-            "Persistence": {"loading": 1},
-            "Causal": {
-                "site": name,
-                "identity": "",
-                **dict.fromkeys(_ZERO, 0),
-                "waiting": as_field(status.waiting) if status else "",
-                "causal_conflict": as_field(status.conflict) if status else "",
-                "causal_difference": "",
-            },
-        }
 
     async def _resync(self, group: Group, name: str) -> None:
         try:

@@ -1,0 +1,61 @@
+"""This module decides when a site that has started has caught up with those that it can reach.
+
+Every site answers a `Probe` with an `Echo`. By causal delivery, whoever applies that echo has all that its author had.
+An echo that took long leaves out what was written meanwhile, so the site asks again for as long as the echoes become
+much quicker. It gives up on a site from which nothing comes. The module has no input or output; times are in seconds.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+FRESH_S: Final = 1.0
+"""An echo that comes within this time ends the wait for its author."""
+STANDSTILL_S: Final = 10.0
+"""After so long without a write of a site that it is behind, a site waits no more."""
+
+
+class CatchUp:
+    """The wait of one start."""
+
+    def __init__(self, now: float) -> None:
+        self.awaited: list[str] = []
+        """The sites whose echo it has last waited for."""
+        self.wants_probe = False
+        self.behind_s = 0.0
+        """The age of the last batch that it has applied from a site that it is behind."""
+        self._began = self._moved = now
+        self._probes: dict[int, float] = {}
+        """When each probe left, by the time of day that it carries."""
+        self._level: set[str] = set()
+        self._slow: dict[str, tuple[float, float]] = {}
+        """By site, when its last echo came, and how long that took."""
+
+    def probed(self, sent_ms: int, now: float) -> None:
+        """Note a probe of this site."""
+        self._probes[sent_ms], self.wants_probe = now, False
+
+    def applied(self, origin: str, age_s: float, now: float) -> None:
+        """Note a batch that is more than a probe or an echo."""
+        if origin not in self._level:
+            self._moved, self.behind_s = now, max(age_s, 0.0)
+
+    def echoed(self, origin: str, sent_ms: int, now: float) -> None:
+        """Note an echo to this site, which may answer an earlier process."""
+        came, took = self._slow.get(origin, (self._began, math.inf))
+        if (sent := self._probes.get(sent_ms, -math.inf)) < came or origin in self._level:
+            return
+        self._moved = now
+        if FRESH_S < now - sent < took / 2:
+            self._slow[origin], self.wants_probe = (now, now - sent), True
+        else:
+            self._level.add(origin)
+
+    def is_over(self, reachable: Iterable[str], limit_s: float, now: float) -> bool:
+        """Whether the site should serve now. If `awaited` is not empty then, it has given up on those."""
+        self.awaited = [each for each in reachable if each not in self._level]
+        return not self.awaited or now - self._moved > STANDSTILL_S or now - self._began >= limit_s

@@ -1,0 +1,57 @@
+"""This module tells how far another site is behind this one, in writes and in seconds. It has no input or output."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import deque
+from itertools import groupby
+from operator import itemgetter
+from typing import Final
+
+MAX_ENTRIES: Final = 8192
+"""At this number all but the newest quarter are merged into as many spans of equal time."""
+
+
+class Lag:
+    """A ledger of this process's batches with writes that are not stable yet.
+
+    It is exact until some site lacks `MAX_ENTRIES` of them. Then it may overstate a lag by one span. Of a batch that an
+    earlier process sent, it knows nothing, and takes it for one write made at the start of this one.
+    """
+
+    def __init__(self, now_ms: int) -> None:
+        self._began = now_ms
+        self._entries: deque[tuple[int, int, int]] = deque()
+        """The counter of the last batch, the time of the first, and the writes before it."""
+        self._writes = 0
+        self._last = self._first = 0
+        """The counters of this process's batches; 0 before it has sent one."""
+
+    def sent(self, counter: int, writes: int, now_ms: int) -> None:
+        """Note a batch. Amortised O(1)."""
+        self._last, self._first = counter, self._first or counter
+        if writes:
+            self._entries.append((counter, now_ms, self._writes))
+            self._writes += writes
+            if len(self._entries) >= MAX_ENTRIES:
+                self._merge()
+
+    def stable(self, counter: int) -> None:
+        """Note that all sites have the batches up to this one."""
+        while self._entries and self._entries[0][0] <= counter:
+            self._entries.popleft()
+
+    def of(self, batches: int, now_ms: int) -> tuple[int, float]:
+        """Return the writes in the last so many batches, and the age of the oldest in seconds."""
+        has = self._last - batches
+        earlier = max(self._first - 1 - has, 0) if self._first else batches
+        place = bisect_right(self._entries, has, key=itemgetter(0))
+        _, since, before = self._entries[place] if place < len(self._entries) else (0, now_ms, self._writes)
+        return earlier + self._writes - before, max(now_ms - (self._began if earlier else since), 0) / 1000
+
+    def _merge(self) -> None:
+        entries, kept = list(self._entries), MAX_ENTRIES // 4
+        old, times = entries[:-kept], [ms for _, ms, _ in entries]
+        span = (max(times) - min(times)) // kept + 1
+        runs = (list(run) for _, run in groupby(old, key=lambda entry: entry[1] // span))
+        self._entries = deque([*((run[-1][0], *run[0][1:]) for run in runs), *entries[-kept:]])
