@@ -34,8 +34,8 @@ _TLS_FILES: Final = {
 }
 _SYNONYMS: Final = {"min-slaves-to-write": "min-replicas-to-write"}
 _DURABILITIES: Final = {"always": "every-message", "everysec": "interval", "no": "none"}
-_REDIS_OWN: Final = frozenset(("save", "dbfilename", "dir"))
-"""They name the files of the Redis that may still be running, which a site must not write."""
+_REDIS_OWN: Final = frozenset(("save", "dbfilename"))
+"""The file may belong to a Redis that still runs, and its schedule serves a durability that the journal gives here."""
 
 
 @dataclass
@@ -117,6 +117,8 @@ def _take_files(conf: RedisConf, texts: dict[str, str]) -> None:
         conf.options["journal"] = str(folder / JOURNAL)
         pace = texts.pop("appendfsync", "everysec").lower()
         conf.options["durability"] = _DURABILITIES.get(pace, pace)
+    elif folder != Path():
+        conf.settings.append(f"dir={folder}")
 
 
 def _directives(path: Path) -> Iterator[tuple[Path, str, Arguments]]:

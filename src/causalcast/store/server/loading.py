@@ -82,7 +82,7 @@ class Loading(asyncio.Protocol):
             self._reply(ReplyError("ERR unknown subcommand") if words[1] == b"maint_notifications" else "OK")
         elif words[0] == b"info":
             self._authorize(args)
-            self._reply(Verbatim(as_text(self._server.sections())))
+            self._reply(Verbatim(as_text(self._server.loading_sections())))
         elif words == [b"causal", b"resync"]:
             self._authorize(args)
             self._serving = asyncio.create_task(

@@ -62,12 +62,11 @@ def _alarms(figures: dict[str, Any], status: Status | None) -> Iterator[str]:
         ("differing_keys", "Keys that differ at another site: {}. CAUSAL DIFFERENCES lists them."),
         ("lost_commands", "Lost commands: {}. CAUSAL LOST LIST shows them."),
         ("clocks_off", "Sites whose clocks are seconds off: {}."),
+        ("rdb_last_error", "The last backup has failed: {}."),
         ("missing_homes", "Two sites pop or lock keys without a home. Add {}."),
     ):
         if figures.get(field):
             yield text.format(figures[field])
-    if figures.get("rdb_last_bgsave_status") == "err":
-        yield "The last backup has failed; the log says why."
 
 
 def _sections(engine: Engine, figures: dict[str, Any], status: Status) -> Iterator[str]:
@@ -134,9 +133,10 @@ def _sections(engine: Engine, figures: dict[str, Any], status: Status) -> Iterat
 
 def _backup(figures: dict[str, Any]) -> str:
     running = " One is being written." if figures["rdb_bgsave_in_progress"] else ""
-    if not figures.get("rdb_saves"):
-        return f"This process has written none.{running}"
-    return f"{_moment(figures['rdb_last_save_time'])}.{running}"
+    if not (made := figures["rdb_last_save_time"]):
+        return f"There is none.{running}"
+    hours = (time.time() - made) / 3600
+    return f"{_moment(made)}, {hours:,.1f} hours ago, {_size(figures['rdb_last_save_bytes'])}.{running}"
 
 
 def _table(title: str, text: str, heads: Sequence[str] = (), rows: Sequence[Sequence[str]] = ()) -> str:

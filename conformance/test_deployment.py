@@ -1,0 +1,154 @@
+"""The files of `deploy/`, as far as one machine without a container engine can try them.
+
+Their command lines and variables start three real sites. Only folders, hosts and ports are replaced. A check whose
+program is not on the PATH is skipped.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import secrets
+import shlex
+import shutil
+import socket
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+import yaml
+
+from harness.ports import free_port
+from harness.processes import ROOT
+from harness.store_sites import PATIENCE_S, connect, until
+
+DEPLOY = ROOT / "deploy"
+PROGRAM = os.environ.get("CAUSALCAST_PROGRAM", str(Path(sys.executable).with_name("causalcast")))
+"""Another installation may be named, such as the one that the container file's `pip install` makes."""
+USER = {"user": 10001, "group": 10001} if "CAUSALCAST_PROGRAM" in os.environ and os.geteuid() == 0 else {}
+IMAGE = (DEPLOY / "Containerfile").read_text()
+UNIT = (DEPLOY / "causalcast-store.service").read_text()
+IMAGE_VARIABLES = dict(re.findall(r"(?m)^ENV (CAUSALCAST_\w+)=(.*)", IMAGE))
+ENTRYPOINT = yaml.safe_load(re.search(r"ENTRYPOINT (.*)", IMAGE)[1])
+HEALTHCHECK = yaml.safe_load(re.search(r"HEALTHCHECK .* CMD (.*)", IMAGE)[1])
+
+
+def compose():
+    for name, service in yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"].items():
+        yield name, [*ENTRYPOINT, *service["command"]], IMAGE_VARIABLES | service["environment"]
+
+
+def kubernetes():
+    *_, stateful_set = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
+    (container,) = stateful_set["spec"]["template"]["spec"]["containers"]
+    for number in range(stateful_set["spec"]["replicas"]):
+        name = f"store-{number}"
+        arguments = [each.replace("$(POD)", name).replace("$(NAMESPACE)", "shop") for each in container["args"]]
+        yield name, [*ENTRYPOINT, *arguments], IMAGE_VARIABLES | {"CAUSALCAST_PORT": "tcp://127.0.0.1:1"}
+
+
+def systemd():
+    for host in tomllib.loads((DEPLOY / "store.toml").read_text())["join"]:
+        name, unit = host.partition(".")[0], UNIT
+        for specifier, value in {
+            "%l": name,
+            "%H": f"{name}.example",
+            "%S/causalcast": "/data",
+            "%d": "/run/secrets",
+        }.items():
+            unit = unit.replace(specifier, value)
+        variables = dict(re.findall(r"(?m)^Environment=(\w+)=(.*)", unit)) | {"NOTIFY_SOCKET": "/data/notify"}
+        yield name, shlex.split(re.search(r"ExecStart=(.*)", unit)[1]), variables
+
+
+class Machine:
+    """What a container or a unit gives a site, in a folder of its own."""
+
+    def __init__(self, folder, name, line, variables, listens):
+        self.folder, self._listens = folder / name, listens
+        self._ports = {"7400": listens[name], "9400": free_port()}
+        self.folder.mkdir()
+        (self.folder / "store.toml").write_text(self.placed((DEPLOY / "store.toml").read_text()))
+        self.port = free_port()
+        self.line = [PROGRAM, *map(self.placed, line[1:]), f"--port={self.port}"]
+        self.variables = {name: self.placed(value) for name, value in variables.items()}
+        self.client = connect(self.port, password=(folder / "password").read_text())
+
+    def placed(self, text):
+        text = re.sub(r"(?:0\.0\.0\.0|127\.0\.0\.1):([79]400)", lambda m: f"127.0.0.1:{self._ports[m[1]]}", text)
+        text = re.sub(r"\b([a-z][\w-]*)[\w.-]*:7400", lambda m: f"127.0.0.1:{self._listens[m[1]]}", text)
+        folders = {"/data": self.folder, "/etc/causalcast": self.folder, "/run/secrets": self.folder.parent}
+        return re.sub("|".join(folders), lambda m: str(folders[m[0]]), text.replace("0.0.0.0", "127.0.0.1"))
+
+    def start(self):
+        for path in (self.folder.parent, *self.folder.parent.rglob("*")) if USER else ():
+            with contextlib.suppress(FileNotFoundError):
+                shutil.chown(path, **USER)
+        self.process = subprocess.Popen(self.line, env=self.variables, cwd=self.folder, **USER)
+
+    def is_healthy(self):
+        check = [sys.executable, *map(self.placed, HEALTHCHECK[1:])]
+        return subprocess.run(check, capture_output=True, check=False).returncode == 0
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait(PATIENCE_S) == 0
+        self.client.connection_pool.disconnect()
+
+
+@pytest.mark.parametrize("platform", [compose, kubernetes, systemd])
+def test_three_sites_start_roll_and_replace_a_lost_volume(tmp_path, platform):
+    for name in ("password", "secret"):
+        (tmp_path / name).touch(0o440 if os.geteuid() == 0 else 0o640)
+        (tmp_path / name).write_text(secrets.token_hex(32))
+    listens = {name: free_port() for name, _, _ in platform()}
+    first, *others = machines = [Machine(tmp_path, *each, listens) for each in platform()]
+    with contextlib.ExitStack() as exits:
+        supervisor = exits.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+        supervisor.bind(str(first.folder / "notify"))
+        supervisor.settimeout(PATIENCE_S)
+        for machine in machines:
+            machine.start()
+            exits.callback(lambda machine=machine: (machine.process.kill(), machine.process.wait()))
+        while platform is systemd and b"READY=1" not in supervisor.recv(4096):
+            pass
+        for machine in machines:
+            until(machine.client.ping)
+            assert machine.is_healthy()
+        for count, (machine, other) in enumerate(zip(machines, [*others, first], strict=True), 1):
+            machine.stop()
+            assert not machine.is_healthy()
+            other.client.incr("restarts")
+            if machine is machines[-1]:
+                for file in machine.folder.glob("journal*"):
+                    file.unlink()
+            machine.start()
+            until(machine.client.ping)
+            assert machine.client.get("restarts") == b"%d" % count
+        until(lambda: [first.client.info()[each] for each in ("sites", "sites_connected")] == [3, 3])
+
+
+def checked(program, *arguments, **options):
+    if shutil.which(program) is None:
+        pytest.skip(f"{program} is not on the PATH")
+    done = subprocess.run([program, *arguments], capture_output=True, text=True, check=False, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done
+
+
+def test_the_alert_rules_pass_their_tests():
+    checked("promtool", "test", "rules", DEPLOY / "alerts_test.yaml")
+
+
+def test_systemd_accepts_the_unit(tmp_path):
+    (unit := tmp_path / "causalcast-store.service").write_text(UNIT.replace("/opt/causalcast/bin/causalcast", PROGRAM))
+    assert unit.name not in checked("systemd-analyze", "verify", "--man=no", unit).stderr
+
+
+def test_compose_accepts_its_file(tmp_path):
+    without_engine = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "DOCKER_HOST": f"unix://{tmp_path}/none"}
+    done = checked("docker-compose", "-f", DEPLOY / "compose.yaml", "config", env=without_engine)
+    assert len(yaml.safe_load(done.stdout)["services"]) == 3

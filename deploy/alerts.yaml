@@ -1,0 +1,106 @@
+# Alert rules for Prometheus. They expect the sites in a job named causalcast.
+# Test them with: promtool test rules deploy/alerts_test.yaml
+groups:
+  - name: causalcast-store
+    rules:
+      - alert: CausalcastSiteDown
+        expr: up{job="causalcast"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Look at its log."
+      - alert: CausalcastSiteNotReady
+        expr: causalcast_store_ready == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.site }} is still loading, joining or catching up. Its /readyz says what it waits for."
+      - alert: CausalcastWritesRefused
+        expr: causalcast_store_accepts_writes == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.site }} takes no writes. Its disk or its backlog is full, or another site is stuck."
+      - alert: CausalcastLinkDown
+        expr: causalcast_store_link_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.site }} cannot reach {{ $labels.peer }}."
+      - alert: CausalcastSiteLags
+        expr: causalcast_store_link_lag_seconds > 30 and causalcast_store_link_up == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} is connected and does not keep up with {{ $labels.site }}."
+      - alert: CausalcastBacklogFilling
+        expr: causalcast_store_backlog_bytes / causalcast_store_backlog_limit > 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backlog of {{ $labels.site }} is over half full. Bring the absent site back, or use CAUSAL EVICT."
+      - alert: CausalcastMemoryNearlyFull
+        expr: >-
+          causalcast_store_used_memory / (causalcast_store_maxmemory > 0) > 0.9
+          unless increase(causalcast_store_evicted_keys_total[1h]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.site }} is near maxmemory and evicts nothing. Writes will get -OOM."
+      - alert: CausalcastSitesInConflict
+        expr: causalcast_store_causal_conflict == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.site }} cannot go on with another site. Choose between them by CAUSAL RESYNC."
+      - alert: CausalcastDataDiffers
+        expr: causalcast_store_differing_keys > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.site }} differs from another site after the same writes. See CAUSAL DIFFERENCES."
+      - alert: CausalcastWritesLost
+        expr: >-
+          causalcast_store_lost_commands_total > 0
+          unless causalcast_store_lost_commands_total == causalcast_store_lost_commands_total offset 1d
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.site }} has set writes aside. See CAUSAL LOST LIST."
+      - alert: CausalcastClocksOff
+        expr: causalcast_store_clocks_off > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.site }} is seconds off that of another site."
+      - alert: CausalcastHomeMissing
+        expr: causalcast_store_missing_home == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Two sites pop or lock keys without a home. Add {{ $labels.option }}."
+      - alert: CausalcastSiteIsolated
+        expr: causalcast_isolated == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.member }} is at a new address and reaches no site. Unless it is a copy, run CAUSAL MOVED."
+      - alert: CausalcastAnyoneCanJoin
+        expr: causalcast_exposure == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Whoever reaches {{ $labels.member }} can join and has all data. Give the sites --secret-file."
+      - alert: CausalcastBackupFailed
+        expr: causalcast_store_last_backup_failed == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of {{ $labels.site }} has failed. Its log says why."
+      - alert: CausalcastBackupOld
+        expr: >-
+          time() - causalcast_store_last_backup_timestamp_seconds > 26 * 3600
+          and causalcast_store_changes_since_backup > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.site }} has writes that no backup of the last 26 hours holds."

@@ -1,0 +1,198 @@
+# Each series is healthy for an hour and then is not.
+rule_files: [alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="causalcast",instance="paris:9400"}', values: 1x60 0x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastSiteDown}
+      - eval_time: 140m
+        alertname: CausalcastSiteDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: causalcast, instance: "paris:9400"}
+            exp_annotations:
+              summary: "paris:9400 does not answer. Look at its log."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_ready{site="paris"}', values: 1x60 0x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastSiteNotReady}
+      - eval_time: 140m
+        alertname: CausalcastSiteNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, site: paris}
+            exp_annotations:
+              summary: "paris is still loading, joining or catching up. Its /readyz says what it waits for."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_accepts_writes{site="paris"}', values: 1x60 0x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastWritesRefused}
+      - eval_time: 140m
+        alertname: CausalcastWritesRefused
+        exp_alerts:
+          - exp_labels: {severity: critical, site: paris}
+            exp_annotations:
+              summary: "paris takes no writes. Its disk or its backlog is full, or another site is stuck."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_link_up{site="paris",peer="tokyo"}', values: 1x60 0x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastLinkDown}
+      - eval_time: 140m
+        alertname: CausalcastLinkDown
+        exp_alerts:
+          - exp_labels: {severity: warning, site: paris, peer: tokyo}
+            exp_annotations:
+              summary: "paris cannot reach tokyo."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_link_lag_seconds{site="paris",peer="tokyo"}', values: 2x60 45x90}
+      - {series: 'causalcast_store_link_up{site="paris",peer="tokyo"}', values: 1x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastSiteLags}
+      - eval_time: 140m
+        alertname: CausalcastSiteLags
+        exp_alerts:
+          - exp_labels: {severity: warning, site: paris, peer: tokyo}
+            exp_annotations:
+              summary: "tokyo is connected and does not keep up with paris."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_backlog_bytes{site="paris"}', values: 400x60 600x90}
+      - {series: 'causalcast_store_backlog_limit{site="paris"}', values: 1000x60 1000x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastBacklogFilling}
+      - eval_time: 140m
+        alertname: CausalcastBacklogFilling
+        exp_alerts:
+          - exp_labels: {severity: warning, site: paris}
+            exp_annotations:
+              summary: "The backlog of paris is over half full. Bring the absent site back, or use CAUSAL EVICT."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_used_memory{site="paris"}', values: 500x60 950x90}
+      - {series: 'causalcast_store_maxmemory{site="paris"}', values: 1000x60 1000x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastMemoryNearlyFull}
+      - eval_time: 140m
+        alertname: CausalcastMemoryNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, site: paris}
+            exp_annotations:
+              summary: "paris is near maxmemory and evicts nothing. Writes will get -OOM."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_causal_conflict{site="paris"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastSitesInConflict}
+      - eval_time: 140m
+        alertname: CausalcastSitesInConflict
+        exp_alerts:
+          - exp_labels: {severity: critical, site: paris}
+            exp_annotations:
+              summary: "paris cannot go on with another site. Choose between them by CAUSAL RESYNC."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_differing_keys{site="paris"}', values: 0x60 3x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastDataDiffers}
+      - eval_time: 140m
+        alertname: CausalcastDataDiffers
+        exp_alerts:
+          - exp_labels: {severity: critical, site: paris}
+            exp_annotations:
+              summary: "paris differs from another site after the same writes. See CAUSAL DIFFERENCES."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_lost_commands_total{site="paris"}', values: 0x60 7x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastWritesLost}
+      - eval_time: 140m
+        alertname: CausalcastWritesLost
+        exp_alerts:
+          - exp_labels: {severity: critical, site: paris}
+            exp_annotations:
+              summary: "paris has set writes aside. See CAUSAL LOST LIST."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_clocks_off{site="paris"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastClocksOff}
+      - eval_time: 140m
+        alertname: CausalcastClocksOff
+        exp_alerts:
+          - exp_labels: {severity: warning, site: paris}
+            exp_annotations:
+              summary: "The clock of paris is seconds off that of another site."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_missing_home{site="paris",option="--home-for celery=paris"}', values: _x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastHomeMissing}
+      - eval_time: 140m
+        alertname: CausalcastHomeMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, site: paris, option: "--home-for celery=paris"}
+            exp_annotations:
+              summary: "Two sites pop or lock keys without a home. Add --home-for celery=paris."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_isolated{member="paris"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastSiteIsolated}
+      - eval_time: 140m
+        alertname: CausalcastSiteIsolated
+        exp_alerts:
+          - exp_labels: {severity: critical, member: paris}
+            exp_annotations:
+              summary: "paris is at a new address and reaches no site. Unless it is a copy, run CAUSAL MOVED."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_exposure{member="paris"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastAnyoneCanJoin}
+      - eval_time: 140m
+        alertname: CausalcastAnyoneCanJoin
+        exp_alerts:
+          - exp_labels: {severity: warning, member: paris}
+            exp_annotations:
+              summary: "Whoever reaches paris can join and has all data. Give the sites --secret-file."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_last_backup_failed{site="paris"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastBackupFailed}
+      - eval_time: 140m
+        alertname: CausalcastBackupFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, site: paris}
+            exp_annotations:
+              summary: "The last backup of paris has failed. Its log says why."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_last_backup_timestamp_seconds{site="paris"}', values: 0x60 -100000x90}
+      - {series: 'causalcast_store_changes_since_backup{site="paris"}', values: 5x60 5x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastBackupOld}
+      - eval_time: 140m
+        alertname: CausalcastBackupOld
+        exp_alerts:
+          - exp_labels: {severity: warning, site: paris}
+            exp_annotations:
+              summary: "paris has writes that no backup of the last 26 hours holds."
+  # No alarm for a cache that evicts, a site without maxmemory, the lag of an absent site, or a loss of days ago.
+  - interval: 2m
+    input_series:
+      - {series: 'causalcast_store_used_memory{site="cache"}', values: 1000x60}
+      - {series: 'causalcast_store_maxmemory{site="cache"}', values: 1000x60}
+      - {series: 'causalcast_store_evicted_keys_total{site="cache"}', values: 0+9x60}
+      - {series: 'causalcast_store_used_memory{site="paris"}', values: 1000x60}
+      - {series: 'causalcast_store_maxmemory{site="paris"}', values: 0x60}
+      - {series: 'causalcast_store_link_lag_seconds{site="paris",peer="tokyo"}', values: 0+120x60}
+      - {series: 'causalcast_store_link_up{site="paris",peer="tokyo"}', values: 0x60}
+      - {series: 'causalcast_store_lost_commands_total{site="paris"}', values: 7x800}
+    alert_rule_test:
+      - {eval_time: 1h, alertname: CausalcastMemoryNearlyFull}
+      - {eval_time: 1h, alertname: CausalcastSiteLags}
+      - {eval_time: 25h, alertname: CausalcastWritesLost}
