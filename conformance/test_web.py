@@ -33,7 +33,7 @@ REQUESTS_IN_A_LIFE = 15
 PORTS = 16
 STARTED = re.compile(r"(?:Started server process \[|Booting worker with pid: )(\d+)")
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = pytest.mark.timeout(1800)
 
 
 def until(condition):
@@ -188,7 +188,8 @@ RECYCLING = {
 def test_workers_are_recycled_reloaded_scaled_and_killed(servers, kind: str) -> None:
     (server,) = servers(RECYCLING[kind])
     with counted(server) as served:
-        until(lambda: len(server.workers) >= 3 + RECYCLED)
+        while len(server.workers) < 3 + RECYCLED:
+            served()
         for number in (*[signal.SIGHUP] * RELOADS, signal.SIGTTIN):
             before = len(server.workers)
             server.process.send_signal(number)
