@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -21,11 +21,10 @@ def causal_cluster() -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+@pytest.hookimpl(hookwrapper=True)  # the newer form would break every run of an older pytest
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     """Add the seed and the schedule to the report of a failure."""
-    report = yield
+    report = (yield).get_result()
     cluster = (getattr(item, "funcargs", None) or {}).get("causal_cluster")
     if report.failed and cluster is not None:
         report.sections.append(("causalcast", cluster.report()))
-    return report

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import shutil
 import signal
 
 import pytest
@@ -103,6 +104,26 @@ def test_containers_that_share_a_folder_replace_each_other(cluster, tmp_path) ->
         cluster.advance(8)
     assert [each["n"] for each in old] == [6, 6]
     together(cluster, (each.close() for each in old))
+
+
+@pytest.mark.parametrize("fate", ["lost", "restored"])
+def test_a_machine_whose_folder_is_lost_or_restored_gets_the_data_back(cluster, start, tmp_path, fate: str) -> None:
+    a, *workers = start("abb", join="ab")
+    total = count(cluster, workers)
+    together(cluster, (each.close() for each in workers))
+    shutil.copytree(tmp_path / "b", tmp_path / "backup")
+    workers = start("bbb", join="ab")
+    total += count(cluster, workers)
+    cluster.advance(1)
+    together(cluster, (each.close() for each in workers))
+    shutil.rmtree(tmp_path / "b")
+    if fate == "restored":
+        (tmp_path / "backup").rename(tmp_path / "b")
+    (b,) = start("b", join="ab")
+    total += count(cluster, [b])
+    cluster.advance(25)
+    assert (a["n"], b["n"], len(a.group.members)) == (total, total, 2)
+    assert not any(each.certain for each in b.lost)
 
 
 def evict(cluster, judge, write) -> None:

@@ -121,7 +121,10 @@ class GroupHost:
         self._announcer.start(restarted=self._journaled and not self._has_joined)
         self.sweep_later()
         self._tidy_later()
-        while self.document.storage.decode_piece():  # or else the first `len` of a large map would do it in one step
+
+    async def decode(self) -> None:
+        """After `start`, decode the stored pieces, or else the first `len` of a large map would do it in one step."""
+        while self.document.storage.decode_piece():
             await asyncio.sleep(0)
 
     async def stop(self, timeout: float | None, *, leave: bool) -> None:

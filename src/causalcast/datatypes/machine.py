@@ -13,13 +13,14 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.datatypes.host import GroupHost
 from causalcast.datatypes.slots import Slots
 from causalcast.model import CausalcastError
 from causalcast.printable import logger_named
-from causalcast.runtime import InvalidAddressError, JoinError, JournalError
+from causalcast.runtime import InvalidAddressError, JoinError, JournalError, member_name
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.address_book import EVERYWHERE
 
@@ -131,6 +132,7 @@ class Caretaker:
                 try:
                     if (number := self._next(clock())) is not None:
                         tasks.create_task(self._keep(number))
+                    self._evict_orphans()
                 except OSError as error:
                     if complaint != (complaint := str(error)):
                         _log.error("the slots of %s cannot be read: %s", self._machine.slots.folder, error)
@@ -138,6 +140,17 @@ class Caretaker:
     def _next(self, now: float) -> int | None:
         self._due = {number: self._due.get(number, now + VACANT_S) for number in self._machine.slots.vacant()}
         return next((each for each, due in self._due.items() if max(due, self._failed.get(each, due)) <= now), None)
+
+    def _evict_orphans(self) -> None:
+        """A silent member of this machine whose slot has no files, as after a change of disks, cannot come back."""
+        if (heir := self._heir()) is None:
+            return
+        for identity in heir.group.status().silent:
+            machine, _, number = member_name(identity).rpartition("-")
+            is_ours = machine == heir.group.name.rpartition("-")[0] and number.isdecimal()
+            if is_ours and int(number) not in self._machine.slots.used():
+                with suppress(CausalcastError):  # another worker was first
+                    heir.group.evict(identity)
 
     async def _keep(self, number: int) -> None:
         slot = None

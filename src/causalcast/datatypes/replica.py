@@ -108,7 +108,12 @@ class Replica(SharedMap):
     async def __aenter__(self) -> Self:
         async with entering(self.group.name, self._timeout, self._waiting):
             await self._host.start()
-        self._document = self._host.document
+            self._document = self._host.document
+            try:
+                await self._host.decode()
+            except BaseException:
+                await self.close()
+                raise
         return self
 
     async def __aexit__(self, *_: object) -> None:

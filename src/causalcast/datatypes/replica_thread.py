@@ -147,7 +147,7 @@ class ReplicaThread:
         held: Future[None] = Future()
 
         async def hold() -> None:
-            if not self._replica.group.has_room:
+            if not self._replica._host.group.has_room:
                 await self._room(self._timeout)
             held.set_result(None)
             _serve_calls(calls)

@@ -3,7 +3,7 @@
 | file | content |
 |---|---|
 | `lock` | held for a moment by a process that looks for a free slot |
-| `machine` | the first part of the members' names |
+| `machine` | the first part of the members' names, and on a second line the version of this layout |
 | `N.lock` | held by the process that runs slot N; the kernel lets go of it when that process ends |
 | `N/journal*` | the journal of slot N |
 | `N/address` | where the slot was last reached; processes in different containers may share the folder |
@@ -27,6 +27,7 @@ from causalcast.runtime.journal.disk import sync_folder
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+VERSION: Final = "1"
 MAX_SLOTS: Final = 256
 MAX_IDENTITIES: Final = 4096
 """A slot answers for the latest so many."""
@@ -92,8 +93,10 @@ class Slots:
         with self._alone():
             path = self.folder / "machine"
             if not path.exists():
-                write_lines(path, [(given or default).encode()])
-            name = path.read_text(encoding="utf-8").removesuffix("\n")
+                write_lines(path, [(given or default).encode(), VERSION.encode()])
+            name, *version = _lines(path) or [""]
+        if version != [VERSION]:
+            raise JournalError(f"{path} is damaged, or a later release of causalcast wrote it; upgrade causalcast")
         if given not in (None, name):
             raise JournalError(
                 f"{self.folder} belongs to the machine {name!r}, not {given!r}; give each its own folder"

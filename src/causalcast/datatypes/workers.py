@@ -194,6 +194,7 @@ class Worker(Replica):
             paths = tuple((name,) for name in sorted({*previous.document.root.names(), *self}))
             host.document.on_change, host.document.utf16 = host.publish, previous.document.utf16
             host.publish(Change(Dot(host.group.identity, 0), False, paths, {}))
+        await host.decode()
 
     def _note_newest(self, host: GroupHost) -> None:
         self._newest = host
