@@ -9,6 +9,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.errors import ReplyError
+from causalcast.store.primitives import NO_INTEGER, short_integer
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -19,12 +20,11 @@ NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 NOT_FLOAT: Final = "ERR value is not a valid float"
 
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]*+").fullmatch
-is_short_integer: Final = re.compile(rb"0|-?[1-9][0-9]{0,17}+").fullmatch
-"""Whether bytes are an integer in canonical form, so short that the sum of two fits into 64 bits."""
 _DECIMAL: Final = re.compile(rb"[+-]?(\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d{1,4})?").fullmatch
 _INFINITY: Final = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE).fullmatch
 _EXACT: Final = decimal.Context(prec=decimal.MAX_PREC, Emax=decimal.MAX_EMAX)
 _MAX_FLOAT_CHARACTERS: Final = 5 * 1024
+_MAX_PLAIN_DIGITS: Final = 300
 _MANTISSA_BITS: Final = 64
 _MAX_EXPONENT: Final = 16384
 _NOT_FINITE: Final = "ERR increment would produce NaN or Infinity"
@@ -33,9 +33,14 @@ _PLACES: Final = 17
 
 def integer(text: bytes, error: str = NOT_INTEGER, least: int = INT_MIN, most: int = INT_MAX) -> int:
     """A 64-bit integer in canonical form. Raises `ReplyError(error)`."""
-    if len(text) <= 20 and _INTEGER(text) and least <= (number := int(text)) <= most:
-        return number
-    raise ReplyError(error)
+    number = short_integer(text)
+    if number == NO_INTEGER:
+        if len(text) > 20 or not _INTEGER(text) or not INT_MIN <= int(text) <= INT_MAX:
+            raise ReplyError(error)
+        number = int(text)
+    if not least <= number <= most:
+        raise ReplyError(error)
+    return number
 
 
 def natural(text: bytes) -> int:
@@ -45,6 +50,8 @@ def natural(text: bytes) -> int:
 
 def double(text: bytes, error: str = NOT_FLOAT) -> float:
     """A float that neither overflows nor underflows, or an infinity. Raises `ReplyError(error)`."""
+    if 0 < len(text) < _MAX_PLAIN_DIGITS and text.isdigit():
+        return float(text)
     if match := _DECIMAL(text):
         number = float(text)
         if math.isfinite(number) and (number or not match[1].strip(b"0.")):

@@ -13,6 +13,7 @@ from typing import Any, Final, TypeAlias
 
 from causalcast.store.errors import ReplyError
 from causalcast.store.numbers import integer
+from causalcast.store.primitives import add_bulk, add_bytes, add_line, split_requests
 
 Reply: TypeAlias = Any
 Arguments: TypeAlias = list[bytes]
@@ -56,37 +57,51 @@ class NullArray:
 
 
 NULL_ARRAY: Final = NullArray()
-_AGGREGATES: Final[dict[type, bytes]] = {list: b"*", tuple: b"*", Pairs: b"*", Members: b"~", Push: b">"}
+_AGGREGATES: Final[dict[type, int]] = dict(
+    zip((list, tuple, Pairs, Several, Members, Push, dict), b"****~>%", strict=True)
+)
+_STATUSES: Final = {"OK": b"+OK\r\n", "QUEUED": b"+QUEUED\r\n"}
+_COLON: Final = ord(":")
 
 
 def encode(reply: Reply, resp3: bool = False) -> bytes:
-    """A reply as bytes. Only scripts nest replies deeply, and they bound the depth."""
+    """A reply as bytes."""
+    output = bytearray()
+    encode_into(output, reply, resp3)
+    return bytes(output)
+
+
+def encode_into(output: bytearray, reply: Reply, resp3: bool) -> None:
+    """Add a reply to `output`. Only scripts nest replies deeply, and they bound the depth."""
     kind = type(reply)
     if kind is bytes:
-        return b"$%d\r\n%b\r\n" % (len(reply), reply)
-    if kind is int:
-        return b":%d\r\n" % reply
-    if kind is str:
-        return b"+OK\r\n" if reply == "OK" else b"+%b\r\n" % _line(reply)
-    if reply is None:
-        return b"_\r\n" if resp3 else b"$-1\r\n"
-    if kind is dict:
-        head = b"%%%d\r\n" % len(reply) if resp3 else b"*%d\r\n" % (2 * len(reply))
-        reply = flat(reply.items())
+        add_bulk(output, reply)
+    elif kind is int:
+        add_line(output, _COLON, reply)
+    elif kind is str:
+        add_bytes(output, _STATUSES.get(reply) or b"+%b\r\n" % _line(reply))
+    elif reply is None:
+        add_bytes(output, b"_\r\n" if resp3 else b"$-1\r\n")
     elif kind in _AGGREGATES:
-        if kind is Pairs and not resp3:
-            reply = flat(reply)
-        head = b"%b%d\r\n" % (_AGGREGATES[kind] if resp3 else b"*", len(reply))
-    elif kind is Several:
-        head = b""
+        _add_aggregate(output, reply, resp3)
     else:
-        return _scalar(reply, resp3)
-    data = bytearray(head)
-    for each in reply:
-        data += b"$%d\r\n%b\r\n" % (len(each), each) if type(each) is bytes else encode(each, resp3)
-        if len(data) > MAX_REPLY_BYTES:
-            return b"-ERR the reply exceeds %d bytes; ask for less at a time\r\n" % MAX_REPLY_BYTES
-    return bytes(data)
+        add_bytes(output, _scalar(reply, resp3))
+
+
+def _add_aggregate(output: bytearray, reply: Reply, resp3: bool) -> None:
+    kind, start = type(reply), len(output)
+    elements = flat(reply.items()) if kind is dict else flat(reply) if kind is Pairs and not resp3 else reply
+    if kind is not Several:
+        add_line(output, _AGGREGATES[kind if resp3 else list], len(reply if resp3 else elements))
+    end = start + MAX_REPLY_BYTES
+    for each in elements:
+        if type(each) is bytes:
+            add_bulk(output, each)
+        else:
+            encode_into(output, each, resp3)
+        if len(output) > end:
+            output[start:] = b"-ERR the reply exceeds %d bytes; ask for less at a time\r\n" % MAX_REPLY_BYTES
+            return
 
 
 def flat(pairs: Any) -> list[Any]:
@@ -145,39 +160,6 @@ def words(line: bytes) -> Arguments:
     return found
 
 
-_LINES: Final = {b"*%d" % count: 2 * count + 1 for count in range(1, 256)}
-_SIZES: Final = {b"$%d" % size: size for size in range(4096)}
-
-
-def _split(data: bytes, requests: list[Arguments]) -> bytes:
-    """Take whole requests from the front while their arguments are short and free of CRLF; returns the rest."""
-    lines = data.split(b"\r\n")
-    at, last = 0, len(lines) - 1
-    size = _SIZES.get
-    if lines[0] == b"*2" and last > 5:  # a pipeline of GETs and their like
-        each = iter(lines[:last])
-        for head, a, name, b, key in zip(each, each, each, each, each):  # noqa: B905 - a keyword doubles its cost
-            if head != b"*2" or size(a) != len(name) or size(b) != len(key):
-                break
-            requests.append([name, key])
-            at += 5
-    while (count := _LINES.get(lines[at])) and (end := at + count) <= last:
-        if count == 5:  # GET and its like are spared the loop
-            _, a, name, b, key = lines[at:end]
-            if size(a) != len(name) or size(b) != len(key):
-                break
-            requests.append([name, key])
-        else:
-            line = at + 2
-            while line < end and size(lines[line - 1]) == len(lines[line]):
-                line += 2
-            if line < end:
-                break
-            requests.append(lines[at + 2 : end : 2])
-        at = end
-    return lines[at] if at == last else b"\r\n".join(lines[at:])
-
-
 class RequestParser:
     """An incremental parser, linear in its input however that is cut. After an `error` it must not be fed again."""
 
@@ -201,7 +183,7 @@ class RequestParser:
         """The requests that `data` completes."""
         requests: list[Arguments] = []
         resumed = bool(self.held)
-        if not resumed and not (data := _split(data, requests)):
+        if not resumed and not (data := split_requests(data, requests)):
             return requests
         self._buffer += data
         self.held += len(data)
@@ -211,7 +193,7 @@ class RequestParser:
                     if self._arguments:
                         requests.append(self._arguments)
                     if resumed:
-                        self._buffer[:], resumed = _split(bytes(self._buffer), requests), False
+                        self._buffer[:], resumed = split_requests(bytes(self._buffer), requests), False
                     self._arguments, self.held = [], len(self._buffer)
         except ReplyError as error:
             self.error = error

@@ -9,8 +9,8 @@ from functools import partial
 
 import pytest
 
+from causalcast.store.data import packed
 from causalcast.store.data.cells import BytesCell
-from causalcast.store.data.keyspace import Keyspace
 from causalcast.store.data.rows import parse_field_row
 from causalcast.store.data.values import KINDS
 from causalcast.store.engine import engine
@@ -20,6 +20,7 @@ from tests.store.world import RUNS, World
 GROUPS = [
     "set K N;set K N px T;set K N keepttl;set K x;getex K px T;mset k N l N",
     "incr K;incrby K N;incrby K 9223372036854775000",
+    "hset K F N;hset K F N F N;hdel K F;hdel K F F F",
     "append K N;setrange K 1 N;incrbyfloat K 0.N;setbit K N 1",
     "hset K F N;hdel K F;hincrby K F N;hincrbyfloat K F 0.N",
     "sadd K F;srem K F;smove k l F",
@@ -31,8 +32,8 @@ GROUPS = [
 
 
 @pytest.fixture(autouse=True)
-def close_checkpoints(limits):
-    limits(CHECKPOINT_DISTANCES=(8, 2, 1))
+def low_bounds(limits):
+    limits(CHECKPOINT_DISTANCES=(8, 2, 1), MAX_PACKED_ELEMENTS=3, RUN_ELEMENTS=2, MAX_OPEN_RUNS=1)
 
 
 def draw(rng, templates):
@@ -79,31 +80,34 @@ def test_sites_that_have_the_same_messages_are_equal_and_keep_no_metadata():
 
 
 @pytest.mark.soak
-def test_counters_and_short_cuts_change_no_reply_and_no_content(monkeypatch):
-    def histories():
-        for _, rng, world in worlds(RUNS):
-            templates = ";".join([*rng.sample(GROUPS, 2), "del K;pexpire K T;pexpire K T;persist K"]).split(";")
-            templates += ["incr K"] * rng.choice((0, 10, 30))
-            history = []
-            for _ in range(150):
-                node, chance = rng.choice(world.nodes), rng.random()
-                if chance < 0.4:
-                    history.append(str(node(draw(rng, templates))))
-                    leases.update(bool(each.lease) for each in node.replica.keyspace.counters.values())
-                elif chance < 0.43:
-                    world.settle()
-                else:
-                    world.disturb(rng)
-                history.append((node.content(), dict(node.replica.keyspace.conflicts)))
-            yield history
+def test_a_site_with_short_forms_equals_one_without(limits):
+    limits(MAX_PACKED_ELEMENTS=4)
+    forms = set()
+    for seed, rng, world in worlds(2 * RUNS):
+        templates = ";".join([*rng.sample(GROUPS, rng.randint(1, 2)), "del K;pexpire K T;pexpire K T;persist K"])
+        templates, reference = templates.split(";"), world.nodes[1]
+        world.never_settling = {reference.slot}
+        for _ in range(8):
+            # Conflicts expand keys, so they must be rare here.
+            writers = rng.sample(world.nodes, rng.choice((1, 1, 2)))
+            for _ in range(12):
+                reference.replica.keyspace.short_forms = False
+                rng.choice(writers)(draw(rng, templates)) if rng.random() < 0.6 else world.disturb(rng)
+            reference.replica.keyspace.short_forms = False
+            forms |= forms_at(world.nodes[0].replica.keyspace)
+            world.settle() if rng.random() < 0.3 else world.exchange()
+            assert all(node.content() == reference.content() for node in world.nodes), seed
+    assert forms >= {("emptied", 1), *((form, flag) for form in ("counter", *"huzl") for flag in (0, 1))}
 
-    leases = set()
-    quick = list(histories())
-    assert leases == {False, True}
-    for name in ("_add", "_assign"):
-        monkeypatch.setattr(Keyspace, name, lambda *_: False)
-    for seed, history in enumerate(histories()):
-        assert history == quick[seed], seed
+
+def forms_at(keyspace):
+    """The short forms in use, each with whether it has a deadline."""
+    rows = [keyspace.values["A"].get(name) for name in ("Ak", "Al")]
+    return (
+        {(packed.kind_of(row), row[1]) for row in rows if type(row) is bytes and not row[0]}
+        | {("counter", bool(each.lease)) for each in keyspace.counters.values()}
+        | {("emptied", row[1]) for row in keyspace.emptied.values()}
+    )
 
 
 @pytest.mark.soak

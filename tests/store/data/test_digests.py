@@ -83,8 +83,12 @@ def spoil_string(keyspace):
     keyspace.values["A"].of("Astring")["Astring"] += b"!"
 
 
+def part(keyspace, name):
+    return (keyspace.find(name) or keyspace.expand(name)).shown()
+
+
 def swap_fields(keyspace):
-    keyspace.values["A"]["Ahash"].items.update({b"f": b"2", b"g": b"1"})
+    part(keyspace, "Ahash").items.update({b"f": b"2", b"g": b"1"})
 
 
 PLANTED = {
@@ -92,8 +96,8 @@ PLANTED = {
     "gone": lambda keyspace: keyspace.values["A"].of("Agone").pop("Agone"),
     "brief": lambda keyspace: keyspace.deadlines["A"].update(Abrief=5 * 10**12),
     "hash": swap_fields,
-    "zset": lambda keyspace: keyspace.values["A"]["Azset"].show(b"m", 0.1 + 0.2),
-    "list": lambda keyspace: (found := keyspace.values["A"]["Alist"]).show(found.order[3], None),
+    "zset": lambda keyspace: part(keyspace, "Azset").show(b"m", 0.1 + 0.2),
+    "list": lambda keyspace: (found := part(keyspace, "Alist")).show(found.items.at(3)[0], None),
 }
 
 

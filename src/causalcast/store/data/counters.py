@@ -1,4 +1,4 @@
-"""Counters: strings whose unsettled writes are all additions.
+"""Counters: strings whose unsettled writes are all additions, and deadlines that met no conflict.
 
 A counter is a short form of the `Key` that the same writes would make, and is stored in the same two rows. Commands
 read it as a compact row. Any other write first turns it into that `Key`.
@@ -15,14 +15,13 @@ from causalcast.datatypes.timeline import epoch_of
 from causalcast.store.data import rows
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import WHOLE, String
-from causalcast.store.numbers import is_short_integer
+from causalcast.store.primitives import NO_INTEGER, Buffer, part, short_integer
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context, Stamp
     from causalcast.store.data.operations import Name, Write
 
 _KIND: Final = String.kind
-_PLAIN: Final = rows.compact_header(b"", NEVER)
 _HALF: Final = 2**62
 _Sum = tuple[bytes, bytes, int, int, int]
 """A series, and of its `RunningSum` the last stamp, count, total and first counter."""
@@ -36,43 +35,63 @@ class Counter:
     """
 
     __slots__ = (
-        "concurrent", "count", "deadlines", "earlier", "epoch", "first", "header", "last", "lease", "name", "names",
-        "series", "total", "value",
+        "concurrent", "count", "deadline", "earlier", "epoch", "first", "head", "last", "latest", "lease", "name",
+        "names", "series", "stated", "total", "value",
     )  # fmt: skip
 
     def __init__(self, name: Name, value: int, stamp: Stamp, deadline: int) -> None:
         """`stamp` is that of the write that stated the deadline, if that still matters."""
         self.name, self.value = name, value
         self.lease = b"" if deadline == NEVER else stamp
-        self.header = rows.compact_header(stamp, deadline) if self.lease else _PLAIN
-        self.deadlines = ((stamp, _KIND, deadline, False),) if stamp else ()
-        self.series = self.last = b""
+        self.stated, self.deadline = stamp, deadline
+        self.series = self.last = self.head = b""
         self.count = self.total = self.first = 0
         self.earlier: tuple[_Sum, ...] = ()
         self.concurrent: tuple[Stamp, ...] = ()
-        """The heads beside `last`."""
+        """The heads beside `head`."""
         self.epoch = 0
         """The latest of any addition."""
+        self.latest = 0
+        """The latest epoch of any write."""
         self.names: tuple[str, str] | None = None
         """Those of its rows, once the journal or a joiner has needed them."""
 
-    def add(self, amount: int, context: Context) -> bool:
-        """Apply an addition, unless a running sum could outgrow 64 bits; returns whether it did."""
-        if self.count and not (-_HALF < amount < _HALF and -_HALF < self.total < _HALF):
-            return False
-        if self.lease:
-            context = context.labelled(self.lease)
-        if context.missed and self.count and (self.concurrent or context.series != self.series):
-            self.concurrent = tuple(filterfalse(context.saw, (*self.concurrent, self.last)))
+    def copy(self) -> Counter:
+        """An independent counter with the same state."""
+        twin = Counter(self.name, self.value, self.stated, self.deadline)
+        twin.lease, twin.series, twin.last, twin.head = self.lease, self.series, self.last, self.head
+        twin.count, twin.total, twin.first, twin.names = self.count, self.total, self.first, self.names
+        twin.earlier, twin.concurrent, twin.epoch, twin.latest = self.earlier, self.concurrent, self.epoch, self.latest
+        return twin
+
+    def takes(self, amount: int) -> bool:
+        """Whether the running sum stays within 64 bits."""
+        return not self.count or (-_HALF < amount < _HALF and -_HALF < self.total < _HALF)
+
+    def add(self, amount: int, context: Context) -> None:
+        """Apply an addition that it `takes`. If there is a lease, that is the context's label."""
+        if context.missed and self.count:
+            self.concurrent = tuple(filterfalse(context.saw, (*self.concurrent, self.head)))
         else:
             self.concurrent = ()
         if context.series != self.series:
             self._turn_to(context)
-        self.last = context.stamp
+        self.last = self.head = context.stamp
         self.count += 1
         self.total += amount
         self.value += amount
-        return True
+
+    def expire(self, deadline: int, context: Context) -> None:
+        """Apply a deadline that has seen the heads. It begins a lease unless there is one."""
+        self.deadline, self.concurrent = deadline, ()
+        self.stated = self.head = context.stamp
+        self.lease = self.lease or self.head
+        self.latest = max(self.latest, context.epoch)
+
+    def shown(self, work: Buffer) -> bytes:
+        """The compact row that commands read, and that is left once it has settled."""
+        work.digits(self.value)
+        return rows.compact_row(work, self.lease, self.deadline, work.take())
 
     def _turn_to(self, context: Context) -> None:
         """Begin or go on with the running sum of `context`, and forget the stable ones."""
@@ -87,8 +106,9 @@ class Counter:
             kept += ((self.series, self.last, self.count, self.total, self.first),)
         self.earlier, self.series = kept, context.series
         self.count, self.total, self.first = count, total, first
-        if context.epoch > self.epoch:  # noqa: PLR1730 - `max` takes five times as long
+        if context.epoch > self.epoch:
             self.epoch = context.epoch
+            self.latest = max(self.latest, self.epoch)
 
     def row_names(self) -> tuple[str, str]:
         """The names of its two rows."""
@@ -98,15 +118,16 @@ class Counter:
 
     def rows(self) -> tuple[bytes, bytes]:
         """What `Key.row` and `Value.row` would give."""
-        heads, sums = [(self.last, _KIND)], [(self.last, self.count, self.total, 0, 0, self.first)]
+        heads, sums = [(self.head, _KIND)], [(self.last, self.count, self.total, 0, 0, self.first)]
         base = self.value - self.total
         for stamp in self.concurrent:
             heads.append((stamp, _KIND))
         for _, last, count, total, first in self.earlier:
             sums.append((last, count, total, 0, 0, first))
             base -= total
+        deadlines = ((self.stated, _KIND, self.deadline, False),) if self.stated else ()
         return (
-            _encode((heads, self.deadlines, (self.lease,) if self.lease else ())),
+            _encode((heads, deadlines, (self.lease,) if self.lease else ())),
             _encode((None, _encode((b"%d" % base, (), sums)))),
         )
 
@@ -115,9 +136,9 @@ def counter_for(write: Write, row: bytes | None, context: Context) -> Counter | 
     """The counter for an addition that creates a key, or that finds a compact row with a settled integer."""
     if row is None:
         return Counter(write.name, 0, context.stamp, NEVER) if write.deadline == NEVER and not write.lease else None
-    stamp, text = rows.compact_stamp(row), row[row[0] :]
-    if write.deadline is not None or (stamp and epoch_of(stamp) >= context.horizon) or not is_short_integer(text):
+    stamp, value = rows.compact_stamp(row), short_integer(part(row, row[0], len(row)))
+    if write.deadline is not None or value == NO_INTEGER or (stamp and epoch_of(stamp) >= context.horizon):
         return None
     if write.lease != (stamp if row[1] else b""):
         return None
-    return Counter(write.name, int(text), write.lease, rows.compact_deadline(row))
+    return Counter(write.name, value, write.lease, rows.compact_deadline(row))

@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
+from causalcast.store.data import packed
 from causalcast.store.data.operations import NEVER, Flush, Name, Put, Write, name_of
 from causalcast.store.data.shards import SHARDS
 from causalcast.store.data.values import KINDS, WHOLE, List, Stream, String, Value
 from causalcast.store.errors import WRONG_TYPE, ReplyError, TooLargeError
+from causalcast.store.primitives import part, prefixed
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -19,6 +21,7 @@ if TYPE_CHECKING:
 
 V = TypeVar("V", bound=Value)
 _EMPTY: Final[dict[type[Value], Any]] = {kind: kind() for kind in KINDS.values()}
+_MAX_REMEMBERED_BYTES: Final = 1024
 
 
 class Database:
@@ -30,10 +33,12 @@ class Database:
         self.letter = name_of(number, b"")
         self._keyspace = replica.keyspace
         self.values = replica.keyspace.values[self.letter]
+        self._shards = self.values.dicts
         self.deadlines = replica.keyspace.deadlines[self.letter]
         self.notifying = False
         self.expired = 0
         self._notify = notify
+        self._key, self._name = b"", self.letter
 
     def notify(self, category: str, event: str, key: bytes) -> None:
         """Announce a keyspace event, if such are asked for."""
@@ -44,33 +49,59 @@ class Database:
         """Announce the removal of elements, and that of the key if they were the last."""
         if self.notifying:
             self.notify(category, event, key)
-            if self.get(key) is None:
+            if not self.live(self.name(key)):
                 self.notify("g", "del", key)
 
     def name(self, key: bytes) -> Name:
         """The name of a key of this database."""
-        return self.letter + key.decode("latin-1")
+        if key is self._key:  # a command asks several times
+            return self._name
+        name = prefixed(self.letter, key)
+        if len(key) <= _MAX_REMEMBERED_BYTES:
+            self._key, self._name = key, name
+        return name
 
     def live(self, name: Name) -> bool:
         """Whether there is such a key, and it has not expired."""
-        return name in self.values and self.deadlines.get(name, NEVER) >= self.replica.now
+        return self._live(name) is not None
+
+    def _live(self, name: Name) -> Any:
+        """The row or `Value` of a key that has not expired."""
+        found = self._shards[hash(name) % SHARDS].get(name)
+        if found is None or (type(found) is bytes and not found[1]):
+            return found
+        deadline = self.deadlines.get(name)
+        return None if deadline is not None and deadline < self.replica.now else found
 
     def outdated(self, name: Name) -> bool:
         """Whether the next read of a key must replay late patches."""
         found = self.values.get(name)
         return isinstance(found, Value) and bool(found.outdated)
 
-    def get(self, key: bytes) -> bytes | Value | None:
-        """The value of a key; a string is `bytes`."""
-        name = self.letter + key.decode("latin-1")
-        found = self.values.dicts[hash(name) % SHARDS].get(name)
-        if found is None or (name in self.deadlines and self.deadlines[name] < self.replica.now):
-            return None
-        if isinstance(found, bytes):
-            return found[found[0] :]
-        if found.outdated:
+    def _find(self, key: bytes) -> Any:
+        """The row or the up-to-date `Value` of a key that has not expired."""
+        name = self.name(key)
+        found = self._live(name)
+        if found is not None and type(found) is not bytes and found.outdated:
             self.replica.replayed = name
             found.refresh()
+        return found
+
+    def _collection(self, key: bytes, kind: type[Value]) -> Any:
+        """As `_find`. Raises `ReplyError` for another type."""
+        found = self._find(key)
+        if type(found) is bytes:
+            if not found[0] and packed.kind_of(found) == kind.kind:
+                return found
+        elif found is None or type(found) is kind:
+            return found
+        raise ReplyError(WRONG_TYPE)
+
+    def get(self, key: bytes) -> bytes | Value | None:
+        """The value of a key; a string is `bytes`. A small collection is copied."""
+        found: bytes | Value | None = self._find(key)
+        if isinstance(found, bytes):
+            return part(found, found[0], len(found)) if found[0] else packed.view(found)
         return found.items[WHOLE] if type(found) is String else found
 
     def string(self, key: bytes) -> bytes | None:
@@ -81,21 +112,37 @@ class Database:
         raise ReplyError(WRONG_TYPE)
 
     def read(self, key: bytes, kind: type[V]) -> V:
-        """The collection at `key`, or an empty one that later writes do not fill. Raises `ReplyError`."""
-        found = self.get(key)
-        if found is None:
-            found = _EMPTY[kind]
-        if isinstance(found, kind):
-            return found
-        raise ReplyError(WRONG_TYPE)
+        """The collection at `key`, or an empty one, to be read before the next write. Raises `ReplyError`."""
+        found = self._collection(key, kind)
+        value: V = _EMPTY[kind] if found is None else packed.view(found) if type(found) is bytes else found
+        return value
+
+    def items(self, key: bytes, kind: type[Value]) -> dict[bytes, Any]:
+        """The `items` of the hash, set or sorted set that `read` gives."""
+        found = self._collection(key, kind)
+        return {} if found is None else packed.items(found) if type(found) is bytes else found.items
+
+    def length(self, key: bytes, kind: type[Value]) -> int:
+        """The number of a collection's fields. Raises `ReplyError`."""
+        found = self._collection(key, kind)
+        return 0 if found is None else packed.length(found) if type(found) is bytes else len(found.items)
+
+    def field(self, key: bytes, kind: type[Value], field: bytes) -> Any:
+        """The value of a collection's field, or `None`. Raises `ReplyError`."""
+        found = self._collection(key, kind)
+        return None if found is None else packed.get(found, field) if type(found) is bytes else found.items.get(field)
+
+    def element(self, key: bytes, index: int) -> tuple[bytes, bytes]:
+        """The place and element of a list at an index from 0 to below its `length`."""
+        found = self._find(key)
+        return packed.element(found, index) if type(found) is bytes else found.items.at(index)
 
     def kind(self, key: bytes) -> type[Value] | None:
         """The type of a key."""
-        name = self.name(key)
-        if not self.live(name):
-            return None
-        found = self.values[name]
-        return String if isinstance(found, bytes) else type(found)
+        found = self._live(self.name(key))
+        if type(found) is bytes:
+            return String if found[0] else KINDS[packed.kind_of(found)]
+        return None if found is None else type(found)
 
     def deadline(self, key: bytes) -> int:
         """The deadline of a key that exists, or `NEVER`."""
@@ -112,13 +159,15 @@ class Database:
         """A hash of a key's name, content and deadline, whether or not that has passed."""
         found = self.values.get(name)
         content = None
+        if isinstance(found, bytes) and not found[0]:
+            found = packed.view(found)
         if isinstance(found, bytes):
             content = String.kind, [(WHOLE, found[found[0] :])]
         elif found is not None:
             found.refresh()
             content = found.kind, found.plain()
-        packed = msgspec.msgpack.encode((name, content, self.deadlines.get(name)))
-        return hashlib.blake2b(packed, digest_size=20).digest()
+        data = msgspec.msgpack.encode((name, content, self.deadlines.get(name)))
+        return hashlib.blake2b(data, digest_size=20).digest()
 
     def require_room(self, size: int) -> None:
         """Raise `TooLargeError` if a value cannot have `size` bytes."""
@@ -127,8 +176,8 @@ class Database:
 
     def put(self, key: bytes, value: bytes, deadline: int = NEVER) -> None:
         """Replace a key by a string."""
-        name = self.letter + key.decode("latin-1")
-        if self._keyspace.find(name) or self.notifying:
+        name = self.name(key)
+        if self.notifying or self._keyspace.find(name) is not None:
             self.replace(key, String, {WHOLE: value}, deadline)
         else:
             put = Put(name, value, deadline)
@@ -150,9 +199,9 @@ class Database:
             self.put(key, content, deadline)
             return
         if kind == List.kind:
-            items = dict(zip(self.replica.places(None, None, len(content)), content, strict=True))
+            items = self.replica.placed(None, None, list(content))
         elif kind == Stream.kind:
-            items = {field: msgspec.msgpack.encode(entry) for field, entry in content[1]}
+            items = {field: msgspec.msgpack.encode(entry) for field, entry in content[1] if any(field)}
             items[Stream.top_field(self.replica.identity)] = content[0]
         else:
             items = dict(content)
@@ -161,10 +210,10 @@ class Database:
     def delete(self, key: bytes) -> bool:
         """Remove a key; returns whether there was one."""
         name = self.name(key)
-        if name not in self.values:
+        if name not in self._shards[hash(name) % SHARDS]:
             return False
         live = self.live(name)
-        if self._keyspace.find(name):
+        if self._keyspace.find(name) is not None:
             self.replica.write(Write(name, ends=True))
         else:
             self._keyspace.put(Put(name), self.replica.emit(Put(name)))
@@ -195,25 +244,26 @@ class Database:
             Write(name, kind.kind, deadline=deadline, lease=self._keyspace.lease(name) if named else b"")
         )
 
-    def update(self, key: bytes, kind: type[Value], changes: dict[bytes, Any], *, noticed: bool = True) -> None:
+    def update(self, key: bytes, kind: type[Value], changes: dict[bytes, Any], noticed: bool = True) -> None:
         """Assign fields, or remove those given as `None`; the deadline stays.
 
         A write that changes nothing at this site is not `noticed` by WATCH.
         """
         if changes:
-            mark = len(touched := self._keyspace.touched)
-            self._edit(key, Write(self.letter + key.decode("latin-1"), kind.kind, changes))
-            if not noticed:
+            touched = self._keyspace.touched
+            mark = len(touched)
+            self._edit(key, Write(self.name(key), kind.kind, changes))
+            if not noticed and len(touched) > mark:
                 del touched[mark:]
 
     def add(self, key: bytes, kind: type[Value], field: bytes, amount: int) -> None:
         """Add to a field so that concurrent additions count too."""
         name = self.name(key)
-        found = self.values.get(name)
-        if isinstance(found, Value) and found.patches(field):
+        found = self._live(name)
+        if found is not None and type(found) is not bytes and found.patches(field):
             self.patch(key, kind, field, amount)
         else:
-            self._edit(key, Write(name, kind.kind, add=(field, amount)))
+            self._edit(key, Write(name, kind.kind, None, (field, amount)))
 
     def patch(self, key: bytes, kind: type[Value], field: bytes, patch: Any) -> None:
         """Edit a field by one of the patches of its cell."""
@@ -226,8 +276,8 @@ class Database:
                 self.remove_expired(key)
             else:
                 write.lease = self._keyspace.lease(name)
-        if name not in self.values.dicts[hash(name) % SHARDS]:
+        if name not in self._shards[hash(name) % SHARDS]:
             write.deadline = NEVER
         self.replica.write(write)
-        if write.deadline:
+        if self.notifying and write.deadline:
             self.notify("n", "new", key)

@@ -10,12 +10,13 @@ import msgspec
 
 from causalcast.datatypes.comparing import comparison
 from causalcast.datatypes.comparing.comparison import PART_BYTES, Written, terms_of_bytes
+from causalcast.store.data import packed
 from causalcast.store.data.operations import Flush, Put, Write, name_of
 from causalcast.store.data.shards import SHARDS
 from causalcast.store.data.values import WHOLE, String, Value
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from causalcast.store.data.keyspace import Keyspace
     from causalcast.store.data.operations import Name
@@ -58,6 +59,8 @@ class Digests:
         if name in self._deadlines[letter]:
             seed = crc32(b"%d" % self._deadlines[letter][name], seed)
         if isinstance(found, bytes):
+            if not found[0]:
+                return _sum(packed.items(found).items(), crc32(packed.kind_of(found).encode(), seed))
             text = found[found[0] :]
         else:
             found.refresh()
@@ -83,4 +86,8 @@ def _terms(value: Value, seed: int) -> Iterator[int]:
     step = max(1, min(comparison.AT_ONCE, PART_BYTES * len(fields) // max(value.size, 1)))
     for at in range(0, len(fields), step):
         some = fields[at : at + step]
-        yield sum(map(crc32, map(_encode, zip(some, map(items.get, some), strict=True)), repeat(seed)))
+        yield _sum(zip(some, map(items.get, some), strict=True), seed)
+
+
+def _sum(items: Iterable[tuple[bytes, Any]], seed: int) -> int:
+    return sum(map(crc32, map(_encode, items), repeat(seed)))

@@ -157,7 +157,7 @@ class Key(msgspec.Struct, eq=False, gc=False):
                 changing(self, part, field)
             part.clear()
             return
-        for field in part.items.keys() | part.unsettled.keys():
+        for field in part.fields():
             changing(self, part, field)
             part.assign(field, None, observed.get(field), context)
             if ends and field in part.unsettled:

@@ -1,4 +1,8 @@
-"""All keys of a site: operations are applied here, and kept in rows."""
+"""All keys of a site: operations are applied here, and kept in rows.
+
+`Key` gives every write its meaning. While writes meet no conflict, a key has a short form that stands for its `Key`: a
+compact string, a packed row, or a counter. A write that a short form cannot take expands it, and settling undoes that.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +11,16 @@ import heapq
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.store.data import rows
+from causalcast.datatypes.timeline import HORIZON_LAG, epoch_of
+from causalcast.store.data import packed, rows
 from causalcast.store.data.counters import Counter, counter_for
 from causalcast.store.data.key import Deadline, Key
 from causalcast.store.data.operations import NEVER, Flush, Name, Put, Write, name_of
+from causalcast.store.data.packed import Packer
 from causalcast.store.data.shards import SHARDS, Shards
 from causalcast.store.data.storage import Storage
-from causalcast.store.data.values import WHOLE, String, Value
+from causalcast.store.data.values import WHOLE, Stream, String, Value
+from causalcast.store.primitives import Buffer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -26,10 +33,28 @@ LIBRARIES: Final = DATABASES
 """A database that no client can select. It holds the libraries of functions."""
 STRING_OVERHEAD: Final = 130
 KEY_OVERHEAD: Final = 800
-"""Estimated bytes of memory beside the data, for a compact string and for any other key."""
+"""Estimated bytes of memory beside the data, for a key in one row and for any other key."""
 COUNTER_OVERHEAD: Final = 500
 """Beside those of its compact row."""
 _SPARE_TIMERS: Final = 1024
+_STRING: Final = String.kind
+
+
+def _is_shown(row: bytes | None) -> bool:
+    """Whether there is a row, and it is not emptied."""
+    return row is not None and (row[0] > 0 or packed.length(row) > 0)
+
+
+def _has_seen(context: Context, row: bytes | None) -> bool:
+    """Whether a batch has seen all writes of a row."""
+    if row is None:
+        return True
+    stamp = rows.compact_stamp(row) if row[0] else packed.head(row)
+    return not stamp or context.saw(stamp)
+
+
+def _may_fit_a_row(part: Value) -> bool:
+    return part.kind != Stream.kind and len(part.items) <= packed.MAX_PACKED_ELEMENTS
 
 
 class Keyspace:
@@ -47,6 +72,8 @@ class Keyspace:
         self.keys: dict[Name, Key] = {}
         self.counters: dict[Name, Counter] = {}
         """Their values are compact rows that are not stored yet."""
+        self.emptied: dict[Name, bytes] = {}
+        """Packed rows without elements. A concurrent write may still need their deadline, so they stay until stable."""
         self.unsettled: set[Name] = set()
         self.size = 0
         self.conflicts: collections.Counter[str] = collections.Counter()
@@ -55,24 +82,23 @@ class Keyspace:
         self.touched: list[Name] = []
         self.undo: list[Callable[[], object]] | None = None
         """While this is a list, each change adds the step that takes it back."""
+        self.short_forms = True
+        """Without them each `Write` goes to `Key.apply`, to which tests hold the short forms."""
         self.storage = Storage(state, self.keys)
-        self._header = self._header_stamp = b""
+        self._packer, self._work = Packer(), Buffer()
         self._load(horizon)
 
     def _load(self, horizon: int) -> None:
         others = []
         for row_name, row in self._state.items():
-            if (values := self.values.get(row_name[0])) is not None:
-                values.dicts[hash(row_name) % SHARDS][row_name] = row
-                self.size += STRING_OVERHEAD + len(row_name) + len(row)
-                if row[1]:
-                    self._set_deadline(row_name, rows.compact_deadline(row))
+            if row_name[0] in self.values:
+                self._place(row_name, self.shard(row_name), None, row)
             else:
                 others.append(row_name)
-        self.storage.load(others, self._key, horizon)
+        self.storage.load(sorted(others), self._key, horizon)
         for key in list(self.keys.values()):
             self._show(key)
-            if key.heads or String.kind in key.parts or any(part.unsettled for part in key.parts.values()):
+            if key.heads or any(part.unsettled or _may_fit_a_row(part) for part in key.parts.values()):
                 self.unsettled.add(key.name)
         self.storage.changed_keys.clear()
 
@@ -85,57 +111,44 @@ class Keyspace:
                     yield from self.storage.rows_of(key)
                 elif counter := self.counters.get(name):
                     yield from zip(counter.row_names(), counter.rows(), strict=True)
-                elif isinstance(row := self.values[name[0]].get(name), bytes):
+                elif isinstance(row := self.shard(name).get(name) or self.emptied.get(name), bytes):
                     yield name, row
 
+    def shard(self, name: Name) -> dict[Name, Any]:
+        """The dict in which a name belongs."""
+        values: Shards = self.values[name[0]]
+        return values.dicts[hash(name) % SHARDS]
+
     def put(self, put: Put, context: Context) -> None:
-        """Apply a SET or DEL. Unless there is a conflict, this only replaces a compact row."""
+        """Apply a SET or DEL. Unless there is a conflict, this only replaces a row."""
         name, value = put.name, put.value
-        values = self.values[name[0]].dicts[hash(name) % SHARDS]
-        old: bytes | None = values.get(name)  # type: ignore[assignment]  # a Value has a Key
-        if (
-            name in self.keys
-            or name in self.counters
-            or self.undo is not None
-            or (context.missed and old and (stamp := rows.compact_stamp(old)) and not context.saw(stamp))
-        ):
-            if value is None:
-                self.write(Write(name, ends=True), context)
-            else:
-                self.write(Write(name, String.kind, {WHOLE: value}, deadline=put.deadline, ends=True), context)
-            return
-        if value is None:
-            if old is None:
-                return
-            del values[name]
-            self.storage.written[name] = None
-            self.size -= STRING_OVERHEAD + len(name) + len(old)
+        shard = self.shard(name)
+        old = shard.get(name)
+        if old is None and self.emptied:
+            old = self.emptied.get(name)
+        if name not in self.keys and name not in self.counters and (not context.missed or _has_seen(context, old)):
+            row = None if value is None else rows.compact_row(self._work, context.stamp, put.deadline, value)
+            self._write_row(name, shard, old, row, True)
+        elif value is None:
+            self.write(Write(name, ends=True), context)
         else:
-            if context.stamp is not self._header_stamp:
-                self._header, self._header_stamp = rows.compact_header(context.stamp, NEVER), context.stamp
-            header = self._header if put.deadline == NEVER else rows.compact_header(context.stamp, put.deadline)
-            row = values[name] = self.storage.written[name] = header + value
-            self.size += len(row) - len(old) if old else STRING_OVERHEAD + len(name) + len(row)
-        if put.deadline != NEVER or (old and old[1]):
-            self._set_deadline(name, put.deadline)
-        if name in self.interest:
-            self.touched.append(name)
+            self.write(Write(name, String.kind, {WHOLE: value}, deadline=put.deadline, ends=True), context)
 
     def write(self, write: Write, context: Context) -> None:
         """Apply any change to a key."""
         name = write.name
         key = self.keys.get(name)
         if key is None:
-            if write.add and self._add(write, write.add[1], context):
+            if self.short_forms and not write.revives and self._write_short(write, context):
                 return
             key = self.expand(name)
-        elif write.assign and self._assign(key, write, write.assign, context):
+        elif self.short_forms and write.assign and self._assign(key, write, write.assign, context):
             return
         if self.undo is not None:
             self.undo.append(partial(self._restore, name, key.row()))
         if context.missed:
             self._count_conflict(key, write, context)
-        values = self.values[name[0]].of(name)
+        values = self.shard(name)
         existed = name in values
         key.apply(write, context, self.changing)
         self.unsettled.add(name)
@@ -144,32 +157,136 @@ class Keyspace:
         if name in self.interest and (name in values or (existed and not write.expired)):
             self.touched.append(name)
 
-    def _add(self, write: Write, amount: int, context: Context) -> bool:
-        """A short cut for an addition to what is or can be a counter; returns whether it applied."""
-        if write.kind != String.kind or self.undo is not None:
+    def _write_short(self, write: Write, context: Context) -> bool:
+        """Apply a write to a key that is absent or in a short form, if the result has one; returns whether it did."""
+        name, kind = write.name, write.kind
+        shard = self.shard(name)
+        old = shard.get(name)
+        counter = self.counters.get(name)
+        if counter is not None:
+            return kind == _STRING and self._write_counter(counter, write, shard, old, context)
+        if old is None and self.emptied:
+            old = self.emptied.get(name)
+        if context.missed and not _has_seen(context, old):
             return False
-        name = write.name
-        values, counter = self.values[name[0]].dicts[hash(name) % SHARDS], self.counters.get(name)
-        old: bytes | None = values.get(name)  # type: ignore[assignment]  # a Value has a Key
-        if counter is None:
-            if (counter := counter_for(write, old, context)) is None:
+        # A write that ends a key, or that finds an emptied one without a lease, owes nothing to what was there.
+        base = None if write.ends or (old is not None and not old[1] and not _is_shown(old)) else old
+        row = None
+        if write.add is not None:
+            counter = counter_for(write, base, context) if kind == _STRING and (base is None or base[0]) else None
+            return counter is not None and self._write_counter(counter, write, shard, old, context)
+        if kind:
+            row = self._created(write, context) if base is None else self._edited(base, write, context)
+        if row is None and (kind or not write.ends):
+            return False
+        self._write_row(name, shard, old, row, not write.expired)
+        return True
+
+    def _created(self, write: Write, context: Context) -> bytes | None:
+        """The row of a write that finds nothing."""
+        changes, at, stamp = write.assign, write.deadline, context.stamp
+        if not changes or at is None or write.lease or not (write.ends or at == NEVER):
+            return None
+        if write.kind == _STRING:
+            return rows.compact_row(self._work, stamp, at, changes[WHOLE]) if write.ends else None
+        row = self._packer.empty(write.kind, stamp, at, b"" if at == NEVER else stamp)
+        return None if row is None else self._packer.assigned(row, changes, stamp, 0)
+
+    def _edited(self, old: bytes, write: Write, context: Context) -> bytes | None:
+        """A row after a write that has seen it."""
+        if old[0] or not packed.length(old) or packed.kind_of(old) != write.kind or write.lease != packed.lease(old):
+            return None
+        changes, at = write.assign, write.deadline
+        stamp = self._labelled(context, write.lease).stamp
+        if changes:
+            return self._packer.assigned(old, changes, stamp, context.epoch - HORIZON_LAG) if at is None else None
+        return None if at is None or at == NEVER or write.patch else self._packer.expiring(old, at, stamp)
+
+    def _write_counter(
+        self, counter: Counter, write: Write, shard: dict[Name, Any], old: bytes | None, context: Context
+    ) -> bool:
+        name, at, add = counter.name, write.deadline, write.add
+        if write.ends or write.lease != counter.lease:
+            return False
+        if add is not None:
+            if not counter.takes(add[1]) or (at is not None and counter.count):
                 return False
-            self.counters[name] = counter
-            self.unsettled.add(name)
-            self.storage.written[name] = None
-            self.size += COUNTER_OVERHEAD
-        elif write.deadline is not None or write.lease != counter.lease:
+        elif (
+            at is None
+            or at == NEVER
+            or write.assign
+            or write.patch
+            or (context.missed and not all(map(context.saw, (counter.head, *counter.concurrent))))
+        ):
             return False
-        if not counter.add(amount, context):
-            return False
+        if self.undo is not None:
+            self.undo.append(partial(self._revert, name, old, counter.copy() if counter.count else None))
+        created = not counter.count
+        if add is not None:
+            counter.add(add[1], self._labelled(context, write.lease))
+        else:
+            counter.expire(at, self._labelled(context, write.lease))
         if counter.concurrent:
             self.conflicts["value"] += 1
-        row = values[name] = counter.header + b"%d" % counter.value
-        self.size += len(row) - len(old) if old else STRING_OVERHEAD + len(name) + len(row)
+        self._place(name, shard, old, counter.shown(self._work))
+        if created:
+            self._keep_counter(counter)
         self.storage.changed_counters.add(counter)
         if name in self.interest:
             self.touched.append(name)
         return True
+
+    def _labelled(self, context: Context, lease: bytes) -> Context:
+        return context.labelled(lease) if lease else context
+
+    def _write_row(
+        self, name: Name, shard: dict[Name, Any], old: bytes | None, row: bytes | None, noticed: bool
+    ) -> None:
+        if old is None and row is None:
+            return
+        if self.undo is not None:
+            self.undo.append(partial(self._revert, name, old, None))
+        self._place(name, shard, old, row)
+        self.storage.written[name] = row
+        if noticed and name in self.interest and (_is_shown(old) or _is_shown(row)):
+            self.touched.append(name)
+
+    def _place(self, name: Name, shard: dict[Name, Any], old: bytes | None, row: bytes | None) -> None:
+        """Put one row, or none, in the place of another in memory."""
+        had = at = NEVER
+        if old is not None:
+            if old[0] or packed.length(old):
+                self.size -= STRING_OVERHEAD + len(name) + len(old)
+                if old[1]:
+                    had = rows.compact_deadline(old) if old[0] else packed.deadline(old)
+            else:
+                del self.emptied[name]
+                self.unsettled.discard(name)
+        if row is not None and (row[0] or packed.length(row)):
+            shard[name] = row
+            self.size += STRING_OVERHEAD + len(name) + len(row)
+            if row[1]:
+                at = rows.compact_deadline(row) if row[0] else packed.deadline(row)
+        else:
+            shard.pop(name, None)
+            if row is not None:
+                self.emptied[name] = row
+                self.unsettled.add(name)
+        if at != had:
+            self._set_deadline(name, at)
+
+    def _revert(self, name: Name, row: bytes | None, counter: Counter | None) -> None:
+        """Give a key an earlier short form. If it was expanded since, the rows of its `Key` are not stored yet."""
+        shard = self.shard(name)
+        if name in self.counters:
+            self._forget_counter(name)
+        if name in self.keys:
+            self._forget_key(name)
+        self._place(name, shard, shard.get(name) or self.emptied.get(name), row)
+        self.storage.written[name] = row
+        if counter is not None:
+            self._keep_counter(counter)
+            self.storage.changed_counters.add(counter)
 
     def _assign(self, key: Key, write: Write, changes: dict[bytes, Any], context: Context) -> bool:
         """A short cut for assignments that meet no conflict and keep type and deadline; returns whether it applied."""
@@ -212,62 +329,102 @@ class Keyspace:
                 self.put(Put(name), context)
 
     def settle(self, name: Name, horizon: int) -> None:
-        """Drop the stable metadata of a key, and make a settled string compact."""
-        if (counter := self.counters.get(name)) and counter.epoch < horizon:
-            self._forget_counter(name)
+        """Drop the stable metadata of a key, and give a settled one a short form if it can have one."""
+        counter, key = self.counters.get(name), self.keys.get(name)
+        if counter is not None:
+            if counter.latest < horizon:
+                self._forget_counter(name)
+                self.storage.written[name] = self.shard(name)[name]
+        elif key is None:
+            row = self.emptied.get(name)
+            if row is not None and epoch_of(packed.head(row)) < horizon:
+                self._write_row(name, self.shard(name), row, None, False)
+        elif key.settle(horizon, self.changing):
             self.unsettled.discard(name)
-            self.storage.written[name] = self.values[name[0]].of(name)[name] = counter.header + b"%d" % counter.value
-        key = self.keys.get(name)
-        if key is None or not key.settle(horizon, self.changing):
+            self._show(key)
+            for part in key.parts.values():  # at most one is left
+                self._shorten(key, part)
+
+    def _shorten(self, key: Key, part: Value) -> None:
+        name, lease, at = key.name, max(key.leases, default=b""), key.deadline(part.kind) or NEVER
+        if part.kind == _STRING:
+            row: bytes | None = rows.compact_row(self._work, lease, at, part.items[WHOLE])
+        else:
+            row = self._packer.settled(part, at, lease)
+        if row is None:
+            part.compact()
             return
-        self.unsettled.discard(name)
-        self._show(key)
-        if string := key.parts.get(String.kind):
-            self.changing(key, string, WHOLE)
-            del self.keys[name]
-            header = rows.compact_header(max(key.leases, default=b""), key.deadline(String.kind) or NEVER)
-            row = self.values[name[0]].of(name)[name] = self.storage.written[name] = header + string.items[WHOLE]
-            self.size += STRING_OVERHEAD + len(name) + len(row) - key.size
+        for field in part.items:
+            self.changing(key, part, field)
+        del self.keys[name]
+        self.size -= key.size
+        self._write_row(name, self.shard(name), None, row, False)
 
     def lease(self, name: Name) -> bytes:
         """The newest lease of a key that has a deadline."""
-        found = self.values[name[0]][name]
-        return rows.compact_stamp(found) if isinstance(found, bytes) else max(self.keys[name].leases)
+        found = self.shard(name)[name]
+        if isinstance(found, bytes):
+            return rows.compact_stamp(found) if found[0] else packed.lease(found)
+        return max(self.keys[name].leases)
 
     def find(self, name: Name) -> Key | None:
-        """The `Key` of a name, unless it is absent or a compact string. A counter becomes one."""
+        """The `Key` of a name, unless it is absent or in one row. A counter becomes one."""
         return self.expand(name) if name in self.counters else self.keys.get(name)
+
+    def contended(self, name: Name, context: Context) -> Key | None:
+        """As `find`, but a row with a write that `context` has not seen becomes a `Key` too."""
+        key = self.find(name)
+        if key is None and not _has_seen(context, self.shard(name).get(name)):
+            return self.expand(name)
+        return key
+
+    def _keep_counter(self, counter: Counter) -> None:
+        self.counters[counter.name] = counter
+        self.unsettled.add(counter.name)
+        self.storage.written[counter.name] = None
+        self.size += COUNTER_OVERHEAD
 
     def _forget_counter(self, name: Name) -> None:
         counter = self.counters.pop(name)
+        self.unsettled.discard(name)
         self.size -= COUNTER_OVERHEAD
         self.storage.changed_counters.discard(counter)
         for row_name in counter.names or ():
             self.storage.written[row_name] = None
 
+    def _forget_key(self, name: Name) -> None:
+        self.size -= self.keys.pop(name).size
+        self.unsettled.discard(name)
+        self.shard(name).pop(name, None)
+        self._set_deadline(name, NEVER)
+
     def expand(self, name: Name) -> Key:
-        """The `Key` for a name that has none, with the content of its counter or compact row."""
-        key = self._key(name)
-        self.unsettled.add(name)
-        row = self.values[name[0]].get(name)
+        """The `Key` for a name that has none, with the content of its short form."""
+        key, counter = self._key(name), self.counters.get(name)
+        row = self.shard(name).get(name) or self.emptied.pop(name, None)
         if isinstance(row, bytes):
             self.storage.written[name] = None
-            key.size = STRING_OVERHEAD + len(name) + len(row)
-            string = key.part(String.kind)
-            string.show(WHOLE, row[row[0] :])
-            if counter := self.counters.get(name):
+            key.size = STRING_OVERHEAD + len(name) + len(row) if _is_shown(row) else 0
+            if counter is not None:
                 self._forget_counter(name)
                 key_row, field_row = counter.rows()
                 key.restore(key_row)
                 key.covered = bool(counter.lease)
-                string.restore(WHOLE, field_row, 0)
-                self._show(key)
-            elif stamp := rows.compact_stamp(row):
-                string.unsettled[WHOLE] = stamp
-                key.heads = ((stamp, String.kind),)
-                key.deadlines = (Deadline(stamp, String.kind, rows.compact_deadline(row), of_set=True),)
-                key.leases, key.covered = (stamp,) if row[1] else (), True
-            self.storage.changed_fields.add((name, String.kind, WHOLE))
+                key.part(_STRING).restore(WHOLE, field_row, 0)
+            elif row[0]:
+                stamp = rows.compact_stamp(row)
+                key.part(_STRING).revert(WHOLE, row[row[0] :], stamp or None)
+                if stamp:
+                    key.heads = ((stamp, _STRING),)
+                    key.deadlines = (Deadline(stamp, _STRING, rows.compact_deadline(row), of_set=True),)
+                    key.leases, key.covered = (stamp,) if row[1] else (), True
+            else:
+                packed.expand(row, key)
+            for part in key.parts.values():
+                for field in part.items:
+                    self.storage.changed_fields.add((name, part.kind, field))
+            self._show(key)
+        self.unsettled.add(name)
         return key
 
     def _key(self, name: Name) -> Key:
@@ -309,7 +466,7 @@ class Keyspace:
         self.size -= key.size
         if shown is None:
             key.size = 0
-            self.values[name[0]].of(name).pop(name, None)
+            self.shard(name).pop(name, None)
             self._set_deadline(name, NEVER)
             if not key.heads and not any(part.unsettled for part in key.parts.values()):
                 del self.keys[name]
@@ -317,7 +474,7 @@ class Keyspace:
         else:
             key.size = KEY_OVERHEAD + len(name) + shown.size
             self.size += key.size
-            self.values[name[0]].of(name)[name] = shown
+            self.shard(name)[name] = shown
             if key.deadlines or name in self.deadlines[name[0]]:
                 self._set_deadline(name, key.deadline(shown.kind) or NEVER)
 

@@ -13,7 +13,7 @@ import msgspec
 from causalcast.store.errors import StoreError
 
 FORMAT: Final = 1
-"""Of messages and of stored rows, until a feature needs a newer one."""
+"""Of messages, until a feature needs a newer one."""
 NEWEST_FORMAT: Final = 2
 """The newest that this release reads."""
 NEVER: Final = 2**63

@@ -7,29 +7,54 @@ A push takes one step however long the list lives; only an insertion between clo
 
 from __future__ import annotations
 
-import zlib
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from causalcast.datatypes.timeline import Context
+from causalcast.store.primitives import Buffer, number
 
 _STEP: Final = 23
 _NUMBER: Final = 8
+_SERIAL: Final = 4
 FIRST: Final = (2**63).to_bytes(_NUMBER)
 """The number of the first element of an empty list."""
 
 
-def between(left: bytes | None, right: bytes | None, context: Context, serials: range) -> list[bytes]:
-    """Ascending places between two neighbours, one for each serial number; `None` is an end of the list."""
-    stem = _stem(left, right) + context.clock.to_bytes(7) + zlib.crc32(context.origin.encode()).to_bytes(4)
-    return [stem + serial.to_bytes(4) for serial in serials]
+class Places:
+    """This gives the places of one author."""
+
+    def __init__(self, checksum: int) -> None:
+        self._checksum = checksum
+        self._work = Buffer()
+        self._clock = self._serial = 0
+
+    def between(self, left: bytes | None, right: bytes | None, clock: int) -> bytes:
+        """Return a new place between two neighbours for the batch with this clock; `None` is an end of the list."""
+        work = self._work
+        if left is not None and right is not None:
+            work.extend(_stem(left, right))
+        elif left is not None:
+            work.number(number(left, 0, _NUMBER) + 1, _NUMBER)
+        elif right is not None:
+            work.number(number(right, 0, _NUMBER) - 1, _NUMBER)
+        else:
+            work.extend(FIRST)
+        if clock != self._clock:
+            self._clock, self._serial = clock, 0
+        work.number(clock, 7)
+        work.number(self._checksum, 4)
+        return self._numbered()
+
+    def after(self, place: bytes) -> bytes:
+        """Return the next place of the push to which the last one that was given, `place`, belongs."""
+        self._work.span(place, 0, len(place) - _SERIAL)
+        return self._numbered()
+
+    def _numbered(self) -> bytes:
+        self._work.number(self._serial, _SERIAL)
+        self._serial += 1
+        return self._work.take()
 
 
-def _stem(left: bytes | None, right: bytes | None) -> bytes:
-    if left is None:
-        return FIRST if right is None else _beside(right[:_STEP], -1)
-    if right is None:
-        return _beside(left[:_STEP], 1)
+def _stem(left: bytes, right: bytes) -> bytes:
     for stem in (_beside(left, 1), _beside(right, -1)):
         if left < stem < right[: len(stem)]:
             return stem

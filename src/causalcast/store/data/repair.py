@@ -31,7 +31,7 @@ class Repair:
         self._had: dict[bytes, Any] = {}
         self._spared: dict[bytes, int] = {}
         """By field, the additions that the expiry leaves."""
-        key = replica.keyspace.find(expiry.name)
+        key = replica.keyspace.contended(expiry.name, context)
         if key is None or (shown := key.shown()) is None:
             return
         shown.refresh()
@@ -40,7 +40,7 @@ class Repair:
                 # Without a lease, "never" comes from creating the key, not from PERSIST.
                 touch = stated.at != NEVER or label_of(stated.stamp)
                 if touch and stated.kind == shown.kind and stated.at > replica.now:
-                    self._kind, self._prolonged, self._had = shown.kind, stated.at, dict(shown.items)
+                    self._kind, self._prolonged, self._had = shown.kind, stated.at, dict(shown.items.items())
         if self._had:
             self._note_spared(shown, context)
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import zlib
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from causalcast.datatypes.timeline import Timeline
-from causalcast.store.data import places, rows
+from causalcast.store.data import rows
 from causalcast.store.data.keyspace import Keyspace
 from causalcast.store.data.operations import FORMAT, NEWEST_FORMAT, Entry, Flush, Publish, Put, Write, pack, unpack
+from causalcast.store.data.places import Places
 from causalcast.store.data.repair import Repair
 from causalcast.store.data.replayed import Replayed
 from causalcast.store.data.values import String
@@ -25,11 +27,17 @@ if TYPE_CHECKING:
 
 BATCH_BYTES: Final = 256 * 1024
 """A batch of this size is sent before the next command."""
+_STRING: Final = String.kind
 _HEADER_BYTES: Final = 64
 _REPLAY_BYTES: Final = 800
 """The most that a `LostId` takes in a message."""
 _WRITES: Final = frozenset((Put, Write, Flush, Entry, Publish))
 _encode_into: Final = msgspec.msgpack.Encoder().encode_into
+_FORMATS: Final = {(str(a), str(b)) for a in range(1, rows.ROW_FORMAT + 1) for b in range(FORMAT, NEWEST_FORMAT + 1)}
+
+
+def _formats(of_messages: int) -> bytes:
+    return b"%d.%d" % (rows.ROW_FORMAT, of_messages)
 
 
 class Replica:
@@ -37,28 +45,32 @@ class Replica:
 
     def __init__(self, identity: str, state: State, payload_limit: int, new_id: str) -> None:
         if not state:
-            state[rows.FORMAT_ROW] = b"%d" % FORMAT
+            state[rows.FORMAT_ROW] = _formats(FORMAT)
             state[rows.STORE_ROW] = new_id.encode()
             state[rows.TIMELINE_ROW] = Timeline().dump()
         if (found := state.get(rows.FORMAT_ROW)) is None:
             raise StoreError("the journal or group holds the data of another program: give the store its own")
-        if not (found.isdigit() and FORMAT <= int(found) <= NEWEST_FORMAT):
+        row_format, _, message_format = found.decode("latin-1").partition(".")
+        message_format = message_format or row_format
+        if (row_format, message_format) not in _FORMATS:
             raise StoreError(
-                f"the data is in store format {found.decode('latin-1')}, and this site reads format {NEWEST_FORMAT}: "
-                "run the version of causalcast that wrote it"
+                f"the data is in store format {found.decode('latin-1')}, and this site reads up to "
+                f"{rows.ROW_FORMAT}.{NEWEST_FORMAT}: run the version of causalcast that wrote it"
             )
         self.identity = identity
-        self.format = int(found)
+        self.format = int(message_format)
         """That of this site's messages."""
         self.store_id = state[rows.STORE_ROW].decode()
         self.timeline = Timeline.load(state[rows.TIMELINE_ROW])
         self.keyspace = Keyspace(state, self.timeline.horizon)
         own = {name: state[name] for name in state if name[0] == rows.FORMAT_ROW[0]}
         state.delegate(self.keyspace.all_rows)
-        state.update(own)
+        state.update(own | {rows.FORMAT_ROW: _formats(self.format)})
         self.now = 0
         """This site's clock in milliseconds, as its host last set it."""
         self.value_limit = payload_limit - 2 * BATCH_BYTES
+        self.checksum = zlib.crc32(identity.encode())
+        self.places = Places(self.checksum)
         self.batch = bytearray()
         self.context: Context | None = None
         """That of the open batch, if there is one."""
@@ -74,7 +86,7 @@ class Replica:
         self._replays: list[LostId] = []
         """Those of the open batch."""
         self._batch_limit = payload_limit - _HEADER_BYTES
-        self._count = self._serial = self._remarks = 0
+        self._count = self._remarks = 0
         self._timeline_changed = False
         self._settling: list[Name] = []
         self._settled_to: int | None = None
@@ -82,7 +94,7 @@ class Replica:
     def raise_format(self, number: int) -> None:
         """Write at least this format from now on. All sites must read it."""
         if number > self.format:
-            self.format, self._state[rows.FORMAT_ROW] = number, b"%d" % number
+            self.format, self._state[rows.FORMAT_ROW] = number, _formats(number)
 
     def begin(self) -> Context:
         """Open a batch unless one is open."""
@@ -130,8 +142,9 @@ class Replica:
 
     def write(self, write: Write) -> None:
         """Apply an own write and add it to the batch. Raises `TooLargeError` before anything changes."""
-        adds = write.add and write.kind == String.kind  # which removes nothing of a counter
-        if key := self.keyspace.keys.get(write.name) if adds else self.keyspace.find(write.name):
+        keeps = write.kind == _STRING and not (write.ends or write.assign)  # and so removes nothing of a counter
+        key = self.keyspace.keys.get(write.name) if keeps else self.keyspace.find(write.name)
+        if key is not None:
             write.observed = key.observed(write)
         self.keyspace.write(write, self.emit(write))
 
@@ -153,10 +166,14 @@ class Replica:
         self._batch_limit += _REPLAY_BYTES
         return self._replays.pop()
 
-    def places(self, left: bytes | None, right: bytes | None, count: int) -> list[bytes]:
-        """New places in a list between two neighbours."""
-        self._serial += count
-        return places.between(left, right, self.begin(), range(self._serial - count, self._serial))
+    def placed(self, left: bytes | None, right: bytes | None, elements: list[bytes]) -> dict[bytes, bytes]:
+        """Elements by their new places in a list, between two neighbours."""
+        found = {}
+        place = b""
+        for element in elements:
+            place = self.places.after(place) if place else self.places.between(left, right, self.begin().clock)
+            found[place] = element
+        return found
 
     @contextlib.contextmanager
     def atomic(self) -> Iterator[None]:
@@ -188,7 +205,7 @@ class Replica:
         self.note, self._remarks = b"", 0
         while self._replays:
             self._replayed.add(self._unmark())
-        self.context, self._count, self._serial, self._timeline_changed = None, 0, 0, True
+        self.context, self._count, self._timeline_changed = None, 0, True
 
     def receive(self, tag: Tag, payload: bytes) -> tuple[int, list[Signal]]:
         """Apply another site's batch; returns that site's time and the signals. The host then carries out `repairs`."""

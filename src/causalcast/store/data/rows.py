@@ -1,11 +1,13 @@
-"""The layout of the group's state, format 1. The first character of a row's name says what it holds.
+"""The layout of the group's state, format 2. The first character of a row's name says what it holds.
 
 | name | content |
 |---|---|
-| `!format`, `!store`, `!timeline` | the format, the random ID of the store, its `Timeline` |
+| `!format` | that of the rows, a dot, and that of the site's messages; `1` stands for `1.1` |
+| `!store`, `!timeline` | the random ID of the store, its `Timeline` |
 | `!replayed:`, a number, `:`, an origin | lost batches that were replayed: see `Replayed`. Earlier releases ignore it |
 | `!homes`, `!home:` and a log, `!clocks` | in format 2: see `Placement` and `Staging` |
 | a key's `Name` | a compact string: offset of the value (1 byte), deadline flag (1), deadline (8 or 0), stamp, value |
+| a key's `Name`, beginning with 0 | a small collection: see `packed`. Format 1 is format 2 without these |
 | `#` name | `Key.row` |
 | kind, length of the name, `:`, name, field | `Value.row` |
 | `+`, a number from 0, `:`, the name of a field's row | a patch made since that row was written, and its batch |
@@ -18,7 +20,9 @@ from __future__ import annotations
 from typing import Final
 
 from causalcast.store.data.operations import NEVER, Name
+from causalcast.store.primitives import Buffer, number, part
 
+ROW_FORMAT: Final = 2
 FORMAT_ROW: Final = "!format"
 STORE_ROW: Final = "!store"
 TIMELINE_ROW: Final = "!timeline"
@@ -29,21 +33,26 @@ MAX_SITE_NAME_BYTES: Final = 128
 """The stamp must leave the offset of the value within a byte."""
 
 
-def compact_header(stamp: bytes, deadline: int) -> bytes:
-    """What precedes the value in a compact row."""
+def compact_row(work: Buffer, stamp: bytes, deadline: int, value: bytes) -> bytes:
+    """A compact string, which is put together in `work`."""
     if deadline == NEVER:
-        return b"%c\0%b" % (2 + len(stamp), stamp)
-    return b"%c\1%b%b" % (10 + len(stamp), deadline.to_bytes(8), stamp)
+        work.number((2 + len(stamp)) << 8, 2)
+    else:
+        work.number((10 + len(stamp)) << 8 | 1, 2)
+        work.number(deadline, 8)
+    work.extend(stamp)
+    work.extend(value)
+    return work.take()
 
 
 def compact_stamp(row: bytes) -> bytes:
     """The stamp of a compact row, which is also its lease; a settled string without a deadline has none."""
-    return row[10 if row[1] else 2 : row[0]]
+    return part(row, 10 if row[1] else 2, row[0])
 
 
 def compact_deadline(row: bytes) -> int:
     """The deadline of a compact row."""
-    return int.from_bytes(row[2:10]) if row[1] else NEVER
+    return number(row, 2, 10) if row[1] else NEVER
 
 
 def field_row(name: Name, kind: str, field: bytes) -> str:

@@ -15,7 +15,7 @@ SHARDS: Final = 256
 
 
 class Shards:
-    """By name, what is shown: a compact row or a `Value`. `len` costs O(`SHARDS`).
+    """By name, what is shown: a compact string, a packed row or a `Value`. `len` costs O(`SHARDS`).
 
     Code that runs for every command spares the call of `of`, and takes `dicts[hash(name) % SHARDS]` itself.
     """

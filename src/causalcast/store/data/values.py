@@ -6,7 +6,7 @@ A new type is a subclass of `Value` with a letter of its own in `KINDS`; replica
 from __future__ import annotations
 
 from itertools import filterfalse
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 import msgspec
 from sortedcontainers import SortedList
@@ -14,6 +14,8 @@ from sortedcontainers import SortedList
 from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.timeline import Stamp, epoch_of
 from causalcast.store.data.cells import BytesCell, ScoreCell
+from causalcast.store.data.runs import Runs
+from causalcast.store.primitives import number
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -32,14 +34,21 @@ class Value(msgspec.Struct, eq=False, gc=False):
     kind: ClassVar[str]
     title: ClassVar[str]
     cell_type: ClassVar[type[Cell]] = BytesCell
+    overhead: ClassVar[int] = FIELD_OVERHEAD
 
-    items: dict[bytes, Any] = {}
+    items: Any = {}
+    """A dict, or `Runs`."""
     unsettled: dict[bytes, Stamp | Cell] = {}
     """A stamp stands for a cell that holds one assignment and nothing else."""
     outdated: set[bytes] | None = None
     """Fields whose `items` await `refresh`. A late patch replays those after it, and partitions make many late."""
     size: int = 0
     _pool: list[bytes] | None = None
+
+    @classmethod
+    def of(cls, items: dict[bytes, Any], size: int) -> Self:
+        """The settled value with these few fields."""
+        return cls(items, size=size)
 
     def __len__(self) -> int:
         return len(self.items)
@@ -90,28 +99,31 @@ class Value(msgspec.Struct, eq=False, gc=False):
 
     def show(self, field: bytes, value: Any) -> None:
         """Make `value` what commands read. A field that stays keeps its position, on which cursors rely."""
-        old = self.items.get(field)
-        if value is None:
-            if old is not None:
-                del self.items[field]
-                self.size -= FIELD_OVERHEAD + len(field) + (len(old) if type(old) is bytes else 0)
-        elif old is None:
-            self.items[field] = value
-            self.size += FIELD_OVERHEAD + len(field) + (len(value) if type(value) is bytes else 0)
+        old = self._swap(field, value)
+        growth = (len(value) if type(value) is bytes else 0) - (len(old) if type(old) is bytes else 0)
+        if old is None and value is not None:
+            growth += self.overhead + len(field)
             if self._pool is not None:
                 self._pool.append(field)
                 if len(self._pool) > 2 * len(self.items):
                     self._pool = None
-        else:
-            self.items[field] = value
-            if type(value) is bytes:
-                self.size += len(value) - len(old)
-        if old != value:
-            self._index(field, old, value)
+        elif value is None and old is not None:
+            growth -= self.overhead + len(field)
+        if growth:
+            self.size += growth
+
+    def _swap(self, field: bytes, value: Any) -> Any:
+        """Change `items` and any index; returns the value before."""
+        items: dict[bytes, Any] = self.items
+        if value is None:
+            return items.pop(field, None)
+        old = items.get(field)
+        items[field] = value
+        return old
 
     def clear(self) -> None:
         """Remove all fields, without the cost of taking each out of the index."""
-        self.items.clear()
+        self.items = type(self.items)()
         self.unsettled.clear()
         self.size, self._pool = 0, None
 
@@ -137,8 +149,8 @@ class Value(msgspec.Struct, eq=False, gc=False):
             self.unsettled[field] = found
         self.show(field, value)
 
-    def _index(self, field: bytes, old: Any, new: Any) -> None:
-        pass
+    def compact(self) -> None:
+        """Take less memory until the next write."""
 
     def pick(self, below: Callable[[int], int]) -> bytes:
         """A field chosen by the random numbers of `below`, in amortized constant time."""
@@ -205,32 +217,48 @@ class Set(Value):
     kind, title = "u", "set"
 
 
-class Ordered(Value):
-    """A value with a sorted index: O(log n) for a change, a rank or a position."""
-
-    order: SortedList[Any] = msgspec.field(default_factory=SortedList)
-
-    def clear(self) -> None:
-        super().clear()
-        self.order.clear()
-
-    def _index(self, field: bytes, old: Any, new: Any) -> None:
-        if old is None:
-            self.order.add(field)
-        elif new is None:
-            self.order.remove(field)
-
-
-class SortedSet(Ordered):
-    """Members are fields, scores their values; `order` holds (score, member)."""
+class SortedSet(Value):
+    """Members are fields, scores their values. A change, a rank or a position costs O(log n)."""
 
     kind, title, cell_type = "z", "zset", ScoreCell
 
-    def _index(self, field: bytes, old: Any, new: Any) -> None:
-        if old is not None:
-            self.order.remove((old, field))
-        if new is not None:
-            self.order.add((new, field))
+    order: SortedList[tuple[float, bytes]] = msgspec.field(default_factory=SortedList)
+
+    @classmethod
+    def of(cls, items: dict[bytes, Any], size: int) -> Self:
+        return cls(items, size=size, order=SortedList(zip(items.values(), items, strict=True)))
+
+    def clear(self) -> None:
+        Value.clear(self)
+        self.order.clear()
+
+    def _swap(self, field: bytes, value: Any) -> Any:
+        old = Value._swap(self, field, value)
+        if old != value:
+            if old is not None:
+                self.order.remove((old, field))
+            if value is not None:
+                self.order.add((value, field))
+        return old
+
+
+class Ordered(Value):
+    """A value whose fields are kept sorted, in `Runs`."""
+
+    overhead = 0
+
+    items: Runs = msgspec.field(default_factory=Runs)
+
+    @classmethod
+    def of(cls, items: dict[bytes, Any], size: int) -> Self:
+        return cls(Runs(items), size=size)
+
+    def compact(self) -> None:
+        self.items.close()
+
+    def _swap(self, field: bytes, value: Any) -> Any:
+        items: Runs = self.items
+        return items.swap(field, value)
 
 
 class List(Ordered):
@@ -239,28 +267,29 @@ class List(Ordered):
     kind, title = "l", "list"
 
     def plain(self) -> Any:
-        return [self.items[place] for place in self.order]
+        return [element for _, element in self.items.items()]
 
 
 class Stream(Ordered):
     """Entries are fields of 16 bytes, their IDs. Each site also keeps the last ID it gave in a longer field.
 
-    Those fields keep an emptied stream alive and its IDs from being given again.
+    Those fields keep an emptied stream alive and its IDs from being given again. They sort before all entries.
     """
 
     kind, title = "x", "stream"
     ID_BYTES: ClassVar[int] = 16
 
-    _tops: set[bytes] = set()
+    first: int = 0
+    """The rank of the first entry."""
 
     def clear(self) -> None:
-        super().clear()
-        self._tops.clear()
+        Value.clear(self)
+        self.first = 0
 
     @staticmethod
     def text(field: bytes) -> bytes:
         """An ID as clients write it."""
-        return b"%d-%d" % (int.from_bytes(field[:8]), int.from_bytes(field[8:]))
+        return b"%d-%d" % (number(field, 0, 8), number(field, 8, 16))
 
     @classmethod
     def top_field(cls, site: str) -> bytes:
@@ -268,20 +297,30 @@ class Stream(Ordered):
         return bytes(cls.ID_BYTES) + site.encode()
 
     @property
+    def length(self) -> int:
+        """The number of entries."""
+        return len(self.items) - self.first
+
+    @property
     def top(self) -> bytes:
         """The greatest ID ever given."""
-        return max([bytes(self.ID_BYTES), *self.order[-1:], *(self.items[field] for field in self._tops)])
+        items: Runs = self.items
+        top = items.at(len(items) - 1)[0] if len(items) > self.first else _NO_ID
+        for rank in range(self.first):
+            top = max(top, items.at(rank)[1])
+        return top
 
     def plain(self) -> Any:
-        return self.top, [(field, msgspec.msgpack.decode(self.items[field])) for field in self.order]
+        entries = self.items.between(self.first, len(self.items))
+        return self.top, [(field, msgspec.msgpack.decode(entry)) for field, entry in entries]
 
-    def _index(self, field: bytes, old: Any, new: Any) -> None:
-        if len(field) == self.ID_BYTES:
-            super()._index(field, old, new)
-        elif new is None:
-            self._tops.discard(field)
-        else:
-            self._tops.add(field)
+    def _swap(self, field: bytes, value: Any) -> Any:
+        items: Runs = self.items
+        old = items.swap(field, value)
+        if len(field) != len(_NO_ID):
+            self.first += (value is not None) - (old is not None)
+        return old
 
 
+_NO_ID: Final = bytes(Stream.ID_BYTES)
 KINDS: Final[dict[str, type[Value]]] = {each.kind: each for each in (String, Hash, Set, SortedSet, List, Stream)}

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from causalcast import member_name
 from causalcast.datatypes.timeline import clock_of
-from causalcast.store.data import rows
+from causalcast.store.data import packed, rows
 from causalcast.store.data.keyspace import LIBRARIES
 from causalcast.store.data.operations import NEVER, LostId, Name
 from causalcast.store.data.values import Value
@@ -189,7 +189,7 @@ class Replayer:
     def _age(self, db: Database, key: bytes, field: bytes | None, clock: int) -> bytes:
         """Return nothing if a key or field is absent or provably older than `clock`, else why it may be newer."""
         name = db.name(key)
-        found = db.values.get(name)
+        found = _shown(db, name)
         if not db.live(name) or (field is not None and isinstance(found, Value) and field not in found.items):
             return b""
         if (written := self._written.get((name, field))) and written[1] == _content(db, key, field):
@@ -202,6 +202,12 @@ class Replayer:
         return MAYBE_NEWER
 
 
+def _shown(db: Database, name: Name) -> bytes | Value | None:
+    """Return a compact string, or the value of any other key."""
+    found = db.values.get(name)
+    return packed.view(found) if isinstance(found, bytes) and not found[0] else found
+
+
 def _library(args: Arguments) -> bytes:
     if args[1].lower() == b"delete":
         return args[2]
@@ -211,7 +217,7 @@ def _library(args: Arguments) -> bytes:
 
 def _content(db: Database, key: bytes, field: bytes | None) -> object:
     """Return what stands for the present content of a key or field; `None` for a key that is too large to tell."""
-    found = db.values.get(name := db.name(key))
+    found = _shown(db, name := db.name(key))
     if field is not None and isinstance(found, Value):
         found.refresh()
         value = found.items.get(field)

@@ -1,0 +1,257 @@
+"""A packed row holds a small hash, set, sorted set or list in one `bytes`, in memory and in the journal.
+
+It is a short form of the `Key` that the same writes would make, provided that each has seen all before it. Any other
+write first turns the row into that `Key`, and settling packs it again. No pass ever visits a row with elements.
+
+| bytes | content |
+|---|---|
+| 5 | 0, which no compact string begins with; whether there is a deadline; kind; elements; those with a stamp |
+| 8, then two stamps | only with a deadline: that, its lease, and the write that stated it unless it is the lease |
+| two stamps | the *head*, which is the last write, unless that is the birth; the *birth*, which is the first |
+| each element | its further length (2), field, stamp, value |
+
+A field and a stamp each follow a byte with their length. An element without a stamp was written at the birth or is
+stable. A row that was packed from a settled key has no birth. Elements keep the order of their arrival, but for those
+of a list, which are sorted. Every operation costs O(elements).
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from causalcast.store.data.key import Deadline, Key
+from causalcast.store.data.operations import NEVER
+from causalcast.store.data.values import KINDS, Value
+from causalcast.store.primitives import COMPILED, Buffer, compare, number, pack_score, part, score
+
+MAX_PACKED_ELEMENTS: Final = 64 if COMPILED else 16
+"""Of a packed row. The interpreter walks over elements too slowly for more."""
+MAX_PACKED_BYTES: Final = 4096
+"""Of a packed row, which each write copies and journals whole."""
+_MAX_COUNTED: Final = 255
+_KIND, _COUNT, _STAMPED, _DEADLINE, _LEASE = 2, 3, 4, 5, 13
+_HASH, _SET, _SORTED_SET, _LIST = b"huzl"
+_EPOCH_AT, _EPOCH_END = 13, 18  # within a stamp
+
+
+def kind_of(row: bytes) -> str:
+    """Return the letter of a row's type."""
+    return chr(row[_KIND])
+
+
+def length(row: bytes) -> int:
+    """Return the number of elements."""
+    return row[_COUNT]
+
+
+def deadline(row: bytes) -> int:
+    """Return the deadline, or `NEVER`."""
+    return number(row, _DEADLINE, _LEASE) if row[1] else NEVER
+
+
+def lease(row: bytes) -> bytes:
+    """Return the lease of the deadline, or nothing."""
+    return _counted(row, _LEASE) if row[1] else b""
+
+
+def head(row: bytes) -> bytes:
+    """Return the stamp of the last write, or nothing if there was none since the key settled."""
+    at = _head_at(row)
+    return _counted(row, at if row[at] else at + 1)
+
+
+def get(row: bytes, field: bytes) -> Any:
+    """Return the value of a field, or `None`."""
+    at = _seek(row, field, _first_at(row))
+    return None if at < 0 else _value(row, at)
+
+
+def element(row: bytes, index: int) -> tuple[bytes, Any]:
+    """Return the field and value at an index from 0 to below the length."""
+    at = _first_at(row)
+    for _ in range(index):
+        at += 2 + (row[at] << 8 | row[at + 1])
+    return _counted(row, at + 2), _value(row, at)
+
+
+def items(row: bytes) -> dict[bytes, Any]:
+    """Return all fields with their values."""
+    found = {}
+    at = _first_at(row)
+    while at < len(row):
+        found[_counted(row, at + 2)] = _value(row, at)
+        at += 2 + (row[at] << 8 | row[at + 1])
+    return found
+
+
+def view(row: bytes) -> Value:
+    """Return the content as a value of its own, which no write changes."""
+    return KINDS[kind_of(row)].of(items(row), len(row))
+
+
+def expand(row: bytes, key: Key) -> None:
+    """Give an empty `Key` the state that a row stands for."""
+    kind, at = kind_of(row), _head_at(row)
+    birth, value = _counted(row, at + 1 + row[at]), key.part(kind)
+    key.heads = ((head(row), kind),) if head(row) else ()
+    if row[1]:
+        stated = _counted(row, _LEASE + 1 + row[_LEASE]) or lease(row)
+        key.deadlines, key.leases, key.covered = (Deadline(stated, kind, deadline(row)),), (lease(row),), True
+    elif birth:
+        key.deadlines = (Deadline(birth, kind, NEVER),)
+    at = _first_at(row)
+    while at < len(row):
+        value.revert(_counted(row, at + 2), _value(row, at), _counted(row, at + 3 + row[at + 2]) or birth or None)
+        at += 2 + (row[at] << 8 | row[at + 1])
+
+
+def _counted(row: bytes, at: int) -> bytes:
+    return part(row, at + 1, at + 1 + row[at])
+
+
+def _head_at(row: bytes) -> int:
+    if not row[1]:
+        return _DEADLINE
+    at = _LEASE + 1 + row[_LEASE]
+    return at + 1 + row[at]
+
+
+def _first_at(row: bytes) -> int:
+    at = _head_at(row)
+    at += 1 + row[at]
+    return at + 1 + row[at]
+
+
+def _value(row: bytes, at: int) -> Any:
+    start = at + 3 + row[at + 2]
+    start += 1 + row[start]
+    return score(row, start) if row[_KIND] == _SORTED_SET else part(row, start, at + 2 + (row[at] << 8 | row[at + 1]))
+
+
+def _seek(row: bytes, field: bytes, at: int) -> int:
+    """Return the offset of a field's element from `at` on, or else the complement of the offset where it belongs."""
+    end, size, ordered = len(row), len(field), row[_KIND] == _LIST
+    while at < end:
+        if ordered:
+            order = compare(row, at + 3, at + 3 + row[at + 2], field)
+            if order >= 0:
+                return ~at if order else at
+        elif row[at + 2] == size and row.startswith(field, at + 3):
+            return at
+        at += 2 + (row[at] << 8 | row[at + 1])
+    return ~end
+
+
+class Packer:
+    """This makes rows. Each method returns `None` if the result would pass a bound or cannot be packed."""
+
+    def __init__(self) -> None:
+        self._work = Buffer()
+
+    def empty(self, kind: str, birth: bytes, at: int, its_lease: bytes) -> bytes | None:
+        """Return a row without elements, with the deadline `at` if there is a lease."""
+        work, letter = self._work, ord(kind)
+        if letter not in (_HASH, _SET, _SORTED_SET, _LIST) or max(len(birth), len(its_lease)) > _MAX_COUNTED:
+            return None
+        work.number((1 if its_lease else 0) << 24 | letter << 16, _DEADLINE)
+        if its_lease:
+            work.number(at, _LEASE - _DEADLINE)
+            work.counted(its_lease)
+            work.append(0)
+        work.append(0)
+        work.counted(birth)
+        return work.take()
+
+    def settled(self, value: Value, at: int, its_lease: bytes) -> bytes | None:
+        """Return the row of a key that has no unsettled write."""
+        row = self.empty(value.kind, b"", at, its_lease) if len(value.items) <= MAX_PACKED_ELEMENTS else None
+        return None if row is None else self.assigned(row, dict(value.items.items()), b"", 0)
+
+    def assigned(self, row: bytes, changes: dict[bytes, Any], stamp: bytes, horizon: int) -> bytes | None:
+        """Return a row with new values, of which `None` removes a field."""
+        if len(stamp) > _MAX_COUNTED or len(changes) > MAX_PACKED_ELEMENTS:
+            return None
+        if row[_STAMPED] > 1 + (row[_COUNT] >> 3):
+            at = _head_at(row) + 1
+            if number(row, at + _EPOCH_AT, at + _EPOCH_END) != number(stamp, _EPOCH_AT, _EPOCH_END):
+                row = self._without_stable_stamps(row, horizon)  # at most once in an epoch
+        for field, value in changes.items():
+            changed = self._assigned(row, field, value, stamp)
+            if changed is None:
+                return None
+            row = changed
+        return row
+
+    def expiring(self, row: bytes, at: int, stamp: bytes) -> bytes | None:
+        """Return a row with the deadline `at`. It keeps its lease, or else `stamp` begins one."""
+        if len(stamp) > _MAX_COUNTED:
+            return None
+        work, start = self._work, _head_at(row)
+        work.number(1, _KIND)
+        work.span(row, _KIND, _DEADLINE)
+        work.number(at, _LEASE - _DEADLINE)
+        work.counted(lease(row) or stamp)
+        work.counted(stamp if row[1] else b"")
+        work.counted(stamp)
+        work.span(row, start + 1 + row[start], len(row))
+        return work.take()
+
+    def _assigned(self, row: bytes, field: bytes, value: Any, stamp: bytes) -> bytes | None:
+        head_at = _head_at(row)
+        birth_at = head_at + 1 + row[head_at]
+        if row[birth_at] == len(stamp) and row.startswith(stamp, birth_at + 1):
+            stamp = b""
+        count, stamped = row[_COUNT], row[_STAMPED]
+        start = stop = _seek(row, field, birth_at + 1 + row[birth_at])
+        if start < 0:
+            start = stop = ~start
+        else:
+            stop += 2 + (row[start] << 8 | row[start + 1])
+            count -= 1
+            stamped -= row[start + 3 + row[start + 2]] > 0
+        data, size = b"", 0
+        if value is not None:
+            data = pack_score(value) if row[_KIND] == _SORTED_SET else value
+            size = 2 + len(field) + len(stamp) + len(data)
+            count += 1
+            stamped += len(stamp) > 0
+            if count > MAX_PACKED_ELEMENTS or len(field) > _MAX_COUNTED:
+                return None
+            if len(row) - (stop - start) + size > MAX_PACKED_BYTES:
+                return None
+        work = self._work
+        work.number(row[1] << 24 | row[_KIND] << 16 | count << 8 | stamped, _DEADLINE)
+        if row[1]:
+            work.span(row, _DEADLINE, head_at)
+        work.counted(stamp)
+        work.span(row, birth_at, start)
+        if size:
+            work.number(size, 2)
+            work.counted(field)
+            work.counted(stamp)
+            work.extend(data)
+        work.span(row, stop, len(row))
+        return work.take()
+
+    def _without_stable_stamps(self, row: bytes, horizon: int) -> bytes:
+        work, stamped = self._work, 0
+        at = first = _first_at(row)
+        while at < len(row):
+            stamp_at, stop = at + 3 + row[at + 2], at + 2 + (row[at] << 8 | row[at + 1])
+            size = row[stamp_at]
+            epoch = number(row, stamp_at + 1 + _EPOCH_AT, stamp_at + 1 + _EPOCH_END) if size else 0
+            if size and epoch <= horizon:
+                work.number(stop - at - 2 - size, 2)
+                work.span(row, at + 2, stamp_at)
+                work.append(0)
+                work.span(row, stamp_at + 1 + size, stop)
+            else:
+                work.span(row, at, stop)
+                stamped += size > 0
+            at = stop
+        elements = work.take()
+        work.span(row, 0, _STAMPED)
+        work.append(stamped)
+        work.span(row, _DEADLINE, first)
+        work.extend(elements)
+        return work.take()

@@ -1,0 +1,131 @@
+"""These are the operations on bytes that the store's core is built on, in plain Python.
+
+`primitives.pyx` is the same module in terms of C, and takes this one's place in a compiled build. It is the only code
+of the store that uses pointers. A range is `start` to `stop` as in a slice: what lies outside the data is left out.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+import time
+from typing import Final
+
+COMPILED: Final[bool] = False
+"""Whether the store's core runs compiled."""
+NO_INTEGER: Final = -(2**63)
+
+_SHORT_INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,17}+").fullmatch
+_SCORE: Final = struct.Struct(">d")
+_LINES: Final = {b"*%d" % count: 2 * count + 1 for count in range(1, 256)}
+_SIZES: Final = {b"$%d" % size: size for size in range(4096)}
+
+clock: Final = time.perf_counter
+pack_score: Final = _SCORE.pack
+
+
+class Buffer(bytearray):
+    """Bytes in the making."""
+
+    __slots__ = ()
+
+    def span(self, data: bytes, start: int, stop: int) -> None:
+        """Add a range of `data`."""
+        self += data[start:stop]
+
+    def counted(self, data: bytes) -> None:
+        """Add a byte for the length of `data`, then `data`."""
+        self += b"%c%b" % (len(data), data)
+
+    def number(self, value: int, size: int) -> None:
+        """Add an unsigned number of at most 8 bytes, the highest first."""
+        self += value.to_bytes(size)
+
+    def digits(self, value: int) -> None:
+        """Add an integer of any size in decimal."""
+        self += b"%d" % value
+
+    def take(self) -> bytes:
+        """Return the bytes, and begin anew."""
+        data = bytes(self)
+        self.clear()
+        return data
+
+
+def part(data: bytes, start: int, stop: int) -> bytes:
+    """Return a range of `data`."""
+    return data[start:stop]
+
+
+def number(data: bytes, start: int, stop: int) -> int:
+    """Return the unsigned number in a range of at most 8 bytes, the highest first."""
+    return int.from_bytes(data[start:stop])
+
+
+def compare(data: bytes, start: int, stop: int, other: bytes) -> int:
+    """Return -1, 0 or 1 as a range of `data` sorts before, with or after `other`."""
+    mine = data[start:stop]
+    return -1 if mine < other else mine != other
+
+
+def score(data: bytes, start: int) -> float:
+    """Return what `pack_score` has packed at `start`. Raises `struct.error` if the data ends before it does."""
+    found: float = _SCORE.unpack_from(data, start)[0]
+    return found
+
+
+def short_integer(text: bytes) -> int:
+    """Return the value of an integer in canonical form and of at most 18 digits, else `NO_INTEGER`."""
+    return int(text) if _SHORT_INTEGER(text) else NO_INTEGER
+
+
+def prefixed(letter: str, key: bytes) -> str:
+    """Return one ASCII letter followed by `key` as Latin-1."""
+    return letter + (key.decode() if key.isascii() else key.decode("latin-1"))
+
+
+def add_bytes(output: bytearray, data: bytes) -> None:
+    """Add `data` to `output`."""
+    output += data
+
+
+def add_line(output: bytearray, mark: int, value: int) -> None:
+    """Add a line of RESP that consists of one character and an integer."""
+    output += b"%c%d\r\n" % (mark, value)
+
+
+def add_bulk(output: bytearray, data: bytes) -> None:
+    """Add a bulk string of RESP."""
+    output += b"$%d\r\n%b\r\n" % (len(data), data)
+
+
+def split_requests(data: bytes, requests: list[list[bytes]]) -> bytes:
+    """Move whole, ordinary requests from the front of `data` to `requests`, and return the rest.
+
+    It may stop before any request. This version takes those whose arguments are few, short and free of CRLF.
+    """
+    lines = data.split(b"\r\n")
+    at, last = 0, len(lines) - 1
+    size = _SIZES.get
+    if lines[0] == b"*2" and last > 5:  # a pipeline of GETs and their like
+        each = iter(lines[:last])
+        for head, a, name, b, key in zip(each, each, each, each, each):  # noqa: B905 - a keyword doubles its cost
+            if head != b"*2" or size(a) != len(name) or size(b) != len(key):
+                break
+            requests.append([name, key])
+            at += 5
+    while (count := _LINES.get(lines[at])) and (end := at + count) <= last:
+        if count == 5:  # GET and its like are spared the loop
+            _, a, name, b, key = lines[at:end]
+            if size(a) != len(name) or size(b) != len(key):
+                break
+            requests.append([name, key])
+        else:
+            line = at + 2
+            while line < end and size(lines[line - 1]) == len(lines[line]):
+                line += 2
+            if line < end:
+                break
+            requests.append(lines[at + 2 : end : 2])
+        at = end
+    return lines[at] if at == last else b"\r\n".join(lines[at:])
