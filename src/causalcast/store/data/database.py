@@ -114,7 +114,8 @@ class Database:
     def read(self, key: bytes, kind: type[V]) -> V:
         """The collection at `key`, or an empty one, to be read before the next write. Raises `ReplyError`."""
         found = self._collection(key, kind)
-        value: V = _EMPTY[kind] if found is None else packed.view(found) if type(found) is bytes else found
+        found = _EMPTY[kind] if found is None else packed.view(found) if type(found) is bytes else found
+        value: V = found
         return value
 
     def items(self, key: bytes, kind: type[Value]) -> dict[bytes, Any]:

@@ -184,7 +184,8 @@ class Keyspace:
 
     def _created(self, write: Write, context: Context) -> bytes | None:
         """The row of a write that finds nothing."""
-        changes, at, stamp = write.assign, write.deadline, context.stamp
+        changes: dict[bytes, Any] | None = write.assign
+        at, stamp = write.deadline, context.stamp
         if not changes or at is None or write.lease or not (write.ends or at == NEVER):
             return None
         if write.kind == _STRING:
@@ -225,7 +226,7 @@ class Keyspace:
         if add is not None:
             counter.add(add[1], self._labelled(context, write.lease))
         else:
-            counter.expire(at, self._labelled(context, write.lease))
+            counter.expire(at or 0, self._labelled(context, write.lease))
         if counter.concurrent:
             self.conflicts["value"] += 1
         self._place(name, shard, old, counter.shown(self._work))
