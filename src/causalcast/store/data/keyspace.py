@@ -368,6 +368,15 @@ class Keyspace:
             return rows.compact_stamp(found) if found[0] else packed.lease(found)
         return max(self.keys[name].leases)
 
+    def last_write(self, name: Name) -> bytes:
+        """The stamp of the latest write that a key which is shown still knows of, or nothing."""
+        found = self.shard(name)[name]
+        if name in self.counters:
+            return self.counters[name].head
+        if isinstance(found, bytes):
+            return rows.compact_stamp(found) if found[0] else packed.head(found)
+        return max(self.keys[name].heads, default=(b"", ""))[0]
+
     def find(self, name: Name) -> Key | None:
         """The `Key` of a name, unless it is absent or in one row. A counter becomes one."""
         return self.expand(name) if name in self.counters else self.keys.get(name)
