@@ -36,6 +36,7 @@ nav:
   - Replicate data:
       - Replicated data types: library/datatypes.md
       - Replicas in a web service: library/web.md
+      - Editors and boards: library/editors.md
       - Testing an application: library/testing.md
       - A Redis at several sites: store/store.md
       - Exact locks and queues: store/homes.md

@@ -135,6 +135,16 @@ def test_bad_versions_and_edits_change_nothing():
         too_early()
 
 
+def test_a_client_that_is_too_far_ahead_is_told_to_load_the_text(limits):
+    limits(MAX_SPLICES=3)
+    text = Network(1).members[0].text("t")
+    version = text.edit([(0, 0, "a"), (1, 0, "b")], version=text.version())
+    for edits, at in [([(0, 0, "x")] * 2, version), ([(0, 0, "x")] * 4, text.version())]:
+        with pytest.raises(HistoryError, match="at most 3 edits"):
+            text.edit(edits, version=at)
+    assert text == "ab"
+
+
 def test_changes_tell_the_deleted_text_and_count_in_utf16_on_request():
     network, draw, characters = Network(2), random.Random(1), fresh_characters()
     a, copy = network.members[0], bytearray()

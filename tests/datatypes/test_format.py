@@ -1,4 +1,4 @@
-"""The rows that format version 1 stored still open: every type settled, with stamps, and in the log."""
+"""The rows that each format version stored still open: every type settled, with stamps, and in the log."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import msgspec
 
 from causalcast.datatypes.storage import Storage
 from causalcast.datatypes.timeline import Token
+from tests.datatypes.network import Network
 
 
 def test_the_rows_and_tokens_of_version_1_open_whole() -> None:
@@ -17,3 +18,14 @@ def test_the_rows_and_tokens_of_version_1_open_whole() -> None:
     earlier = storage.clone(Token.parse(stored["token"], "group"), (), None)
     assert msgspec.json.encode(storage.root.read(), order="sorted").decode() == stored["value"]
     assert msgspec.json.encode(earlier.read(), order="sorted").decode() == stored["value at the token"]
+
+
+def test_the_rows_and_versions_of_version_2_open_whole() -> None:
+    stored = json.loads(Path(__file__).with_name("format-2.json").read_bytes())
+    (member,) = Network(1, history=1).members
+    member.rows = msgspec.convert(stored["rows"], dict[str, bytes])
+    member.restart()
+    values = {name: sorted(value) if isinstance(value, set) else value for name, value in member.items()}
+    assert repr(values) == stored["value"]
+    title = member.text("tagged title", utf16=True)
+    assert title[: title.locate(title.position(5, version=stored["version"]))] == "😀 of"

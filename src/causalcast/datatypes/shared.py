@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
 from causalcast.datatypes.base import DataType
+from causalcast.model import CausalcastError
 
 if TYPE_CHECKING:
     from causalcast.datatypes.document import Document
@@ -46,7 +48,10 @@ class Shared(Generic[State]):
         return f"<{type(self).__name__} {'/'.join(self.path)!r}>"
 
     def __str__(self) -> str:
-        return str(self.value) if self._path else repr(self)
+        with suppress(CausalcastError, RuntimeError):  # a message about an eviction or a wrong thread may name it
+            if self._path:
+                return str(self.value)
+        return repr(self)
 
     def __format__(self, specification: str) -> str:
         return format(self.value, specification) if specification else str(self)
@@ -56,7 +61,7 @@ class Shared(Generic[State]):
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Shared):
-            return bool(self.value == other)
+            return bool(self.value == other) if self._path or isinstance(other, dict) else NotImplemented
         return bool(self.value == other.value) if self._path or other._path else self is other
 
     def __hash__(self) -> int:

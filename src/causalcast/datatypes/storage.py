@@ -273,17 +273,14 @@ class Storage:
         return {}
 
     @property
-    def end(self) -> int:
-        """The number of the log's next record."""
-        return self._end
+    def records(self) -> range:
+        """The numbers of the records in the log."""
+        return range(self._end - len(self._log_rows), self._end)
 
-    def advance(self, root: Map, key: str, first: int) -> bool:
-        """Apply the records from `first` on to a clone of one value, and return whether the log still has them."""
-        if first < self._end - len(self._log_rows):
-            return False
+    def advance(self, root: Map, key: str, first: int) -> None:
+        """Apply the records from `first` on to a clone of one value."""
         for context, batch in self._log(first):
             _replay(root, context, batch, {key})
-        return True
 
     def _load(self) -> None:
         checksum = 0

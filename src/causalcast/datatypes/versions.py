@@ -34,6 +34,9 @@ REMEMBERED_BYTES = 1 << 24
 REMEMBERED_CLONES = 8
 """Top-level values of which a member keeps a clone with its tombstones, to locate deleted characters."""
 MAX_VERSION_CHARACTERS = 1 << 20
+MAX_SPLICES = 4096
+MAX_INSERTED = 1 << 26
+"""A version has at most so many edits of its client, and so many characters in them."""
 SEPARATOR = "~"
 """Ends the token with which a version begins. That token stands for the client's own edits too."""
 
@@ -53,7 +56,11 @@ class _Version(msgspec.Struct, array_like=True, omit_defaults=True):
     """The checksum of the text's path."""
     base: str = ""
     """The token to which `splices` apply, if there are any."""
-    splices: list[_Splice] = []
+    splices: Annotated[list[_Splice], msgspec.Meta(max_length=MAX_SPLICES)] = []
+
+    @property
+    def inserted(self) -> int:
+        return sum(abs(end - start) for _, _, pieces in self.splices for _, start, end, _ in pieces)
 
 
 class Outline:
@@ -102,6 +109,8 @@ class Outline:
 
     def splice(self, start: int, stop: int, first: Identifier, inserted: str) -> list[Span]:
         """Replace characters by new ones that begin with the identifier `first`, and return those that were there."""
+        if len(self.splices) >= MAX_SPLICES:
+            raise _too_far_ahead()
         splice = start, stop, _pieces(*first, inserted)
         self.splices.append(splice)
         return [piece[:3] for piece in self.replace(*splice)]
@@ -133,8 +142,8 @@ class Versions:
         self._origin, self._storage = origin, storage
         self._outlines: OrderedDict[str, bytes] = OrderedDict()
         self._bytes = 0
-        self._clones: OrderedDict[str, tuple[Map, int]] = OrderedDict()
-        """By top-level key, a clone and the number of the first record that it lacks."""
+        self._clones: OrderedDict[str, tuple[Map, int, int]] = OrderedDict()
+        """By top-level key, a clone, and the end of the log when it was made and at its last update."""
 
     @staticmethod
     def of(text: Sequence) -> Outline:
@@ -158,7 +167,9 @@ class Versions:
         now = self._storage.timeline.token(self.group)
         if sending:
             now.counts[self._origin] = self._storage.timeline.seen.get(self._origin, 0) + 1
-        extended = _written(now, _Version(rest.path, rest.base or str(token), rest.splices + outline.splices))
+        extended = _written(now, rest := _Version(rest.path, rest.base or str(token), rest.splices + outline.splices))
+        if len(rest.splices) > MAX_SPLICES or rest.inserted > MAX_INSERTED or len(extended) > MAX_VERSION_CHARACTERS:
+            raise _too_far_ahead()
         self._remember(extended, outline)
         return extended
 
@@ -198,10 +209,12 @@ class Versions:
 
     def _clone(self, key: str) -> Map:
         storage = self._storage
-        root, first = self._clones.pop(key, (None, 0))
-        if root is None or not storage.advance(root, key, first):
-            root = storage.clone(storage.timeline.token(self.group), (), None, key)
-        self._clones[key] = root, storage.end
+        root, made, updated = self._clones.pop(key, (None, 0, 0))
+        if root is None or made < storage.records.start:  # it never drops a tombstone
+            root, made = storage.clone(storage.timeline.token(self.group), (), None, key), storage.records.stop
+        else:
+            storage.advance(root, key, updated)
+        self._clones[key] = root, made, storage.records.stop
         if len(self._clones) > REMEMBERED_CLONES:
             self._clones.popitem(last=False)
         return root
@@ -223,7 +236,7 @@ class Versions:
             parsed = msgspec.msgpack.decode(data[:-4], type=_Version)
         except (ValueError, msgspec.DecodeError):
             raise damaged from None
-        if zlib.crc32(data[:-4]).to_bytes(4) != data[-4:]:
+        if zlib.crc32(data[:-4]).to_bytes(4) != data[-4:] or parsed.inserted > MAX_INSERTED:
             raise damaged
         return Token.parse(token, self.group), parsed
 
@@ -231,6 +244,13 @@ class Versions:
 def token_of(version: str) -> str:
     """The token with which a version begins. Anything else is returned as it is."""
     return version.partition(SEPARATOR)[0] if isinstance(version, str) else version
+
+
+def _too_far_ahead() -> HistoryError:
+    return HistoryError(
+        f"a version holds at most {MAX_SPLICES:,} edits of its client, in {MAX_VERSION_CHARACTERS:,} characters; "
+        "let the client load the text again, and join edits that are adjacent"
+    )
 
 
 def _written(token: Token, rest: _Version) -> str:

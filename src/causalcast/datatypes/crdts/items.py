@@ -79,7 +79,7 @@ class _Deleted(DataType):
 class ItemSequence(Sequence):
     """A `Sequence` of items, each named by the element that inserted it.
 
-    A move inserts one more element for an item (Kleppmann 2020). The item is at the element that is last in arbitration
+    A move inserts one more element for an item. The item is at the element that is last in arbitration
     order, and its others are tombstones. An item is gone once a deletion names any of its elements, or a reset has seen
     its insert. So a deletion wins over concurrent moves, and over concurrent writes to the item's map or text.
 

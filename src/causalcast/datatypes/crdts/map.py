@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import MutableMapping
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
@@ -129,7 +128,6 @@ _MISSING = object()
 _ADVICE = "write through a handle, as in map(name)[key] = value or set(name).add(x), or assign the whole changed value"
 
 
-@MutableMapping.register
 class SharedMap(Shared[Map]):
     """Named values of any type. A value exists from its first write until it is empty or deleted.
 
@@ -138,6 +136,7 @@ class SharedMap(Shared[Map]):
     raise `WrongTypeError` if the name holds another type.
     """
 
+    # It is no registered `Mapping`: `logging` tests those for truth, which raises just when there is an error to log.
     __slots__ = ()
 
     @property

@@ -1,6 +1,6 @@
 """This module has the large top-level map, which is kept in pieces so that no step has to handle all of it.
 
-A piece is stored as *layers*, as in a log-structured merge tree (O'Neil et al. 1996). A checkpoint adds one with the
+A piece is stored as *layers*, as in a log-structured merge tree. A checkpoint adds one with the
 fields that have changed, and so costs what was written. A later layer overrides the earlier ones.
 """
 

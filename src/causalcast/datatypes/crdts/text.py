@@ -37,6 +37,9 @@ class SharedText(SharedRuns):
         """Delete and insert in one batch. Concurrent replacements of one range are all kept."""
         self._replace(index, checked_text(text, "text"))
 
+    def __str__(self) -> str:
+        return self.value
+
     def __iadd__(self, text: str) -> Self:
         self.append(text)
         return self
@@ -99,6 +102,7 @@ class SharedText(SharedRuns):
 
         Raises:
             HistoryError: If this replica cannot rebuild the version, or lacks batches of it; see `Replica.wait_for`.
+                Also if the version would have more than 4,096 edits of its client.
             TokenError: If the version is damaged, or belongs to another text or group.
             IndexError: If an edit reaches beyond the text.
         """
