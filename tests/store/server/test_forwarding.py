@@ -10,8 +10,8 @@ import time
 
 import pytest
 
-from causalcast.store.engine import homes
-from causalcast.store.engine.homes import Homes
+from causalcast.store.engine import serving
+from causalcast.store.engine.serving import Serving
 from tests import clock
 from tests.store.server.nearby import ROUND_TRIP_S, run
 
@@ -39,9 +39,9 @@ def test_a_pipeline_for_one_home_takes_one_round_trip(tmp_path):
 @pytest.mark.parametrize("home", ["whole runs", "short runs", "first release"])
 def test_any_pipeline_gives_the_replies_that_it_gives_at_the_home(tmp_path, monkeypatch, home):
     if home == "short runs":
-        monkeypatch.setattr(homes, "MAX_RUN_BYTES", 150)
+        monkeypatch.setattr(serving, "MAX_RUN_BYTES", 150)
     elif home == "first release":
-        monkeypatch.setattr(Homes, "_run_more", lambda *_: None)
+        monkeypatch.setattr(Serving, "_run_more", lambda *_: None)
     common = ["rpush q a", "lpop q", "incr qn", "incr q", "llen q", "mget qn n", f"{BY_SHA} qn", "copy qn n replace"]
     rare = ["incr n", "get", "nothing", "brpoplpush q q2 0.01", "watch qn", "discard", "multi", "exec", "ping"]
     rare += [f"evalsha {'0' * 40} 1 q", "eval \"return redis.call('incr', ARGV[1])\" 0 qn", "lpop q forbidden"]

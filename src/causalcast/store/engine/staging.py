@@ -48,8 +48,8 @@ logger = logging.getLogger("causalcast")
 
 DRIFT: Final = 1000
 """A deadline is left as it is if the clocks differ by less than one part in so many of its time to go."""
-MAX_MOVED_DEADLINES: Final = 50_000
-"""The nearest so many are moved."""
+MAX_MOVED_DEADLINES: Final = 10_000
+"""The nearest so many are moved. Many more would delay a first entry until others doubt its author."""
 _RESERVE: Final = Publish(b"", bytes(4096))
 """Holds the room in the batch that an entry needs beside its operations."""
 _CLOCKS_ROW: Final = "!clocks"

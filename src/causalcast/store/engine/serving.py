@@ -1,0 +1,210 @@
+"""This module is a home's side of a request: which requests it takes, and how it runs them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import logging
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.store.data.operations import LACKS_SCRIPT, Answer, Forward, LogId, Name, Term
+from causalcast.store.engine.acl import User
+from causalcast.store.engine.client import Block, Client
+from causalcast.store.engine.forwarding import MAX_RUN_BYTES
+from causalcast.store.engine.staging import Inbox, Request, Staging
+from causalcast.store.errors import (
+    AbortError,
+    OverrunError,
+    ReplyError,
+    TooLargeError,
+)
+from causalcast.store.lua.trial import POLL_S
+from causalcast.store.resp import Reply, encode
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from causalcast.store.engine.engine import Engine
+    from causalcast.store.engine.placement import Placement
+    from causalcast.store.engine.terms import Terms
+
+logger = logging.getLogger("causalcast")
+
+MAX_RUN_S: Final = 0.25
+"""Processor time after which a home answers the part of a run that it has done, and serves its other clients."""
+
+
+@functools.lru_cache(maxsize=128)
+def _user(rules: tuple[bytes, ...]) -> User:
+    return User(b"forwarded", rules)
+
+
+def is_replay(request: Forward) -> bool:
+    """Whether a request is for the site that replays lost writes, which is no home."""
+    return bool(request.commands) and request.commands[0][0].lower() == b"causal"
+
+
+class Serving:
+    """The requests that wait or run at this site. `answered` takes the answers to this site's own, with their time."""
+
+    def __init__(
+        self, engine: Engine, placement: Placement, staging: Staging, answered: Callable[[Answer, int], None]
+    ) -> None:
+        self._engine, self._placement, self._staging, self._answered = engine, placement, staging, answered
+        self.home: str | None = None
+        """That whose request is running."""
+        self.on_trial: set[asyncio.Task[None]] = set()
+        self._inboxes: dict[tuple[LogId, Term], Inbox] = {}
+
+    def propose(self) -> None:
+        """Send the entries that are due from this site, and drop the inboxes of ended terms."""
+        logs = self._placement.logs
+        for log, term in list(self._inboxes):
+            if log not in logs or term != logs[log].log.promised:
+                del self._inboxes[log, term]
+        for terms in self._placement.current.values():
+            if terms.may_append and not terms.single:
+                inbox = self._inbox(terms)
+                if inbox.requests or inbox.expired or terms.log.doubts:
+                    self._staging.append(terms, inbox, self._run_request)
+
+    def _inbox(self, terms: Terms) -> Inbox:
+        return self._inboxes.setdefault((terms.log.id, terms.log.promised), Inbox())
+
+    def expires(self, home: str, name: Name) -> bool:
+        """Return whether this site is to remove an expired key at once. A home with entries removes it in the next."""
+        if (terms := self._placement.current.get(home)) and terms.leads and not terms.single:
+            self._inbox(terms).expired[name] = None
+        return self._placement.is_direct(home)
+
+    def serve(self, waiting: Request) -> None:
+        """Run a request, or keep it for the next entry, if it is meant for this site and its present term."""
+        request, placement = waiting.forward, self._placement
+        if request.term is None:
+            if request.home != self._engine.name or (placement.table and not is_replay(request)):
+                return
+        else:
+            terms = placement.current.get(request.home)
+            if not (terms and terms.leads and request.term == (terms.log.id.version, terms.log.promised)):
+                return
+            if not terms.single:
+                self._inbox(terms).requests.append(waiting)
+                return
+        self._engine.follow_up()
+        self._run_request(waiting)
+
+    def _run_request(self, waiting: Request) -> None:
+        engine, (request, origin, tried) = self._engine, waiting
+        engine.scripts.hurried = not tried
+        try:
+            with engine.atomic():
+                late = engine.replica.now > request.not_after_ms
+                self._reply(Answer(origin, request.number, None, None, []) if late else self.answer(request, origin))
+        except ReplyError as error:
+            self._reply(Answer(origin, request.number, encode(error), None, []))
+        except OverrunError as overrun:
+            task = asyncio.create_task(self._serve_after_trial(request, origin, str(overrun)))
+            self.on_trial.add(task)
+            task.add_done_callback(self.on_trial.discard)
+        except Exception as error:  # or the request would end one successor after the other
+            logger.error("a request of %s failed: %r (this is a defect)", origin, error)
+            refusal = ReplyError(f"ERR internal error; see the log of {engine.name}")
+            self._reply(Answer(origin, request.number, encode(refusal), None, []))
+        finally:
+            engine.scripts.hurried = False
+
+    def _reply(self, answer: Answer) -> None:
+        replica = self._engine.replica
+        replica.emit(answer)
+        if answer.to == replica.identity and self._staging.home is None:
+            self._answered(answer, replica.now)
+
+    def answer(self, request: Forward, origin: str) -> Answer:
+        """Run a request within `atomic`."""
+        answer, mark = Answer(origin, request.number, None), self._engine.replica.mark()
+        for source in request.scripts:
+            self._engine.scripts.load(source)
+        if not all(sha in self._engine.scripts.cache for sha in request.needs):
+            return Answer(origin, request.number, LACKS_SCRIPT, None, [])
+        with self._as_home(request):
+            reply = self._run(request, origin)
+            self._staging.require_own(mark)
+            if isinstance(reply, Block):
+                answer.block, reply = reply[:3], None
+            answer.reply = encode(reply, request.resp3)
+            answer.more = self._run_more(request, origin, len(answer.reply))
+        return answer
+
+    @contextlib.contextmanager
+    def _as_home(self, request: Forward) -> Iterator[None]:
+        self.home = request.home if request.term else None
+        try:
+            yield
+        finally:
+            self.home = None
+
+    async def _serve_after_trial(self, request: Forward, origin: str, script: str) -> None:
+        engine, refusal = self._engine, None
+        try:
+            # Otherwise the trials of requests whose clients have given up could pile up.
+            async with asyncio.timeout(engine.config.home_timeout / 1000):
+                await engine.trials.require_end(
+                    partial(self.answer, msgspec.structs.replace(request, more=[]), origin), script
+                )
+                while not engine.sites.has_room():
+                    await asyncio.sleep(POLL_S)
+        except TimeoutError:
+            return
+        except AbortError as error:
+            refusal = encode(error)
+        engine.sites.read_clock()
+        if refusal is None:
+            self.serve(Request(request, origin, tried=True))
+            self.propose()
+        elif engine.sites.has_room():
+            self._reply(Answer(origin, request.number, refusal, None, []))
+        engine.follow_up()
+        engine.sites.soon()
+
+    def _client(self, request: Forward, origin: str) -> Client:
+        client = Client(self._engine, _user(tuple(request.rules)), request.database)
+        client.resp3, client.address = request.resp3, f"{origin}:0"
+        return client
+
+    def _run(self, request: Forward, origin: str) -> Reply:
+        engine, client = self._engine, self._client(request, origin)
+        if request.watched is None:
+            return engine.execute(client, request.commands[0])
+        client.queued = request.commands
+        client.disturbed = any(engine.holder(name).digest(name) != seen for name, seen in request.watched.items())
+        return engine.execute(client, [b"exec"])
+
+    def _run_more(self, request: Forward, origin: str, size: int) -> list[bytes]:
+        """Run a prefix of `request.more` within `atomic`, and return its replies. `size` is that of the first reply.
+
+        What needs a trial or is rolled back ends the run: its client sends it again, as the first of another.
+        """
+        replies: list[bytes] = []
+        if not request.more:
+            return replies
+        engine, client, batch = self._engine, self._client(request, origin), self._engine.replica.batch
+        ends = time.thread_time() + MAX_RUN_S
+        engine.scripts.hurried = True
+        with contextlib.suppress(ReplyError, OverrunError):
+            for unit in request.more:
+                if len(batch) + size > MAX_RUN_BYTES or time.thread_time() > ends:
+                    break
+                with engine.atomic():
+                    mark = engine.replica.mark()
+                    encoded = [encode(engine.execute(client, args), request.resp3) for args in unit]
+                    self._staging.require_own(mark)
+                    size += sum(map(len, encoded))
+                    if len(batch) + size > engine.replica.value_limit:
+                        raise TooLargeError(engine.replica.value_limit)
+                replies += encoded
+        return replies
