@@ -36,11 +36,12 @@ conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis ## The web
 	$(BIN)/python -m conformance.redis_py
 
 SECONDS := 600
-chaos: $(VENV)/.has-store $(VENV)/.has-audit $(VENV)/.has-java ## Members killed, stopped, cut off, joining, leaving, evicted for SECONDS=600, and the audit on Spark
+chaos: $(VENV)/.has-store $(VENV)/.has-redis $(VENV)/.has-audit $(VENV)/.has-java ## Members killed, stopped, cut off, joining, leaving, evicted for SECONDS=600, and the audit on Spark
 	@$(BIN)/python -m chaos --seconds $(SECONDS)
 	@$(BIN)/python -m chaos.replicas --seconds $$(( ($(SECONDS) + 2) / 3 ))
 	@$(BIN)/python -m chaos.store --seconds $$(( ($(SECONDS) + 2) / 3 ))
 	@$(BIN)/python -m chaos.homes --seconds $$(( ($(SECONDS) + 2) / 3 ))
+	@$(BIN)/python -m chaos.backups --seconds $$(( ($(SECONDS) + 4) / 5 ))
 	@$(BIN)/python -m chaos.upgrade --seconds $$(( ($(SECONDS) + 9) / 10 ))
 	@$(BIN)/python -m chaos.rollbacks --seconds $(SECONDS)
 	@$(BIN)/python -m chaos.damage

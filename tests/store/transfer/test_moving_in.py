@@ -121,6 +121,15 @@ def test_a_source_that_cannot_go_on_replaces_nothing(site, source):
     assert site.client.keys() == [b"k"]
 
 
+def test_large_keys_go_in_pieces_and_one_that_no_message_holds_is_named(site, source, capsys):
+    client = connect(source)
+    client.pipeline().setrange("huge", 2**24, "x").rpush("long", *[bytes(2**19)] * 5).expire("long", 999).execute()
+    assert _run(["store", "import", f"redis://127.0.0.1:{source}", f"--port={site.port}"]) == 1
+    assert '"huge" is left behind: it has 16,777,217 bytes' in capsys.readouterr().err
+    client.delete("huge")
+    assert contents(site.port) == contents(source)
+
+
 def test_keys_that_the_store_has_evicted_or_refused_are_named(site, source, capsys):
     connect(source).mset({f"k{number}": bytes(10_000) for number in range(50)})
     line = ["store", "import", f"redis://127.0.0.1:{source}", f"--port={site.port}"]

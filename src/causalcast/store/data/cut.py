@@ -18,20 +18,23 @@ import msgspec
 
 from causalcast.store.data.keyspace import LIBRARIES
 from causalcast.store.data.operations import NEVER, Name, database_of, key_of
-from causalcast.store.data.portable import value_of
+from causalcast.store.data.portable import as_value, value_of
 from causalcast.store.data.shards import SHARDS
 from causalcast.store.rdb import writing
-from causalcast.store.rdb.model import STRING, Value, crc64
+from causalcast.store.rdb.model import STREAM, Value, crc64
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from causalcast.datatypes.comparing.comparison import Written
+    from causalcast.store.data import values
     from causalcast.store.data.database import Database
 
 LARGE_ELEMENTS: Final = 4000
-LARGE_BYTES: Final = 4 * 2**20
+LARGE_BYTES: Final = 2**20
 """A collection beyond either takes too long for a step, and is left to `finish`."""
+STREAM_COST: Final = 8
+"""The elements and bytes of a stream count so many times."""
 SEGMENT_BYTES: Final = 2**20
 """Records are gathered up to this, and copied in pieces of this."""
 
@@ -98,12 +101,10 @@ class Cut:
             self._written[bucket].discard(name)
         self.large.discard(name)
         found, record = db.get(key), b""
-        if isinstance(found, bytes):
-            record = _record(db, key, Value(STRING, found))
-        elif found is not None and (len(found) > LARGE_ELEMENTS or found.size > LARGE_BYTES):
+        if found is not None and not isinstance(found, bytes) and _is_large(found):
             self.large.add(name)
-        else:
-            record = _record(db, key, value_of(db, key))
+        elif found is not None:
+            record = _record(db, key, as_value(found))
         self._records[name[0], bucket][name] = record
         self._gathered += len(name) + len(record) + _RECORD_OVERHEAD
         if self._gathered > SEGMENT_BYTES:
@@ -130,6 +131,11 @@ class Cut:
             db, key = self._databases[name[0]], key_of(name)
             if record := _record(db, key, value_of(db, key)):
                 yield from (_HEAD.pack(_FINAL, db.number, 0, len(record)), record)
+
+
+def _is_large(found: values.Value) -> bool:
+    share = STREAM_COST if found.title == STREAM else 1
+    return len(found) * share > LARGE_ELEMENTS or found.size * share > LARGE_BYTES
 
 
 def _record(db: Database, key: bytes, value: Value | None) -> bytes:

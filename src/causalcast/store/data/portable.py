@@ -8,6 +8,7 @@ from causalcast.store.data.values import KINDS
 from causalcast.store.rdb.model import HASH, SET, STRING, ZSET, Value
 
 if TYPE_CHECKING:
+    from causalcast.store.data import values
     from causalcast.store.data.database import Database
 
 UNKEPT: Final = {
@@ -16,17 +17,21 @@ UNKEPT: Final = {
     "producers": "record of idempotent producers",
 }
 """The parts of a `Value` that the store has no place for, each with its name in messages. Once it has a place for one,
-take that out here, and carry it in `value_of`, `plain_of`, `rdb.writing`, and `transfer.writes` and `.servers`."""
+take that out here, and carry it in `as_value`, `plain_of`, `rdb.writing`, and `transfer.writes` and `.servers`."""
 
 _LETTERS: Final = {kind.title: letter for letter, kind in KINDS.items()}
 
 
 def value_of(db: Database, key: bytes) -> Value | None:
     """Return the value of a key, unless it is absent or has expired. O(elements)."""
-    if (plain := db.plain(key)) is None:
-        return None
-    kind = KINDS[plain[0]].title
-    return Value(kind, dict(plain[1]) if kind in {HASH, SET, ZSET} else plain[1])
+    return None if (found := db.get(key)) is None else as_value(found)
+
+
+def as_value(found: bytes | values.Value) -> Value:
+    """Return what `Database.get` has found as a value. O(elements)."""
+    if isinstance(found, bytes):
+        return Value(STRING, found)
+    return Value(found.title, dict(found.plain()) if found.title in {HASH, SET, ZSET} else found.plain())
 
 
 def plain_of(value: Value) -> tuple[str, Any]:

@@ -86,7 +86,7 @@ class Backups:
 
     def note(self, payload: bytes) -> None:
         """Take note of a batch that was sent or applied."""
-        if self._cut is not None or self._changes < self._counted:
+        if self._changes < self._counted or self._turn.locked() or self._began is not None:
             self.note_keys(self._digests.written(payload))
 
     def note_keys(self, written: Written) -> None:

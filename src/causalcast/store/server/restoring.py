@@ -40,7 +40,10 @@ def check_journal(journal: Path | None, *, restores: bool) -> None:
     if journal is None:
         return
     if not restores and _marker(journal).exists():
-        raise StoreError(f"the restore into {journal} was cut short: give --restore again, or remove {journal}*")
+        raise StoreError(
+            f"the restore into {journal} was cut short: give --restore again, or remove that journal with its -wal, "
+            "-tail and .restoring"
+        )
     if restores and journal.exists() and not _marker(journal).exists():
         raise StoreError(
             f"--restore founds a new store, and {journal} holds one: start without --restore, name a new --journal, "
@@ -105,5 +108,6 @@ class Restore:
         if self._marker:
             self._marker.unlink()
         logger.info("%s has restored %s keys from %s", engine.name, f"{count:,}", self._source.title)
+        del self._source  # that of a journal is as large as the site
         if 0 < engine.config.maxmemory < engine.used_memory:
             logger.warning("the data takes %s bytes, which is more than maxmemory", f"{engine.used_memory:,}")

@@ -16,7 +16,7 @@ from causalcast.store.transfer.files import publish
 from causalcast.store.transfer.replication import receive_snapshot
 from causalcast.store.transfer.servers import Server, printable
 from causalcast.store.transfer.sources import RdbFile, Running
-from causalcast.store.transfer.writes import atomically, commands, difference, largest_element, loss, refusal
+from causalcast.store.transfer.writes import atomically, commands, difference, loss, refusal
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -36,6 +36,9 @@ class Target:
 
     def __init__(self, url: str, report: Report) -> None:
         self.server, self._report = Server(url), report
+        (reply,) = self.server.run([[b"CONFIG", b"GET", b"proto-max-bulk-len"]])
+        self.value_limit = int(reply[1]) if isinstance(reply, list) and reply else math.inf
+        """The size of the largest string that the server takes, as far as it tells."""
 
     def database(self, source_database: int) -> int:
         """Return where the keys of a database go."""
@@ -59,11 +62,6 @@ class Target:
         self.require_one(sizes, source.title)
         return sizes
 
-    def value_limit(self) -> float:
-        """Return the size of the largest string that the server takes, as far as it tells."""
-        (reply,) = self.server.run([[b"CONFIG", b"GET", b"proto-max-bulk-len"]])
-        return int(reply[1]) if isinstance(reply, list) and reply else math.inf
-
     def present(self, database: int, keys: Arguments) -> set[bytes]:
         """Return which of these keys are there."""
         replies = self.server.run([[b"EXISTS", key] for key in keys], self.database(database))
@@ -73,7 +71,7 @@ class Target:
         """Replace keys, and remove those that are `None`; returns how many it has written."""
         requests: dict[bytes, list[Arguments]] = {}
         for key, found in batch.items():
-            writable, problem = (True, "") if found is None else loss(found)
+            writable, problem = (True, "") if found is None else loss(found, self.value_limit)
             self._report.note((database, key), problem)
             if found is None:
                 requests[key] = [[b"DEL", key]]
@@ -113,12 +111,10 @@ def check(source: Source, value_limit: float, report: Report, *, remapped: bool 
     for database, batch in source.batches():
         sizes[database] = sizes.get(database, 0) + len(batch)
         for key, found in batch.items():
-            assert isinstance(found, Entry)
-            writable, problem = loss(found)
+            assert found is not None
+            problem = loss(found, value_limit)[1]
             if database >= DATABASES and not remapped:
                 problem = f"is left behind: the store has {DATABASES} databases"
-            elif writable and (size := largest_element(found.value) + len(key)) > value_limit:
-                problem = f"is left behind, or not whole: {size:,} bytes in one piece exceed {value_limit:,}"
             report.note((database, key), problem.replace("is ", "would be ", 1))
         report.progress("checked", sum(sizes.values()))
     return sizes
@@ -142,7 +138,7 @@ def copy(source: Source, target: Target, report: Report, *, partial: bool = Fals
     if isinstance(source, Running):
         sizes, exact = target.require_other(source), all(each.has_exact_deadlines for each in source.servers)
     else:
-        sizes, exact = check(source, target.value_limit(), report, remapped=target.server.database is not None), True
+        sizes, exact = check(source, target.value_limit, report, remapped=target.server.database is not None), True
         target.require_one(sizes, source.title)
         if not partial:
             require_whole(source, report)

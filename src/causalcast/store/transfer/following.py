@@ -117,7 +117,7 @@ class _Shard:
             self._volatile.add(hash((entry.database, entry.key)))
         return entry
 
-    def own_keys(self, database: int) -> Iterator[Arguments]:
+    def _own_keys(self, database: int) -> Iterator[Arguments]:
         """Yield the keys at the store that stand for those of this master's database."""
         has, slots = self._source.selection.has, self.master.slots
         for keys in self._target.server.scan(self._target.database(database)):
@@ -151,7 +151,12 @@ class _Shard:
             self.advance(POLL_S)
 
     def _master_offset(self) -> int:
-        return int(self.master.info(b"replication")["master_repl_offset"])
+        return self._offset_in(self.master.info(b"replication"))
+
+    def _offset_in(self, info: dict[str, str]) -> int:
+        if self.feed.history.decode() not in {info["master_replid"], info["master_replid2"]}:
+            raise StoreError(f"{self.master.title} cannot go on, since it has restarted with other data")
+        return int(info["master_repl_offset"])
 
     def lag(self) -> tuple[int, float]:
         """Return by how many bytes of the stream, and about how many seconds, the store is behind."""
@@ -166,7 +171,8 @@ class _Shard:
         if name == b"select":
             self._database = int(command[1])
         elif name in {b"flushdb", b"flushall"}:
-            self._flush([self._database] if name == b"flushdb" else range(DATABASES))
+            chosen = range(DATABASES) if selection.database is None else [selection.database]
+            self._flush([each for each in chosen if name == b"flushall" or each == self._database])
         elif name == b"function":
             self._change_functions(command)
         elif name in {b"publish", b"spublish"}:
@@ -250,9 +256,8 @@ class _Shard:
         self._flushes += 1
         self.writes += 1
         for database in databases:
-            if database < DATABASES or self._target.server.database is not None:
-                for keys in self.own_keys(database):
-                    self._target.write(database, dict.fromkeys(keys))
+            for keys in self._own_keys(database):
+                self._target.write(database, dict.fromkeys(keys))
             for subject in [each for each in self._report.problems if each[0] == database]:
                 self.uncompared.add((database, subject[1]))  # type: ignore[arg-type]
         self.stale = dict.fromkeys(self.stale, math.inf)  # what was read ahead is gone too
@@ -300,7 +305,7 @@ class _Shard:
                 found[key] = entry and self._noting_deadline(entry)
             except RdbError as error:
                 found[key] = f"its DUMP {error}"
-        return int(fields_of(info)["master_repl_offset"]), found
+        return self._offset_in(fields_of(info)), found
 
     # Comparing
 
@@ -404,6 +409,11 @@ def follow(source: Running, target: Target, report: Report, stop: threading.Even
                     shard.whole_pass = source.keys(shard.master)
             _finish(shards, report, source.title)
         except LinkLostError as error:
+            for shard in shards:  # the Redis may have died, and what has come from it is all that is left
+                shard.master.patience = 0
+                with contextlib.suppress(StoreError):
+                    while shard.feed.waiting:
+                        shard.advance(0)
             raise StoreError(f"{error}; the copy may lack the last writes") from None
     source.check_layout()
     return sum(keys for master in source.servers for keys in source.sizes(master).values())

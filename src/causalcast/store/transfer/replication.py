@@ -73,6 +73,8 @@ class Feed:
         """Of the end of what `take` has given."""
         self.applied = 0
         """The offset that is acknowledged to the master; for the caller to set."""
+        self.history = b""
+        """The master's name for its stream. It is another after a restart."""
         self._server = Server(master.url, master.address)
         self._spool = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115
         self._spooled = self._taken = 0
@@ -126,13 +128,13 @@ class Feed:
     def _run(self) -> None:
         server = self._server
         try:
-            _, history, offset = self._attach(b"?", -1)
+            _, self.history, offset = self._attach(b"?", -1)
             self._received = self.offset = self.applied = int(offset)
             receive_snapshot(server, self.snapshot, lambda size: setattr(self, "snapshot_bytes", size))
             self.has_snapshot.set()
             while not self._closed:
                 self._listen()
-                history = self._resume(history)
+                self._resume()
         except StoreError as error:
             self._failure = error
         except OSError as error:
@@ -188,12 +190,12 @@ class Feed:
             self._received += len(data)
             self._changed.notify()
 
-    def _resume(self, history: bytes) -> bytes:
+    def _resume(self) -> None:
         give_up = time.monotonic() + PATIENCE_S
         while not self._closed:
             try:
                 self._server.connect()
-                answer, *renamed = self._attach(history, self._received + 1)
+                answer, *renamed = self._attach(self.history, self._received + 1)
             except LinkLostError:
                 if time.monotonic() > give_up:
                     raise
@@ -205,5 +207,5 @@ class Feed:
                     f"{self._server.title} cannot go on where the link broke, since it has restarted or its "
                     "repl-backlog-size is too small; empty the store and follow again"
                 )
-            return renamed[0] if renamed else history
-        return history
+            self.history = renamed[0] if renamed else self.history
+            return

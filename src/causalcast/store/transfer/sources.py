@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 Batch: TypeAlias = tuple[int, dict[bytes, Found]]
 """Some keys of one database."""
 
+RECONNECT_S: Final = 5.0
+"""A source may close a connection that was idle while another master was copied."""
 _ELEMENT_BYTES: Final = 64
 """What an element of a collection counts towards the size of a batch."""
 
@@ -160,6 +162,8 @@ class Running:
                 self.servers.append(server := Server(url, address))
                 undo.callback(server.close)
                 server.slots = slots
+            for server in (first, *self.servers):
+                server.patience = RECONNECT_S
             self.close = undo.pop_all().close
         if self._layout is not None and (unserved := SLOTS - sum(map(len, self._layout.values()))):
             report.note(f"the cluster of {self.title}", f"has no master for {unserved:,} slots")

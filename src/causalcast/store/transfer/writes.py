@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from itertools import chain
 from typing import TYPE_CHECKING, Final
@@ -49,10 +50,12 @@ def size_of(words: Iterable[bytes]) -> int:
     return sum(len(word) + WORD_BYTES for word in words)
 
 
-def largest_element(value: Value) -> int:
+def _largest_element(value: Value) -> int:
     """Return the bytes of the largest part of a value that one command must carry."""
     if value.kind == STRING:
         return len(value.content)
+    if value.kind in {LIST, SET, ZSET}:
+        return max(map(len, value.content))
     return max((sum(map(len, words)) for words in _elements(value)), default=0)
 
 
@@ -112,12 +115,14 @@ def refusal(replies: list[Reply]) -> ReplyError | None:
     return next((reply for reply in chain(replies, within) if isinstance(reply, ReplyError)), None)
 
 
-def loss(found: Entry | str) -> tuple[bool, str]:
+def loss(found: Entry | str, value_limit: float = math.inf) -> tuple[bool, str]:
     """Return whether a key of the source can be written, and what a report says of it; empty if all is kept."""
     if isinstance(found, str):
         return False, f"cannot be read: {found}"
     if reason := obstacle(found.value):
         return False, f"is left behind: {reason}"
+    if value_limit < math.inf and (size := _largest_element(found.value)) > value_limit:
+        return False, f"is left behind: it has {size:,} bytes in one piece, and the limit is {value_limit:,}"
     return True, (parts := unkept(found.value)) and f"is copied without its {parts}"
 
 
