@@ -18,7 +18,7 @@ from harness.ports import free_address
 from tests.cli.command import assert_one_line
 from tests.cli.in_process import invoke
 
-STORED = Path(__file__).parents[1] / "compat" / "stored" / "export-1.jsonl"
+STORED = Path(__file__).with_name("export-1.jsonl")
 PLAIN = [None, True, -1, 1.0, -math.inf, "é\n\u2028", b"\xff", {1: [2]}, {"$date": "x"}, {"a": {"b": b""}}, []]
 PLAIN += [datetime(2026, 1, 2, 3, tzinfo=UTC), date(2026, 1, 2), time(1), timedelta(1), UUID(int=1), Decimal("1.10")]
 

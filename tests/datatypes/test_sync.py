@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import queue
 import signal
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -162,6 +164,24 @@ def test_after_a_fork_a_replica_of_open_raises() -> None:
             assert in_a_child(child) == 0
             hits.increment()
         assert hits.value == 1
+
+
+def test_a_fork_does_not_wait_for_a_worker_that_is_opening(tmp_path) -> None:
+    program = f"""
+import os
+from causalcast import datatypes
+replica = datatypes.SyncReplica(datatypes.worker({str(tmp_path)!r}, listen="127.0.0.1:{free_range(2)[0]}"), timeout=90)
+replica.presence()["so that it opens again at once"] = 1
+for _ in range(10):
+    replica.counter("n").increment() if _ % 5 == 0 else None
+    os.wait() if os.fork() else os._exit(0)
+print(replica["n"])
+"""
+    done = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, timeout=PATIENCE_S, check=True
+    )
+    assert done.stdout == "2\n"
+    assert not list(tmp_path.glob("*/journal-tail")), "it was not closed at exit"
 
 
 def test_after_a_fork_a_worker_works_on_both_sides_while_threads_write(tmp_path) -> None:

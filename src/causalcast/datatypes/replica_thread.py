@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import concurrent.futures.thread  # noqa: F401 - see the end of the module
 import os
 import threading
 import time
@@ -61,6 +62,7 @@ class _Run:
                 for task in tasks:
                     task.cancel()
                 self.loop.run_until_complete(asyncio.wait(tasks))
+            self.loop.run_until_complete(asyncio.sleep(0))  # the last results reach their callers
             self.loop.close()
 
     async def _live(self, replica: Replica) -> None:
@@ -129,10 +131,8 @@ class ReplicaThread:
                 if early is not None and early in wait((early, result), return_when=FIRST_COMPLETED).done:
                     return early.result()
                 return result.result()
-            except CancelledError:
-                pass  # the run has ended; the next round opens the replica again, or says that it is closed
-            except GroupClosedError:
-                with self._lock:
+            except (CancelledError, GroupClosedError):
+                with self._lock:  # after the end of a run, the next round opens again or says that it is closed
                     if run is self._run:
                         raise
             finally:
@@ -301,5 +301,6 @@ def _at_exit() -> None:
         each.at_exit()
 
 
+# The hook that is registered last runs first. Those of `logging` and of executors take locks that closing needs.
 os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)
 atexit.register(_at_exit)
