@@ -86,6 +86,18 @@ def test_writes_that_only_a_vacant_slot_has_arrive(cluster, start) -> None:
     assert alone["n"] == 1
 
 
+def test_vacant_slots_are_taken_over_by_workers_that_live_for_one_request(cluster, start, tmp_path) -> None:
+    workers = start("aaa")
+    cluster.run(workers.pop(0).close())
+    total = count(cluster, workers)
+    together(cluster, (each.close() for each in workers))
+    for _ in range(4):
+        (worker,) = start("a")
+        cluster.run(worker.close())
+        cluster.advance(3)
+    assert (worker["n"], len(list(tmp_path.glob("a/*/journal")))) == (total, 1)
+
+
 def test_a_new_machine_joins_through_slot_0_when_no_worker_has_it(cluster, start) -> None:
     first, second = start("aa")
     count(cluster, [second])

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -37,6 +38,8 @@ VACANT_S: Final = 5.0
 """How long a slot is left for the worker that replaces its last one."""
 TRY_AGAIN_S: Final = 60.0
 """The pause after a vacant slot could not be opened."""
+FINISH_S: Final = 2.0
+"""How long a worker that closes waits for a take-over."""
 POLL_S: Final = 0.1
 ATTEMPTS: Final = 4
 """A killed process may let go of its slot before its port and journal, and a contact may end during a join."""
@@ -118,28 +121,38 @@ class Caretaker:
 
     def __init__(self, machine: Machine, own: Slot, heir: Callable[[], GroupHost | None]) -> None:
         self._machine, self._own, self._heir = machine, own, heir
-        self._due: dict[int, float] = {}
-        """When each vacant slot is to be opened."""
         self._failed: dict[int, float] = {}
         """When a slot that could not be opened is tried again."""
+        self._handing_over: set[asyncio.Task[None]] = set()
+        self._ending = False
 
     async def run(self) -> None:
         """Look after the folder until cancelled; then close the members that it has opened."""
-        clock, complaint = asyncio.get_running_loop().time, ""
+        complaint = ""
         async with asyncio.TaskGroup() as tasks:
             while True:
-                await asyncio.sleep(LOOK_S)
                 try:
-                    if (number := self._next(clock())) is not None:
-                        tasks.create_task(self._keep(number))
+                    if (number := self._next()) is not None:
+                        task = tasks.create_task(self._keep(number))
+                        if number:
+                            self._handing_over.add(task)
+                            task.add_done_callback(self._handing_over.discard)
                     self._evict_orphans()
                 except OSError as error:
                     if complaint != (complaint := str(error)):
                         _log.error("the slots of %s cannot be read: %s", self._machine.slots.folder, error)
+                await asyncio.sleep(LOOK_S)
 
-    def _next(self, now: float) -> int | None:
-        self._due = {number: self._due.get(number, now + VACANT_S) for number in self._machine.slots.vacant()}
-        return next((each for each, due in self._due.items() if max(due, self._failed.get(each, due)) <= now), None)
+    async def finish(self) -> None:
+        """Before the worker closes, let the take-overs end that are under way: its successor may not live longer."""
+        self._ending = True
+        if self._handing_over and self._heir() is not None:
+            await asyncio.wait(self._handing_over, timeout=FINISH_S)
+
+    def _next(self) -> int | None:
+        now = time.time()
+        vacant = {} if self._ending else self._machine.slots.vacant(now)
+        return next((each for each in vacant if vacant[each] >= VACANT_S and self._failed.get(each, now) <= now), None)
 
     def _evict_orphans(self) -> None:
         """A silent member of this machine whose slot has no files, as after a change of disks, cannot come back."""
@@ -159,7 +172,7 @@ class Caretaker:
             while slot is not None and not await self._live(slot):
                 await asyncio.sleep(ATTEMPT_PAUSE_S)
         except (CausalcastError, OSError) as error:
-            self._failed[number] = asyncio.get_running_loop().time() + TRY_AGAIN_S
+            self._failed[number] = time.time() + TRY_AGAIN_S
             _log.error("the vacant slot %s cannot be run: %s", self._machine.slots.folder / str(number), error)
         finally:
             if slot is not None:

@@ -4,7 +4,7 @@
 |---|---|
 | `lock` | held for a moment by a process that looks for a free slot |
 | `machine` | the first part of the members' names, and on a second line the version of this layout |
-| `N.lock` | held by the process that runs slot N; the kernel lets go of it when that process ends |
+| `N.lock` | held by the process that runs slot N, until it ends; without a worker, since when the slot is vacant |
 | `N/journal*` | the journal of slot N |
 | `N/address` | where the slot was last reached; processes in different containers may share the folder |
 | `N/identities` | those whose lost writes this slot applies again: its own, and those of slots that it took over |
@@ -16,6 +16,7 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
+import struct
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -31,6 +32,8 @@ VERSION: Final = "1"
 MAX_SLOTS: Final = 256
 MAX_IDENTITIES: Final = 4096
 """A slot answers for the latest so many."""
+
+_TIME: Final = struct.Struct(">d")
 
 
 class Slot:
@@ -119,17 +122,22 @@ class Slots:
             used = sorted(self.used(), key=lambda number: (number != preferred, not self._has(number)))
             for number in dict.fromkeys((*used, *range(MAX_SLOTS))):
                 if not self._has(number, "leaving") and (lock := self._lock(number)) is not None:
+                    os.ftruncate(lock, 0)
                     return Slot(self.folder, number, lock, self._address_of(number))
         raise JournalError(f"all {MAX_SLOTS} slots of {self.folder} are taken; run fewer workers on this machine")
 
-    def vacant(self) -> list[int]:
-        """Return the used slots that no process holds."""
-        found = []
+    def vacant(self, now: float) -> dict[int, float]:
+        """Return the used slots that no process holds, each with the seconds since any process first found it so."""
+        found = {}
         with self._alone():
             for number in self.used():
                 if (lock := self._lock(number)) is not None:
-                    os.close(lock)
-                    found.append(number)
+                    try:
+                        if len(since := os.pread(lock, _TIME.size, 0)) < _TIME.size:
+                            os.pwrite(lock, since := _TIME.pack(now), 0)
+                    finally:
+                        os.close(lock)
+                    found[number] = abs(now - _TIME.unpack(since)[0])
         return found
 
     def take(self, number: int) -> Slot | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING, Any, Final, Self, Unpack, cast
 
 from causalcast.datatypes.changes import Change
@@ -117,7 +117,8 @@ class Worker(Replica):
         (preferred, token), self._resume = self._resume, (None, "")
         self._slot = slot = self._machine.slots.claim(preferred)
         self._reopened = asyncio.Event()
-        self._tasks = [asyncio.create_task(Caretaker(self._machine, slot, self._open_host).run())]
+        self._caretaker = Caretaker(self._machine, slot, self._open_host)
+        self._tasks = [asyncio.create_task(self._caretaker.run())]
         try:
             async with entering(f"the worker in {slot.journal.parent}", self._timeout, self._waiting):
                 await self._open(slot)
@@ -155,9 +156,10 @@ class Worker(Replica):
 
     async def _suspend(self) -> None:
         """Close until the next entering, which restores this process's presence and waits for what it has seen."""
-        if self._slot is not None and (host := self._open_host()) is not None:
-            self._resume = self._slot.number, str(host.document.timeline.token(host.group_id))
+        slot, host = self._slot, self._open_host()
         await self._stop(None, leave=False)
+        if slot is not None and host is not None:
+            self._resume = slot.number, str(host.document.timeline.token(host.group_id))
 
     def _has_opened(self) -> bool:
         return not isinstance(self._host, NotEntered)
@@ -240,15 +242,19 @@ class Worker(Replica):
         slot, self._slot = self._slot, None
         if slot is None:
             return
-        try:
-            for task in self._tasks:
-                task.cancel()
-            await asyncio.wait(self._tasks)
-        finally:
-            try:
-                if self._has_opened() and self._host.loop is asyncio.get_running_loop():  # else it was closed there
-                    await self._host.stop(timeout, leave=leave and not self._host.ended)
-            finally:
-                self._newest = None
-                self._reopened.set()
-                slot.release()
+        async with AsyncExitStack() as steps:  # each runs although an earlier one is cancelled; the last comes first
+            steps.callback(slot.release)
+            steps.callback(self._reopened.set)
+            steps.push_async_callback(self._stop_host, timeout, leave)
+            steps.push_async_callback(self._stop_tasks)
+            await self._caretaker.finish()
+
+    async def _stop_tasks(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.wait(self._tasks)
+
+    async def _stop_host(self, timeout: float | None, leave: bool) -> None:
+        self._newest = None
+        if self._has_opened() and self._host.loop is asyncio.get_running_loop():  # else it was closed there
+            await self._host.stop(timeout, leave=leave and not self._host.ended)
