@@ -30,7 +30,7 @@ demo-pubsub: $(VENV)/.has-audit $(VENV)/.has-java ## Sixteen processes, topics w
 demo-store: $(VENV)/.has-clients ## Celery, a rate limiter and sessions on three sites of the store, one cut off and killed
 	@$(BIN)/python -m demo.store
 
-conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis ## The web examples on real servers; the store under real clients and the suites of Redis and redis-py (Debian 12, tclsh)
+conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq ## The web examples on real servers; the store under real clients and the suites of Redis and redis-py (Debian 12, tclsh, npm)
 	$(BIN)/pytest conformance
 	$(BIN)/python -m conformance.redis_suite
 	$(BIN)/python -m conformance.redis_py
@@ -150,6 +150,14 @@ $(VENV)/.has-store: $(VENV)/.has-tools pyproject.toml
 $(VENV)/.has-clients: $(VENV)/.has-store conformance/requirements.txt
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -r conformance/requirements.txt
 	@touch $@
+
+build/node/package.json: conformance/programs/package.json
+	@mkdir -p $(@D) && cp $< $@
+	@npm install --prefix $(@D) --silent --no-audit --no-fund --ignore-scripts || { rm $@; exit 1; }
+
+# Its bound on redis-py excludes the pinned version, with which it works.
+build/arq: $(VENV)/.has-python
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --upgrade --target $@ arq==0.28.0
 
 $(VENV)/.has-redis: $(VENV)/.has-python
 	@$(BIN)/python scripts/redis_server.py

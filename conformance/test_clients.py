@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import operator
+import shutil
 import subprocess
 from functools import partial
 
@@ -17,19 +19,27 @@ from django.conf import settings
 from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache import caches
 from dramatiq.brokers.redis import RedisBroker
+from redis.sentinel import Sentinel
 
+from causalcast.store.engine.library_homes import PATTERNS
+from conformance.programs import Program
 from demo import store_tasks
 from harness.store_sites import Cluster, until
 
-HOMES = (*store_tasks.HOMES, "rq:*", "huey.*", "dramatiq*", "LIMITS*", "lock:*")
+SITES = "paris,tokyo"
+"""A home that can move refuses a transaction with a key that the library's patterns lack."""
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("sites"), *(f"--home={each}=paris" for each in HOMES), direct=True) as made:
+    options = f"--home=LIMITS*={SITES}", *(f"--home-for={each}={SITES}" for each in PATTERNS)
+    with Cluster(tmp_path_factory.mktemp("sites"), *options, direct=True) as made:
         made.add("paris")
         made.add("tokyo")
         yield made
+        for site in made.sites:
+            assert not site.client.info("causal")["missing_homes"]
+            assert "errorstat_CROSSHOME" not in site.client.info("errorstats")
 
 
 def test_celery_runs_each_task_once(cluster):
@@ -69,6 +79,47 @@ def test_dramatiq(cluster):
     for each in workers:
         each.stop()
     assert sorted(done) == list(range(20))
+
+
+@pytest.mark.parametrize("library", ["arq", "bullmq", "sidekiq"])
+def test_workers_at_both_sites_run_each_job_once(cluster, tmp_path, library):
+    if library == "sidekiq" and not shutil.which("sidekiq"):
+        pytest.skip("needs the Debian package ruby-sidekiq")
+    ran = []
+    with contextlib.ExitStack() as stack:
+        workers, producers = (
+            [stack.enter_context(Program(tmp_path, library, role, site.port)) for site in cluster.sites]
+            for role in ("worker", "producer")
+        )
+        for first in range(0, 60, 10):
+            assert float(producers[first // 10 % 2].ask(first, 10))
+        until(lambda: ran.extend(job for each in workers for job in each.jobs_run()) or len(ran) >= 60)
+    assert sorted(ran) == list(range(60))
+
+
+@pytest.mark.parametrize("adapter", ["channels", "streams"])
+def test_socket_io_finds_the_sockets_of_both_sites(cluster, tmp_path, adapter):
+    with Program(tmp_path, "sockets", adapter, *(site.port for site in cluster.sites)) as servers:
+        until(lambda: servers.ask() == "2 2")
+
+
+def test_clients_of_sentinel_move_on_when_their_site_is_killed(tmp_path):
+    with Cluster(tmp_path, direct=True) as cluster, contextlib.ExitStack() as stack:
+        ports = [cluster.add(name).port for name in ("paris", "london", "tokyo")]
+        programs = [stack.enter_context(Program(tmp_path, "sentinel", each, *ports)) for each in ("ioredis", "redis")]
+        client = Sentinel([("127.0.0.1", port) for port in ports]).master_for("mymaster")
+        living = {site.name: site for site in cluster.sites}
+        for count in (1, 2, 3):
+            assert client.incr("redis-py") == count
+            found = [each.ask().split() for each in programs]
+            assert [number for _, number in found] == [str(count)] * 2
+            for site in living.values():
+                until(
+                    lambda site=site, count=count: (
+                        site.client.mget("redis-py", "redis", "ioredis") == [b"%d" % count] * 3
+                    )
+                )
+            living.pop(client.info("causal")["site"]).kill()
 
 
 def test_django_sessions_and_cache(cluster):

@@ -53,6 +53,11 @@ class Network:
         self._servers.append(await asyncio.start_server(partial(self._accept, name, port), HOST, self.ports[name]))
         return self.ports[name]
 
+    async def distant(self, port: int) -> int:
+        """Return a port that leads to a server which is no member, with the delay of the links."""
+        proxy = self._proxies["", str(port)] = Proxy(f"{HOST}:{port}", self._delays)
+        return int((await proxy.start()).rpartition(":")[2])
+
     def reset(self, pair: Pair) -> None:
         """Reset the connections between two members."""
         for proxy in self._between(pair):

@@ -199,6 +199,10 @@ class Cluster:
         self.sites.append(site)
         return site
 
+    def distant(self, port: int) -> int:
+        """Return a port through which clients reach `port` with the delay that lies between the sites."""
+        return int(self._run(self._network.distant(port)))
+
     @contextlib.contextmanager
     def apart(self, site: SiteProcess) -> Iterator[None]:
         """A block during which nothing passes between `site` and the others."""

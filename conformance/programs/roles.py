@@ -1,0 +1,27 @@
+"""What the Python programs of the queues share."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+
+JOB_S = 0.3
+"""Otherwise the worker that is nearest to the home would get all jobs."""
+
+
+def work(number):
+    time.sleep(JOB_S)
+    os.write(1, b"%d\n" % number)
+
+
+def produce(add):
+    for line in sys.stdin:
+        first, count = map(int, line.split())
+        began = time.monotonic()
+        try:
+            add(range(first, first + count))
+        except Exception as error:
+            print("failed", repr(error))
+        else:
+            print(time.monotonic() - began)
