@@ -191,3 +191,18 @@ def test_a_script_travels_only_to_a_home_that_lacks_it(tmp_path):
         await paris("script flush")
         assert await tokyo.pipeline("multi", "incr q", line, "exec", line) == ["OK", "QUEUED", "QUEUED", [4, 5], 6]
         assert sum(sizes) // 100_000 == 2
+
+
+def test_idle_workers_ask_only_for_the_elements_that_there_are_and_in_their_order(tmp_path):
+    @at_two_sites(tmp_path)
+    async def _(sites):
+        paris, workers = await sites.dial("paris"), [await sites.dial("tokyo") for _ in range(20)]
+        for each in workers:
+            each.send("blpop q-other q 0")
+            await asyncio.sleep(0.01)
+        for number in range(0, 20, 2):
+            await paris(f"rpush q {number} {number + 1}")
+            await asyncio.sleep(0.6 * ROUND_TRIP_S)
+        assert [int((await each.read())[1]) for each in workers] == list(range(20))
+        tokyo = sites.engine("tokyo")
+        assert (tokyo.statistics.events["forwarded_commands"], tokyo.waiting.claims) == (20, {})

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.store.commands.common import timeout_seconds
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward
+from causalcast.store.data.values import List, SortedSet
 from causalcast.store.engine.client import Block, Wait
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError
 from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, Several, encode
@@ -42,6 +43,7 @@ _POPS: Final = {
     **dict.fromkeys(("blmpop", "bzmpop"), (None, 1)),
 }
 """The blocking pops: how many of their keys they pop from, and where their timeout stands."""
+_LENGTHS: Final = {List.kind: b"llen", SortedSet.kind: b"zcard"}
 
 
 def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -> Reply:
@@ -49,13 +51,13 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
 
     Raises `ReplyError` if it is refused at once.
     """
-    engine, block = client.engine, None
+    engine, block, claim = client.engine, None, None
     if client.queued is None and steps[0][0].name in _POPS:
         if (block := _block_despite_elements(client, *steps[0])) is None:
             return None
         if engine.draining.begun:
             return block
-        if not engine.homes.reachable(home):
+        if not (engine.homes.reachable(home) and (claim := _unclaimed(client, block))):
             return _until_return(client, home, block)
     elif not engine.homes.reachable(home) and not engine.homes.expected(home):
         raise ReplyError(f"HOMEDOWN {engine.homes.absence(home)}")
@@ -69,8 +71,11 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
         if not engine.end_transaction(client):
             return NULL_ARRAY
     request = request_for(client, home, commands, watched)
+    if block and claim:
+        engine.waiting.claims.setdefault(claim, set()).add(client.id)
+        return Wait(partial(_pop, client, request, block, claim))
     if watched is None and "blocking" in steps[0][0].flags:
-        return Wait(partial(send_alone, client, request, block))
+        return Wait(partial(send_alone, client, request))
     return Wait(partial(_send_run, client, request, sources), finite=True)
 
 
@@ -107,8 +112,24 @@ def _block_despite_elements(client: Client, entry: Command, args: Arguments) -> 
     return None if kind is None else Block(keys, kind.kind, timeout_seconds(args[timeout]))
 
 
+def _unclaimed(client: Client, block: Block) -> Name | None:
+    """Return a key with more elements than this site's clients are asking for. Else all idle ones ask for a job."""
+    engine, db = client.engine, client.db
+    for key in block.keys:
+        name = db.name(key)
+        claims = sum(each in engine.clients for each in engine.waiting.claims.get(name, ()))
+        if (kind := db.kind(key)) and (kind.kind not in _LENGTHS or _length(client, kind.kind, key) > claims):
+            return name
+    return None
+
+
+def _length(client: Client, kind: str, key: bytes) -> int:
+    args = [_LENGTHS[kind], key]
+    return int(find(args).run(client, args))
+
+
 def _until_return(client: Client, home: str, block: Block) -> Block:
-    """Return `block`, and wake the client when its home is back: no write will, since the elements are there."""
+    """Return `block`, and soon wake the client if its home is there: no write may, since the elements have come."""
     engine, loop = client.engine, asyncio.get_running_loop()
 
     def look() -> None:
@@ -122,6 +143,16 @@ def _until_return(client: Client, home: str, block: Block) -> Block:
 
     loop.call_later(RETURN_POLL_S, look)
     return block
+
+
+async def _pop(client: Client, request: Forward, block: Block, claim: Name) -> Reply:
+    engine = client.engine
+    try:
+        return await send_alone(client, request, block)
+    finally:
+        # A client that has gone before its turn came has left its claim behind.
+        if others := {x for x in engine.waiting.claims.pop(claim, ()) if x != client.id and x in engine.clients}:
+            engine.waiting.claims[claim] = others
 
 
 async def send_alone(client: Client, request: Forward, block: Block | None = None) -> Reply:
