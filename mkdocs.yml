@@ -31,6 +31,7 @@ nav:
       - The journal: operate/journal.md
       - Restored disks: operate/forks.md
       - Operations: operate/operations.md
+      - Security: operate/security.md
       - Overlays: library/overlays.md
       - Multicast over a tree: library/locamu.md
   - Replicate data:
@@ -41,6 +42,7 @@ nav:
       - A Redis at several sites: store/store.md
       - Exact locks and queues: store/homes.md
       - Running the store: store/store-operation.md
+      - Deploying the store: store/deploy.md
       - Backups: store/backup.md
       - Moving in and out: store/moving-in.md
   - Check logs:

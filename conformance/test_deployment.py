@@ -28,7 +28,6 @@ from harness.store_sites import PATIENCE_S, connect, until
 DEPLOY = ROOT / "deploy"
 PROGRAM = os.environ.get("CAUSALCAST_PROGRAM", str(Path(sys.executable).with_name("causalcast")))
 """Another installation may be named, such as the one that the container file's `pip install` makes."""
-USER = {"user": 10001, "group": 10001} if "CAUSALCAST_PROGRAM" in os.environ and os.geteuid() == 0 else {}
 IMAGE = (DEPLOY / "Containerfile").read_text()
 UNIT = (DEPLOY / "causalcast-store.service").read_text()
 IMAGE_VARIABLES = dict(re.findall(r"(?m)^ENV (CAUSALCAST_\w+)=(.*)", IMAGE))
@@ -71,7 +70,8 @@ class Machine:
         self.folder, self._listens = folder / name, listens
         self._ports = {"7400": listens[name], "9400": free_port()}
         self.folder.mkdir()
-        (self.folder / "store.toml").write_text(self.placed((DEPLOY / "store.toml").read_text()))
+        if "--config=/etc/causalcast/store.toml" in line:
+            (self.folder / "store.toml").write_text(self.placed((DEPLOY / "store.toml").read_text()))
         self.port = free_port()
         self.line = [PROGRAM, *map(self.placed, line[1:]), f"--port={self.port}"]
         self.variables = {name: self.placed(value) for name, value in variables.items()}
@@ -84,10 +84,7 @@ class Machine:
         return re.sub("|".join(folders), lambda m: str(folders[m[0]]), text.replace("0.0.0.0", "127.0.0.1"))
 
     def start(self):
-        for path in (self.folder.parent, *self.folder.parent.rglob("*")) if USER else ():
-            with contextlib.suppress(FileNotFoundError):
-                shutil.chown(path, **USER)
-        self.process = subprocess.Popen(self.line, env=self.variables, cwd=self.folder, **USER)
+        self.process = subprocess.Popen(self.line, env=self.variables, cwd=self.folder)
 
     def is_healthy(self):
         check = [sys.executable, *map(self.placed, HEALTHCHECK[1:])]
@@ -102,7 +99,7 @@ class Machine:
 @pytest.mark.parametrize("platform", [compose, kubernetes, systemd])
 def test_three_sites_start_roll_and_replace_a_lost_volume(tmp_path, platform):
     for name in ("password", "secret"):
-        (tmp_path / name).touch(0o440 if os.geteuid() == 0 else 0o640)
+        (tmp_path / name).touch(0o640)
         (tmp_path / name).write_text(secrets.token_hex(32))
     listens = {name: free_port() for name, _, _ in platform()}
     first, *others = machines = [Machine(tmp_path, *each, listens) for each in platform()]

@@ -72,6 +72,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clock of {{ $labels.site }} is seconds off that of another site."
+      - alert: CausalcastHomeUnreachable
+        expr: causalcast_store_homes_unreachable > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.site }} cannot write some keys. CAUSAL HOMES shows whose home is away."
       - alert: CausalcastHomeMissing
         expr: causalcast_store_missing_home == 1
         for: 1m

@@ -181,6 +181,17 @@ tests:
           - exp_labels: {severity: warning, site: paris}
             exp_annotations:
               summary: "paris has writes that no backup of the last 26 hours holds."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_homes_unreachable{site="paris"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastHomeUnreachable}
+      - eval_time: 140m
+        alertname: CausalcastHomeUnreachable
+        exp_alerts:
+          - exp_labels: {severity: critical, site: paris}
+            exp_annotations:
+              summary: "paris cannot write some keys. CAUSAL HOMES shows whose home is away."
   # No alarm for a cache that evicts, a site without maxmemory, the lag of an absent site, or a loss of days ago.
   - interval: 2m
     input_series:

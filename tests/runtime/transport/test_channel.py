@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import os
 import random
+import socket
 import struct
+import sys
 import zlib
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
@@ -15,6 +18,7 @@ from causalcast.runtime.limits import INCOMPRESSIBLE_BYTES, RECORD_BYTES
 from causalcast.runtime.transport import frames
 from causalcast.runtime.transport.channel import Channel
 from causalcast.runtime.transport.compression import Deflater, Inflater
+from causalcast.runtime.transport.dialling import is_far
 from causalcast.runtime.transport.frames import ABLE, EAGER, UNABLE, Hello, LinkError, hello_frame, read_hello
 from causalcast.runtime.transport.secret import NONE
 
@@ -147,3 +151,13 @@ def test_text_shrinks_and_noise_is_left_alone_for_a_while():
 def test_records_that_no_member_sends_end_the_connection(body):
     with pytest.raises(LinkError, match="record"):
         Inflater().unpack(struct.pack("!I", 3 << 30 | (len(body) if body else 2**29)) + (body or b""))
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells the round trip")
+def test_a_peer_is_far_by_the_kernels_round_trip_and_never_on_loopback(limits):
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as near:
+        elsewhere = SimpleNamespace(getpeername=lambda: ("192.0.2.1", 1), getsockopt=near.getsockopt)
+        limits(FAR_S=1e-6)
+        assert (is_far(elsewhere), is_far(near)) == (True, False)
+        limits(FAR_S=60)
+        assert not is_far(elsewhere)

@@ -21,7 +21,7 @@ _NAMES: Final = """
     geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch
     geosearchstore hexpire hexpireat hexpiretime hgetdel hgetex hotkeys hotkeys|get hotkeys|help hotkeys|reset
     hotkeys|start hotkeys|stop hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl increx latency|doctor
-    latency|graph latency|histogram memory|doctor msetex pfadd pfcount pfdebug pfmerge pfselftest restore-asking
+    latency|graph memory|doctor msetex pfadd pfcount pfdebug pfmerge pfselftest restore-asking
     script|debug script|show stralgo trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange
     vrem vsetattr vsim waitaof xack xackdel xautoclaim xcfgset xclaim xdelex xgroup xgroup|create
     xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|help xgroup|setid xidmprecord xinfo|consumers
