@@ -35,10 +35,14 @@ class Database:
         self.values = replica.keyspace.values[self.letter]
         self._shards = self.values.dicts
         self.deadlines = replica.keyspace.deadlines[self.letter]
+        replica.keyspace.large.on_flush.append(self._follow_flush)
         self.notifying = False
         self.expired = 0
         self._notify = notify
         self._key, self._name = b"", self.letter
+
+    def _follow_flush(self) -> None:
+        self.deadlines = self._keyspace.deadlines[self.letter]
 
     def notify(self, category: str, event: str, key: bytes) -> None:
         """Announce a keyspace event, if such are asked for."""

@@ -11,7 +11,8 @@ import msgspec
 from causalcast.datatypes.comparing import comparison
 from causalcast.datatypes.comparing.comparison import PART_BYTES, Written, terms_of_bytes
 from causalcast.store.data import packed
-from causalcast.store.data.operations import Flush, Put, Write, name_of
+from causalcast.store.data.disposal import groups_of
+from causalcast.store.data.operations import Flush, Move, Put, Write, name_of
 from causalcast.store.data.shards import SHARDS
 from causalcast.store.data.values import WHOLE, String, Value
 
@@ -38,7 +39,7 @@ class _Heads(msgspec.Struct, array_like=True, gc=False):
 
 _decode: Final = msgspec.msgpack.Decoder(_Heads).decode
 _encode: Final = msgspec.msgpack.Encoder().encode
-_ON_A_KEY: Final = frozenset(each.__struct_config__.tag for each in (Put, Write))
+_ON_A_KEY: Final = frozenset(each.__struct_config__.tag for each in (Put, Write, Move))
 _FLUSH: Final = Flush.__struct_config__.tag
 
 
@@ -82,11 +83,11 @@ class Digests:
 
 def _terms(value: Value, seed: int) -> Iterator[int]:
     """Yield sums over the fields, whose order differs between sites. The value may change between two sums."""
-    items, fields = value.items, list(value.items)
-    step = max(1, min(comparison.AT_ONCE, PART_BYTES * len(fields) // max(value.size, 1)))
-    for at in range(0, len(fields), step):
-        some = fields[at : at + step]
-        yield _sum(zip(some, map(items.get, some), strict=True), seed)
+    step = max(1, min(comparison.AT_ONCE, PART_BYTES * len(value) // max(value.size, 1)))
+    for fields in groups_of(value):
+        for at in range(0, len(fields), step):
+            some = fields[at : at + step]
+            yield _sum(zip(some, map(value.items.get, some), strict=True), seed)
 
 
 def _sum(items: Iterable[tuple[bytes, Any]], seed: int) -> int:

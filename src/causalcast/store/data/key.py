@@ -12,11 +12,14 @@ The state is a function of the writes and of happens-before:
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from causalcast.datatypes.timeline import Context, context_of, epoch_of, label_of
+from causalcast.store.data.collector import hide
+from causalcast.store.data.disposal import STEP_ELEMENTS, cells_of
 from causalcast.store.data.operations import NEVER, Name
 from causalcast.store.data.values import KINDS, String, Value
 
@@ -37,7 +40,14 @@ class Deadline(msgspec.Struct, array_like=True, frozen=True, gc=False):
     of_set: bool = False
 
 
-_Header = tuple[tuple[tuple[bytes, str], ...], tuple[Deadline, ...], tuple[bytes, ...]]
+class _Header(msgspec.Struct, array_like=True, gc=False):
+    heads: tuple[tuple[bytes, str], ...]
+    deadlines: tuple[Deadline, ...]
+    leases: tuple[bytes, ...]
+    adopted: bytes = b""
+
+
+_NO_HEADER: Final = _Header((), (), ())
 _decode_header: Final = msgspec.msgpack.Decoder(_Header).decode
 _NOTHING: Final[dict[Any, Any]] = {}
 
@@ -58,6 +68,10 @@ class Key(msgspec.Struct, eq=False, gc=False):
     """Whether an end of the newest lease is known to take everything. If not, the next touch begins a lease."""
     size: int = 0
     """Bytes that the key space has counted for this key."""
+    adopted: bytes = b""
+    """The stamp of the `Move` that has brought its value, until that is stable: see `LargeKeys`."""
+    due: list[bytes] | None = None
+    """The fields that a pass of `settle` has yet to visit."""
 
     def shown(self) -> Value | None:
         """The value that commands see."""
@@ -89,7 +103,7 @@ class Key(msgspec.Struct, eq=False, gc=False):
         """The running sums that `write` removes, for its author to send along."""
         observed: Observed = {}
         for kind, part in self.parts.items():
-            fields: Iterable[bytes] = part.unsettled if write.ends or kind != write.kind else write.assign or ()
+            fields: Iterable[bytes] = cells_of(part) if write.ends or kind != write.kind else write.assign or ()
             for field in fields:
                 cell = part.unsettled.get(field)
                 if cell is not None and not isinstance(cell, bytes) and (sums := cell.observed()):
@@ -186,11 +200,19 @@ class Key(msgspec.Struct, eq=False, gc=False):
                 part.show(field, cell.value)
 
     def settle(self, horizon: int, changing: Changing) -> bool:
-        """Drop stable metadata, which changes nothing that is or will be shown. Returns whether none is left."""
-        done = True
+        """Drop stable metadata, which changes nothing that is or will be shown. Returns whether none is left.
+
+        One call visits at most `STEP_ELEMENTS` fields. Call it again while some are `due`.
+        """
+        if not self.due:
+            self.hide()
+        if self.adopted and epoch_of(self.adopted) > horizon:
+            self.due = None
+            return False  # a field that lost its stamp would pass for an adopted one
+        self.adopted, done, some = b"", True, self._next_due()
         for part in self.parts.values():
             if part.unsettled or part.outdated:
-                for field in part.settle(horizon):
+                for field in part.settle(horizon) if some is None else _settle_some(part, some, horizon):
                     changing(self, part, field)
                 done = done and not part.unsettled
         if len(self.leases) > 1:
@@ -206,19 +228,52 @@ class Key(msgspec.Struct, eq=False, gc=False):
                 for field in part.items:
                     changing(self, part, field)
         self.parts = {} if shown is None else {shown.kind: shown}
-        self.heads, self.covered = (), True
+        self.heads, self.covered, self.due = (), True, None
         if shown is not None and 0 < (at := self.deadline(shown.kind)) < NEVER:
             self.deadlines = (Deadline(max(self.leases), shown.kind, at),)
         else:
             self.deadlines = self.leases = ()
         return True
 
+    def unsettled_fields(self) -> int:
+        """The number of fields with metadata."""
+        return sum(len(part.unsettled) for part in self.parts.values())
+
+    def _next_due(self) -> list[bytes] | None:
+        """The fields for this call of `settle`, or `None` for all."""
+        if not self.due:
+            if self.unsettled_fields() <= STEP_ELEMENTS:
+                return None
+            self.due = [*chain.from_iterable(part.unsettled for part in self.parts.values())]
+        some = self.due[-STEP_ELEMENTS:]
+        del self.due[-STEP_ELEMENTS:]
+        return some
+
+    def hide(self) -> None:
+        """Hide the containers that its values have by now from the garbage collector."""
+        hide(self.parts, *(each for part in self.parts.values() for each in msgspec.structs.astuple(part)))
+
     def row(self) -> bytes | None:
         """All but the fields, as it is stored."""
         header = self.heads, self.deadlines, self.leases
+        if self.adopted:
+            return msgspec.msgpack.encode((*header, self.adopted))
         return msgspec.msgpack.encode(header) if any(header) else None
 
     def restore(self, row: bytes | None) -> None:
         """The inverse of `row`."""
-        self.heads, self.deadlines, self.leases = ((), (), ()) if row is None else _decode_header(row)
+        header = _NO_HEADER if row is None else _decode_header(row)
+        self.heads, self.deadlines, self.leases, self.adopted = msgspec.structs.astuple(header)
         self.covered = not self.heads
+
+
+def _settle_some(part: Value, fields: list[bytes], horizon: int) -> list[bytes]:
+    """`Value.settle` for these fields alone."""
+    part.refresh()
+    others = part.unsettled
+    part.unsettled = {field: others.pop(field) for field in fields if field in others}
+    shorter = part.settle(horizon)
+    if others:  # an emptied dict keeps its table
+        others.update(part.unsettled)
+        part.unsettled = others
+    return shorter

@@ -9,12 +9,16 @@ from __future__ import annotations
 import collections
 import heapq
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.datatypes.timeline import HORIZON_LAG, epoch_of
 from causalcast.store.data import packed, rows
+from causalcast.store.data.collector import hide
 from causalcast.store.data.counters import Counter, counter_for
+from causalcast.store.data.disposal import drained
 from causalcast.store.data.key import Deadline, Key
+from causalcast.store.data.large import MAX_REMOVED_AT_ONCE, LargeKeys
 from causalcast.store.data.operations import NEVER, Flush, Name, Put, Write, name_of
 from causalcast.store.data.packed import Packer
 from causalcast.store.data.shards import SHARDS, Shards
@@ -23,7 +27,7 @@ from causalcast.store.data.values import WHOLE, Stream, String, Value
 from causalcast.store.primitives import Buffer
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from causalcast import State
     from causalcast.datatypes.timeline import Context
@@ -31,6 +35,8 @@ if TYPE_CHECKING:
 DATABASES: Final = 16
 LIBRARIES: Final = DATABASES
 """A database that no client can select. It holds the libraries of functions."""
+TRANSFERS: Final = DATABASES + 1
+"""Another such database. It holds large values on their way to a key."""
 STRING_OVERHEAD: Final = 130
 KEY_OVERHEAD: Final = 800
 """Estimated bytes of memory beside the data, for a key in one row and for any other key."""
@@ -62,7 +68,7 @@ class Keyspace:
 
     def __init__(self, state: State, horizon: int) -> None:
         self._state = state
-        letters = [name_of(number, b"") for number in range(LIBRARIES + 1)]
+        letters = [name_of(number, b"") for number in range(TRANSFERS + 1)]
         self.values = {letter: Shards() for letter in letters}
         """By the database's letter."""
         self.deadlines: dict[str, dict[Name, int]] = {letter: {} for letter in letters}
@@ -85,12 +91,19 @@ class Keyspace:
         self.short_forms = True
         """Without them each `Write` goes to `Key.apply`, to which tests hold the short forms."""
         self.storage = Storage(state, self.keys)
+        self.large = LargeKeys(self, self._key, self._show)
         self._packer, self._work = Packer(), Buffer()
+        self.hide()
         self._load(horizon)
+
+    def hide(self) -> None:
+        """Hide the tables of names from the garbage collector."""
+        hide(self.timers, self.unsettled, self.keys, self.emptied, *self.deadlines.values())
+        hide(*(values.dicts for values in self.values.values()))
 
     def _load(self, horizon: int) -> None:
         others = []
-        for row_name, row in self._state.items():
+        for row_name, row in self.storage.disposal.unflushed_rows(self.values):
             if row_name[0] in self.values:
                 self._place(row_name, self.shard(row_name), None, row)
             else:
@@ -98,12 +111,16 @@ class Keyspace:
         self.storage.load(sorted(others), self._key, horizon)
         for key in list(self.keys.values()):
             self._show(key)
+            key.hide()
             if key.heads or any(part.unsettled or _may_fit_a_row(part) for part in key.parts.values()):
                 self.unsettled.add(key.name)
         self.storage.changed_keys.clear()
 
     def all_rows(self) -> Iterator[tuple[str, bytes]]:
         """The rows for a joiner. Keys may change between any two."""
+        return self.storage.with_moved(self._rows_by_name())
+
+    def _rows_by_name(self) -> Iterator[tuple[str, bytes]]:
         # Hidden keys are among the unsettled ones. The others come twice, which does no harm.
         for shard in [*(each for values in self.values.values() for each in values.dicts), self.unsettled]:
             for name in list(shard):
@@ -150,6 +167,8 @@ class Keyspace:
             self._count_conflict(key, write, context)
         values = self.shard(name)
         existed = name in values
+        if key.adopted or write.ends or len(key.parts) > (write.kind in key.parts):
+            self.large.prepare(key, write, context)
         key.apply(write, context, self.changing)
         self.unsettled.add(name)
         self._show(key)
@@ -320,14 +339,23 @@ class Keyspace:
             self.touched.append(name)
         return True
 
-    def flush(self, flush: Flush, context: Context) -> None:
-        """End every key of a database."""
+    def flush(self, flush: Flush, context: Context, unseen: Iterable[Name] | None = ()) -> None:
+        """End every key of a database. `unseen` has the names with writes that it has not seen, if they are known."""
         letter = name_of(flush.database, b"")
-        for name in {*self.values[letter], *(name for name in self.unsettled if name[0] == letter)}:
+        values = self.values[letter]
+        if not (many := len(values) > MAX_REMOVED_AT_ONCE):
+            unseen = values
+        elif unseen is None:
+            found = (each for shard in values.dicts for each in shard.items())
+            unseen = (name for name, row in found if type(row) is bytes and not _has_seen(context, row))
+        special = chain(unseen, self.unsettled, self.interest, self.storage.owners)
+        for name in (names := {name for name in special if name[0] == letter}):
             if self.find(name):
                 self.write(Write(name, ends=True, observed=flush.observed.get(name)), context)
             else:
                 self.put(Put(name), context)
+        if many:
+            self.large.flush(letter, [name for name in names if name in self.keys], STRING_OVERHEAD)
 
     def settle(self, name: Name, horizon: int) -> None:
         """Drop the stable metadata of a key, and give a settled one a short form if it can have one."""
@@ -499,8 +527,20 @@ class Keyspace:
         if len(self.timers) > self._timer_limit:
             self._timer_limit = 2 * sum(map(len, self.deadlines.values())) + _SPARE_TIMERS
             if len(self.timers) > self._timer_limit:
-                self.timers[:] = [(at, each) for table in self.deadlines.values() for each, at in table.items()]
-                heapq.heapify(self.timers)
+                self._timer_limit = 2 * len(self.timers)
+                self.storage.disposal.chores.append(self.renew_timers())
+
+    def renew_timers(self) -> Iterator[int]:
+        """Replace the heap of timers by one without stale entries, in steps. Meanwhile removals may come late."""
+        stale, self.timers = self.timers, []
+        hide(self.timers)
+        for letter in self.deadlines:
+            for group in drained(list(self.deadlines[letter])):
+                for name in filter(self.deadlines[letter].__contains__, group):
+                    heapq.heappush(self.timers, (self.deadlines[letter][name], name))
+                yield len(group)
+        self._timer_limit = 2 * len(self.timers) + _SPARE_TIMERS
+        yield from map(len, drained(stale))
 
     def _count_conflict(self, key: Key, write: Write, context: Context) -> None:
         concurrent = {kind for stamp, kind in key.heads if not context.saw(stamp)}

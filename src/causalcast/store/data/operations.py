@@ -107,6 +107,26 @@ class Flush(_Operation, tag=2):
     observed: dict[Name, Observed]
 
 
+class Move(_Operation, tag=30):
+    """Of format 2: a write that ends a key and assigns it the fields of `source`, which loses them.
+
+    The source is the same at every site, since it is a hidden key of the author, or there is no other site.
+    """
+
+    name: Name
+    source: Name
+    kind: str
+    deadline: int
+    original: Name
+    """The key that the client has named, and whether it `stays`: for the list of lost writes."""
+    stays: bool
+    observed: Observed | None = None
+
+    def write(self) -> Write:
+        """That write, without the fields."""
+        return Write(self.name, self.kind, deadline=self.deadline, ends=True, observed=self.observed)
+
+
 class Publish(_Operation, tag=3):
     """A message for subscribers."""
 
@@ -232,7 +252,7 @@ class Offer(_Operation, tag=25):
 
 
 Vote: TypeAlias = Entry | Have | Fence | Doubt | Offer
-Operation: TypeAlias = Put | Write | Flush | Publish | Probe | Echo | Forward | Answer | Table | Vote
+Operation: TypeAlias = Put | Write | Flush | Move | Publish | Probe | Echo | Forward | Answer | Table | Vote
 Signal: TypeAlias = Publish | Probe | Echo | Forward | Answer | Table | Vote | bytes
 """An operation that changes no data, or the note of a batch."""
 

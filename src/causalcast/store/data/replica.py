@@ -10,11 +10,24 @@ import msgspec
 
 from causalcast.datatypes.timeline import Timeline
 from causalcast.store.data import rows
+from causalcast.store.data.disposal import STEP_ELEMENTS
 from causalcast.store.data.keyspace import Keyspace
-from causalcast.store.data.operations import FORMAT, NEWEST_FORMAT, Entry, Flush, Publish, Put, Write, pack, unpack
+from causalcast.store.data.operations import (
+    FORMAT,
+    NEWEST_FORMAT,
+    Entry,
+    Flush,
+    Move,
+    Publish,
+    Put,
+    Write,
+    pack,
+    unpack,
+)
 from causalcast.store.data.places import Places
 from causalcast.store.data.repair import Repair
 from causalcast.store.data.replayed import Replayed
+from causalcast.store.data.trail import Trail
 from causalcast.store.data.values import String
 from causalcast.store.errors import StoreError, TooLargeError
 
@@ -31,7 +44,7 @@ _STRING: Final = String.kind
 _HEADER_BYTES: Final = 64
 _REPLAY_BYTES: Final = 800
 """The most that a `LostId` takes in a message."""
-_WRITES: Final = frozenset((Put, Write, Flush, Entry, Publish))
+_WRITES: Final = frozenset((Put, Write, Flush, Move, Entry, Publish))
 _encode_into: Final = msgspec.msgpack.Encoder().encode_into
 _FORMATS: Final = {(str(a), str(b)) for a in range(1, rows.ROW_FORMAT + 1) for b in range(FORMAT, NEWEST_FORMAT + 1)}
 
@@ -88,6 +101,7 @@ class Replica:
         self._batch_limit = payload_limit - _HEADER_BYTES
         self._count = self._remarks = 0
         self._timeline_changed = False
+        self._trail, self._payload = Trail(self.timeline.seen), b""
         self._settling: list[Name] = []
         self._settled_to: int | None = None
 
@@ -148,6 +162,12 @@ class Replica:
             write.observed = key.observed(write)
         self.keyspace.write(write, self.emit(write))
 
+    def move(self, move: Move) -> None:
+        """As `write`."""
+        if key := self.keyspace.find(move.name):
+            move.observed = key.observed(move.write())
+        self.keyspace.large.move(move, self.emit(move))
+
     def has_replayed(self, lost: LostId) -> bool:
         """Whether some site is known to have replayed a lost batch."""
         return lost in self._replays or lost in self._replayed
@@ -196,11 +216,13 @@ class Replica:
         """The open batch as a message. Call `sent` once it has its tag."""
         context = self.begin()
         more = (self.note, self._replays) if self.note or self._replays else ()
-        return pack(context.clock, context.epoch, self.now, self._count, self.batch, *more, number=self.format)
+        self._payload = pack(context.clock, context.epoch, self.now, self._count, self.batch, *more, number=self.format)
+        return self._payload
 
     def sent(self) -> None:
         """Close the batch."""
-        self.timeline.record(self.begin())
+        self.timeline.record(context := self.begin())
+        self._trail.add(context, self._payload)
         self.batch.clear()
         self.note, self._remarks = b"", 0
         while self._replays:
@@ -223,12 +245,15 @@ class Replica:
                     self.repairs.append(Repair(self, operation, context))
                 keyspace.write(operation, context)
             elif isinstance(operation, Flush):
-                keyspace.flush(operation, context)
+                keyspace.flush(operation, context, self._trail.unseen(context))
+            elif isinstance(operation, Move):
+                keyspace.large.move(operation, context)
             else:
                 signals.append(operation)
         for lost in batch.replays:
             self._replayed.add(lost)
         self.timeline.record(context)
+        self._trail.add(context, payload)
         self._timeline_changed = True
         return batch.wall_ms, signals
 
@@ -237,12 +262,16 @@ class Replica:
         self._timeline_changed |= self.timeline.stable((tag.origin, tag.counter))
 
     def settle(self, most: int) -> bool:
-        """Drop the stable metadata of at most so many keys; returns whether more are due."""
+        """Drop the stable metadata of about so many keys, or twice as many fields; returns whether more are due."""
         horizon = self.timeline.horizon
         if not self._settling and self._settled_to != horizon:
             self._settling, self._settled_to = list(self.keyspace.unsettled), horizon
-        for _ in range(min(most, len(self._settling))):
-            self.keyspace.settle(self._settling.pop(), horizon)
+        while most > 0 and self._settling:
+            key = self.keyspace.keys.get(name := self._settling[-1])
+            most -= 1 if key is None else 1 + min(key.unsettled_fields(), STEP_ELEMENTS) // 2
+            self.keyspace.settle(name, horizon)
+            if key is None or not key.due:
+                self._settling.pop()
         return bool(self._settling)
 
     def save(self) -> None:

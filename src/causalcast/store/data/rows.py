@@ -7,10 +7,16 @@
 | `!replayed:`, a number, `:`, an origin | lost batches that were replayed: see `Replayed`. Earlier releases ignore it |
 | `!homes`, `!home:` and a log, `!clocks` | in format 2: see `Placement` and `Staging` |
 | a key's `Name` | a compact string: offset of the value (1 byte), deadline flag (1), deadline (8 or 0), stamp, value |
-| a key's `Name`, beginning with 0 | a small collection: see `packed`. Format 1 is format 2 without these |
+| a key's `Name`, beginning with 0 | a small collection: see `packed` |
 | `#` name | `Key.row` |
-| kind, length of the name, `:`, name, field | `Value.row` |
+| kind, length of the owner, `:`, owner, field | `Value.row`. The owner is as a rule the key's name: see `Storage` |
+| `@` kind, name | the owner of that value. One that was never a name is `~` and a number |
+| `-` kind, owner | a tombstone: see `Disposal` for this and the next two |
+| `*` the letter of a database | the number of a flush |
+| `=`, that number, `:`, the name of a row | the mark of a row that was written since |
 | `+`, a number from 0, `:`, the name of a field's row | a patch made since that row was written, and its batch |
+
+Format 1 has no small collections, and none of `@`, `-`, `*` and `=`.
 
 A compact row is the string's only copy in memory. It keeps its stamp, so a SET is written once and never visited again.
 """
@@ -29,6 +35,11 @@ TIMELINE_ROW: Final = "!timeline"
 REPLAYED_ROW: Final = "!replayed:"
 KEY_MARK: Final = "#"
 PATCH_MARK: Final = "+"
+OWNER_MARK: Final = "@"
+SPARE_OWNER_MARK: Final = "~"
+TOMBSTONE_MARK: Final = "-"
+FLUSH_MARK: Final = "*"
+WRITTEN_MARK: Final = "="
 MAX_SITE_NAME_BYTES: Final = 128
 """The stamp must leave the offset of the value within a byte."""
 
@@ -69,3 +80,24 @@ def parse_field_row(row_name: str) -> tuple[Name, str, bytes]:
     """The inverse of `field_row`."""
     length, _, rest = row_name[1:].partition(":")
     return rest[: int(length)], row_name[0], rest[int(length) :].encode("latin-1")
+
+
+def mark_row(flush: int, row_name: str) -> str:
+    """The name of the mark of a row that was written after a flush."""
+    return f"{WRITTEN_MARK}{flush}:{row_name}"
+
+
+def parse_mark_row(row_name: str) -> tuple[int, str]:
+    """The inverse of `mark_row`."""
+    flush, _, rest = row_name[1:].partition(":")
+    return int(flush), rest
+
+
+def letter_of(row_name: str) -> str:
+    """The letter of the database whose flush makes a row garbage. For other rows it is no database's."""
+    first = row_name[0]
+    if first == KEY_MARK:
+        return row_name[1]
+    if first == PATCH_MARK:
+        return row_name.split(":", 2)[2][0]
+    return row_name[row_name.index(":") + 1] if first.islower() else first

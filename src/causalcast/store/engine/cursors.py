@@ -53,8 +53,8 @@ class Cursors:
         # The dict is held too, so that its id is not reused.
         self._pools: dict[int, tuple[object, tuple[Any, ...]]] = {}
         self._uses: Counter[int] = Counter()
-        self._picking: dict[int, tuple[dict[Any, Any], int]] = {}
-        """For each database's shards: the one in use, and for how many more picks."""
+        self._picking: dict[int, tuple[int, int]] = {}
+        """For each database's shards: the number of the one in use, and for how many more picks."""
 
     def scan(self, subject: Hashable, table: Collection[K], cursor: int, count: int) -> tuple[int, list[K]]:
         """Return the next cursor, 0 at the end, and up to `count` keys; more only after the loss of a copy.
@@ -108,12 +108,12 @@ class Cursors:
 
     def pick_from_shards(self, shards: Sequence[dict[K, Any]]) -> K:
         """Return a random key of dicts that are not all empty. Keys fall into them by chance, so one serves often."""
-        shard, left = self._picking.get(id(shards), ({}, 0))
-        if not (shard and left):
-            (shard,) = random.choices(shards, list(map(len, shards)))
-            left = len(shard) // _PICKS_PER_COPY + 1
-        self._picking[id(shards)] = shard, left - 1
-        return self.pick(shard)
+        number, left = self._picking.get(id(shards), (0, 0))
+        if not (shards[number] and left):
+            (number,) = random.choices(range(len(shards)), list(map(len, shards)))
+            left = len(shards[number]) // _PICKS_PER_COPY + 1
+        self._picking[id(shards)] = number, left - 1
+        return self.pick(shards[number])
 
     def pick(self, table: dict[K, Any]) -> K:
         """Return a random key of a dict that is not empty."""

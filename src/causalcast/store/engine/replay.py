@@ -40,7 +40,7 @@ MAX_REMEMBERED: Final = 500_000
 """Values that replays have written, and that later entries may therefore overwrite."""
 MAX_TRACED_BYTES: Final = 64 * 1024
 """A larger collection is not known as a whole to come from replays, but only field by field."""
-_ON_A_KEY: Final = frozenset(("set", "del", "setrange", "bitfield", "pexpireat", "persist"))
+_ON_A_KEY: Final = frozenset(("set", "del", "rename", "setrange", "bitfield", "pexpireat", "persist"))
 _ON_A_LIBRARY: Final = frozenset(("function|load", "function|delete"))
 _ON_ALL: Final = frozenset(("flushdb", "function|flush"))
 _FIELD_AT: Final = {
@@ -156,9 +156,9 @@ class Replayer:
             return FAILED  # the file has these in place of what no command can say
         if command in _ON_ALL:
             return MAYBE_NEWER if db.values else b""
-        key = _library(args) if command in _ON_A_LIBRARY else args[1]
+        key = _library(args) if command in _ON_A_LIBRARY else args[2 if command == "rename" else 1]
         name = db.name(key)
-        if command in {"set", "del"}:
+        if command in {"set", "del", "rename"}:
             stopped.pop(name, None)
         if command == "exists":  # the writes kept a deadline, and end with the key
             if not db.live(name):

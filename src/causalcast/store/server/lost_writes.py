@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import msgspec
 
 from causalcast.store.data.cells import ADD_FLOAT, APPEND, SET_RANGE
-from causalcast.store.data.keyspace import LIBRARIES
-from causalcast.store.data.operations import NEVER, Flush, Put, Write, database_of, key_of, unpack
+from causalcast.store.data.keyspace import LIBRARIES, TRANSFERS
+from causalcast.store.data.operations import NEVER, Flush, Move, Operation, Put, Write, database_of, key_of, unpack
 from causalcast.store.data.places import FIRST
 from causalcast.store.data.values import Hash, List, Set, SortedSet, Stream, String
 from causalcast.store.engine.replay import Header
@@ -71,8 +71,8 @@ class LostWrites:
     def add(self, lost: Lost) -> None:
         """Append a batch's writes. Raises `OSError`."""
         batch, lines, selected = unpack(lost.payload, lost.dot[0]), [], None
-        for operation in batch.operations:
-            if isinstance(operation, Put | Write | Flush) and (commands := list(_commands(operation))):
+        for operation in _writes(batch.operations):
+            if commands := list(_commands(operation)):
                 database = operation.database if isinstance(operation, Flush) else database_of(operation.name)
                 if database not in {selected, LIBRARIES}:
                     lines.append([b"SELECT", b"%d" % database])
@@ -191,11 +191,31 @@ def _on_library(words: Arguments) -> Arguments:
     return [b"FUNCTION", b"DELETE" if words[1:] else b"FLUSH", *words[1:]]
 
 
-def _commands(operation: Put | Write | Flush) -> Iterator[Arguments]:
+def _writes(operations: list[Operation]) -> Iterator[Put | Write | Flush | Move]:
+    """Yield the writes that clients have asked for. A `Move` stands for its transfer and for the end of its source."""
+    ending = None
+    for each in operations:
+        if isinstance(each, Move):
+            ending = None if each.stays else each.original
+        elif isinstance(each, Put | Write) and each.name == ending:
+            ending = None
+            continue
+        if isinstance(each, Flush) or (isinstance(each, Put | Write | Move) and database_of(each.name) != TRANSFERS):
+            yield each
+
+
+def _commands(operation: Put | Write | Flush | Move) -> Iterator[Arguments]:
     if isinstance(operation, Flush):
         yield [b"FLUSHDB"]
         return
     key = key_of(operation.name)
+    if isinstance(operation, Move):
+        source = key_of(operation.original), database_of(operation.original)
+        if operation.stays or source[1] != database_of(operation.name):
+            yield [b"ECHO", b"not replayed: %b of database %d was copied or moved to %b" % (*source, key)]
+        else:
+            yield [b"RENAME", source[0], key]
+        return
     if isinstance(operation, Put):
         yield [b"DEL", key] if operation.value is None else [b"SET", key, operation.value]
     elif not operation.expired:

@@ -1,0 +1,46 @@
+"""This module keeps the latest messages, so that a flush finds the keys it has not seen without reading all keys."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.data.operations import Entry, Move, Name, Put, Write, unpack
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from causalcast.datatypes.timeline import Context
+
+TRAIL_BYTES: Final = 2 * 1024 * 1024
+_MESSAGE_OVERHEAD: Final = 150
+
+
+class Trail:
+    """The batches that were applied last, of all sites. `seen` counts the batches before these."""
+
+    def __init__(self, seen: Mapping[str, int]) -> None:
+        self._before = dict(seen)
+        self._batches: deque[tuple[str, int, bytes]] = deque()
+        self._size = 0
+
+    def add(self, context: Context, payload: bytes) -> None:
+        """Note a batch that has been applied."""
+        self._batches.append((context.origin, context.counter, payload))
+        self._size += len(payload) + _MESSAGE_OVERHEAD
+        while self._size > TRAIL_BYTES:
+            origin, self._before[origin], oldest = self._batches.popleft()
+            self._size -= len(oldest) + _MESSAGE_OVERHEAD
+
+    def unseen(self, context: Context) -> set[Name] | None:
+        """Return the names that were written by batches which `context` has not seen, or `None` if it cannot tell."""
+        missed, names = context.missed, set()
+        if any(count < self._before.get(origin, 0) for origin, count in missed.items()):
+            return None
+        for origin, counter, payload in self._batches:
+            for operation in unpack(payload, origin).operations if counter > missed.get(origin, counter) else ():
+                if isinstance(operation, Put | Write | Move):
+                    names.add(operation.name)
+                elif isinstance(operation, Entry):  # a home's writes
+                    return None
+        return names

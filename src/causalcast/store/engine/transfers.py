@@ -1,0 +1,186 @@
+"""This module renames, moves and copies large values without stopping any site.
+
+Another site may have applied concurrent writes to the source, so it cannot tell what the author saw there. The author
+therefore *transfers* the value: it writes the fields in steps to a hidden key of its own, while the request waits and
+other clients go on. Then the request runs, writes what has changed meanwhile, and lets the target adopt the hidden
+value by one `Move`. A site without others renames by a `Move` alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections import Counter
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.store.data.disposal import groups_of
+from causalcast.store.data.keyspace import TRANSFERS
+from causalcast.store.data.operations import Move, Name, Write, key_of
+from causalcast.store.data.replica import BATCH_BYTES
+from causalcast.store.data.values import String, Value
+from causalcast.store.engine.client import Wait
+from causalcast.store.errors import ReplyError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from causalcast.store.data.database import Database
+    from causalcast.store.engine.client import Client
+    from causalcast.store.engine.engine import Engine
+    from causalcast.store.resp import Arguments, Reply
+
+MAX_SENT_AT_ONCE: Final = 1000
+"""Fields. A value with more, or with more than `BATCH_BYTES`, is transferred."""
+MAX_ATTEMPTS: Final = 3
+"""For one key of a request. A source that is replaced faster than it is transferred then goes in one message."""
+ROOM_POLL_S: Final = 0.005
+_FORMAT: Final = 2
+
+
+class TransferNeededError(Exception):
+    """A request needs the transfer of a key, and is rolled back for it."""
+
+    def __init__(self, name: Name) -> None:
+        super().__init__(name)
+        self.name = name
+
+
+class Transfer:
+    """The writing of one value to a hidden key."""
+
+    def __init__(self, engine: Engine, source: Name, value: Value, key: bytes) -> None:
+        self._engine, self._hidden = engine, engine.databases[TRANSFERS]
+        self.source, self.value, self.key = source, value, key
+        self.changed: set[bytes] = set()
+        """Fields that have changed since they were last taken for sending."""
+        self.done = False
+        self._groups = groups_of(value)
+        self._taken: list[bytes] = []
+
+    @property
+    def valid(self) -> bool:
+        """Whether the source still has this value, and no request has adopted the hidden key."""
+        adopted = self.done and not self._hidden.live(self._hidden.name(self.key))
+        return not adopted and self._engine.holder(self.source).values.get(self.source) is self.value
+
+    def step(self) -> None:
+        """Write the next fields. Raises `TooLargeError` for one that no message holds."""
+        if not self._taken:
+            group = list(next(self._groups, ()))
+            self.done = not group
+            self._engine.replica.keyspace.storage.tell_followers()
+            self._taken = [*self.changed, *reversed(group)]
+            self.changed.clear()
+        size, fields, items = 0, [], self.value.items
+        while self._taken and size < BATCH_BYTES:
+            fields.append(field := self._taken.pop())
+            size += len(field) + (len(value) if isinstance(value := items.get(field), bytes) else 0)
+        self._write(fields)
+
+    def finish(self) -> Name:
+        """Make the hidden key equal to the source, and return its name. After a rollback this can be done again."""
+        self._engine.replica.keyspace.storage.tell_followers()
+        self._write([*self._taken, *self.changed])
+        return self._hidden.name(self.key)
+
+    def _write(self, fields: Iterable[bytes]) -> None:
+        self.value.refresh()
+        self._hidden.update(self.key, type(self.value), {field: self.value.items.get(field) for field in fields})
+
+
+class Transfers:
+    """The transfers of one site."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self.caller: Client | None = None
+        """The client whose request is running, if that can be rolled back and wait."""
+        self._running: list[Transfer] = []
+        self._attempts: dict[Client, Counter[Name]] = {}
+        self._numbers = itertools.count()
+
+    def carry(self, source: Database, key: bytes, target: Database, new_key: bytes, *, keeps: bool) -> bool:
+        """Give a target the value and deadline of a key that exists, unless it must go in one write; returns whether.
+
+        Unless it `keeps` the source, the caller removes that next. Raises `TransferNeededError`.
+        """
+        engine, name, keyspace = self._engine, source.name(key), self._engine.replica.keyspace
+        value = source.values.get(name)
+        if not isinstance(value, Value) or isinstance(value, String) or engine.homes.staging.home is not None:
+            return False
+        if (len(value) <= MAX_SENT_AT_ONCE and value.size <= BATCH_BYTES) or not engine.formats.adopt(_FORMAT):
+            return False
+        transfer = next((each for each in self._running if each.source == name and each.done and each.valid), None)
+        if transfer is not None:
+            moved = transfer.finish()
+        elif target is source and not (keeps or engine.sites.others() or name in keyspace.storage.followed):
+            moved = name
+        elif (
+            self.caller is None
+            or self._attempts.get(self.caller, Counter())[name] >= MAX_ATTEMPTS
+            or len(value) <= len(keyspace.storage.changed_fields)  # the request has probably made the value itself
+        ):
+            return False
+        else:
+            raise TransferNeededError(name)
+        move = Move(target.name(new_key), moved, value.kind, source.deadline(key), name, keeps)
+        if (new := not target.live(move.name)) and move.name in target.values:
+            target.remove_expired(new_key)
+        engine.replica.move(move)
+        engine.replica.write(Write(moved, ends=True))
+        if new:
+            target.notify("n", "new", new_key)
+        return True
+
+    def wait(self, client: Client, args: Arguments, needed: TransferNeededError) -> Wait:
+        """Return the wait for a transfer, after which a request runs again."""
+        return Wait(lambda: self._run(client, args, needed.name), finite=True)
+
+    async def _run(self, client: Client, args: Arguments, name: Name) -> Reply:
+        engine, followed = self._engine, self._engine.replica.keyspace.storage.followed
+        attempts = self._attempts.setdefault(client, Counter())
+        attempts[name] += 1
+        value: Any = engine.holder(name).values.get(name)
+        key = f"{engine.replica.identity} {engine.run_id}:{next(self._numbers)}".encode()
+        transfer = Transfer(engine, name, value, key)
+        self._running.append(transfer)
+        followed.setdefault(name, {})[key] = transfer.changed
+        try:
+            while isinstance(value, Value) and transfer.valid and not transfer.done:
+                await self._step(transfer)
+            reply = engine.execute(client, args)
+            while isinstance(reply, Wait):
+                reply = await reply.start()
+            return reply
+        except ReplyError:
+            if client.queued is not None:
+                engine.end_transaction(client)
+            raise
+        finally:
+            self._attempts.pop(client, None)
+            self._running.remove(transfer)
+            del followed[name][key]
+            if not followed[name]:
+                del followed[name]
+
+    async def _step(self, transfer: Transfer) -> None:
+        sites = self._engine.sites
+        if room := sites.has_room():
+            self._engine.make_way()
+            transfer.step()
+            sites.flush()
+        elif refusal := sites.refusal():
+            raise ReplyError(refusal)
+        await asyncio.sleep(0 if room else ROOM_POLL_S)
+
+    def remove_abandoned(self) -> None:
+        """Remove the hidden keys that nobody will adopt: own ones of ended requests, and those of former sites."""
+        engine, hidden, replica = self._engine, self._engine.databases[TRANSFERS], self._engine.replica
+        for key in [key_of(name) for name in hidden.values] if hidden.values else ():
+            origin = key.partition(b" ")[0].decode()
+            if (
+                all(each.key != key for each in self._running)
+                if origin == replica.identity
+                else engine.sites.never_gets(origin, replica.timeline.seen[origin] + 1)
+            ):
+                hidden.delete(key)

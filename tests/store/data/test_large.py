@@ -1,0 +1,397 @@
+"""Large values and databases go and move in steps. With low bounds, no random schedule can tell."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import random
+from collections import Counter
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from causalcast import State
+from causalcast.store.data import disposal
+from causalcast.store.data.keyspace import TRANSFERS
+from causalcast.store.data.large import LargeKeys
+from causalcast.store.data.operations import Move, unpack
+from causalcast.store.data.rows import parse_field_row
+from causalcast.store.data.values import KINDS
+from causalcast.store.engine import transfers
+from causalcast.store.engine.client import Client, Wait
+from causalcast.store.engine.transfers import Transfers
+from causalcast.store.errors import ReplyError, TooLargeError
+from causalcast.store.resp import words
+from causalcast.store.server.lost_writes import LostWrites
+from tests.store.data.test_convergence import GROUPS, draw
+from tests.store.world import RUNS, World
+
+FILLS = {
+    "hash": "hset K a 1 b 2 c 3 d 4 e 5",
+    "set": "sadd K a b c d e",
+    "zset": "zadd K 1 a 2 b 3 c 4 d 5 e",
+    "list": "rpush K a b c d e",
+    "stream": "xadd K * a 1",
+}
+CHANGES = (
+    "del K;pexpire K T;persist K;set K N;set F N;incr F;flushall;rename k l;rename l k;rename k l;copy k l replace"
+)
+
+
+class Request:
+    """A client's commands, of which the last may wait."""
+
+    def __init__(self, node, *lines):
+        self.node, self.client = node, Client(node.engine, node.engine.users.default)
+        self.client.id, self.waiting = 1, None
+        node.replica.now = node.world.now + node.skew
+        for line in lines:
+            self.reply = node.engine.execute(self.client, words(line.encode()))
+        if isinstance(self.reply, Wait):
+            self.waiting = self.reply.start()
+
+    def step(self):
+        """Go on for a turn of the event loop, and return whether it still waits."""
+        if self.waiting and self.client.engine is not self.node.engine:  # the site has crashed
+            self.cancel()
+        try:
+            self.waiting and self.waiting.send(None)
+        except StopIteration as end:
+            self.reply, self.waiting = end.value, None
+        return self.waiting is not None
+
+    def cancel(self):
+        self.waiting and self.waiting.close()
+        self.waiting = None
+
+    def finish(self):
+        while self.step():
+            pass
+        return self.reply
+
+
+def upgraded(world):
+    for node in world.nodes:
+        node.replica.raise_format(2)
+    return world
+
+
+def fill(node, kind, key, count):
+    if kind == "stream":
+        for _ in range(count):
+            node(f"xadd {key} * a 1")
+        return
+    command, width = {"hash": ("hset", 2), "set": ("sadd", 1), "zset": ("zadd", 2), "list": ("rpush", 1)}[kind]
+    for start in range(0, count, 500):
+        node(f"{command} {key}", *(b"%d" % n for n in range(start, min(start + 500, count)) for _ in range(width)))
+        node.flush()
+
+
+def in_one_write(self, move, context):
+    """What a `Move` means."""
+    keyspace, write = self._keyspace, move.write()
+    source = keyspace.find(move.source) or keyspace.expand(move.source)
+    source.part(move.kind).refresh()
+    write.assign = dict(source.part(move.kind).items.items())
+    keyspace.write(write, context)
+
+
+def act(rng, world, templates, requests, done):
+    node, chance = rng.choice(world.nodes), rng.random()
+    if chance < 0.35:
+        lines = [draw(rng, templates) for _ in range(rng.choice((1, 1, 1, 3)))]
+        requests.append(Request(node, *(["multi", *lines, "exec"] if lines[1:] else lines)))
+    elif chance < 0.37 and requests:
+        rng.choice(requests).cancel()
+    elif chance < 0.47:
+        node.replica.keyspace.storage.disposal.step()
+        node.engine.transfers.remove_abandoned()
+    elif chance < 0.52:
+        before = node.content()
+        with contextlib.suppress(InterruptedError), node.engine.atomic():
+            for _ in range(4):
+                node(draw(rng, templates))
+            raise InterruptedError
+        assert node.content() == before
+    elif chance < 0.55:
+        before = node.content()
+        done.update(crashes=bool(node.replica.keyspace.storage.disposal.chores))
+        node.restart()
+        assert node.content() == before
+    elif chance < 0.6:
+        world.exchange()
+    else:
+        world.disturb(rng)
+
+
+def history(seed, done):
+    """Play a random schedule. Return its messages, and a site's contents with the counts of those that it had."""
+    print("seed", seed)
+    rng = random.Random(seed)
+    world = upgraded(World(rng.choice((1, 2, 2, 3, 3)), unjournaled={rng.randrange(4)}))
+    kinds = rng.sample(range(len(FILLS)), rng.choice((1, 1, 2)))
+    templates = [CHANGES, *(f"{GROUPS[3 + each]};" + f"{[*FILLS.values()][each]};" * 3 for each in kinds)]
+    templates = [*filter(None, ";".join(templates).split(";"))]
+    seen, requests = [], []
+    for _ in range(3):
+        world.whole, contact = rng.random() < 0.7, rng.choice(world.nodes)
+        for step in range(70):
+            act(rng, world, templates, requests, done)
+            requests[:] = [each for each in requests if rng.random() < 0.1 or each.step()]
+            if step > 50:
+                contact.give_some(rng.randrange(3))
+            if step % 5 == 0:
+                world.nodes[0].flush()
+                seen.append((world.nodes[0].counts[:], world.nodes[0].content()))
+        if len(world.nodes) < 5 and rng.random() < 0.5:
+            world.join(contact)
+            assert world.nodes[-1].content() == contact.content()
+        world.exchange()
+        assert all(node.content() == contact.content() for node in world.nodes)
+    for request in requests:
+        request.finish()
+    check_that_nothing_is_left(world)
+    return world.logs, seen
+
+
+def check_against_single_writes(logs, seen, done):
+    """A site that never settles, restarts or takes steps gets the same from the same messages."""
+    (node,) = World(1).nodes
+    for counts, content in seen:
+        due = [each for log, had, has in zip(logs, node.counts, counts, strict=True) for each in log[had:has]]
+        for tag, payload in sorted(due, key=lambda each: sum(each[0].counts)):
+            node.replica.receive(tag, payload)
+            moves = [each for each in unpack(payload, tag.origin).operations if isinstance(each, Move)]
+            done.update("alone" if each.source == each.original else "transferred" for each in moves)
+        node.counts = counts
+        assert node.content() == content
+
+
+def checked_carry(self, source, key, target, new_key, *, keeps, carry=Transfers.carry):
+    before = source.plain(key), source.deadline(key)
+    carried = carry(self, source, key, target, new_key, keeps=keeps)
+    assert not carried or (target.plain(new_key), target.deadline(new_key)) == before
+    return carried
+
+
+def check_that_nothing_is_left(world):
+    for node in world.nodes:
+        node.engine.transfers.remove_abandoned()
+    world.settle()
+    for node in world.nodes:
+        keyspace = node.replica.keyspace
+        assert not keyspace.unsettled
+        assert not node.engine.databases[TRANSFERS].values
+        fields = [parse_field_row(name) for name in node.state if name[0] in KINDS]
+        assert not node.journaled or len(fields) == sum(len(key.shown()) for key in keyspace.keys.values())
+    world.nodes[0]("flushall")
+    world.settle()
+    for node in world.nodes:
+        storage = node.replica.keyspace.storage
+        assert not node.journaled or [name for name in node.state if name[0] != "!"] == []
+        assert (node.replica.keyspace.size, storage.owners, storage.disposal.taken) == (0, {}, set())
+
+
+@pytest.mark.soak
+def test_steps_change_no_content_and_leave_no_rows(limits, monkeypatch):
+    limits(CHECKPOINT_DISTANCES=(8, 2, 1), STEP_ELEMENTS=2, MAX_PACKED_ELEMENTS=2, MAX_SENT_AT_ONCE=1)
+    monkeypatch.setattr(Transfers, "carry", checked_carry)
+    done, move = Counter(), LargeKeys.move
+    for seed in range(RUNS // 2):
+        limits(MAX_REMOVED_AT_ONCE=1, TRAIL_BYTES=(600, 10**6)[seed % 2])
+        monkeypatch.setattr(LargeKeys, "move", move)
+        logs, seen = history(seed, done)
+        limits(MAX_REMOVED_AT_ONCE=10**9)
+        monkeypatch.setattr(LargeKeys, "move", in_one_write)
+        check_against_single_writes(logs, seen, done)
+    assert min(done["crashes"], done["alone"], done["transferred"]) > 0
+
+
+@pytest.fixture
+def rows_per_save(monkeypatch):
+    """How many rows each save of any site has written."""
+    counts, record = [], State.record
+    monkeypatch.setattr(State, "record", lambda state, rows: counts.append(len(rows)) or record(state, rows))
+    return counts
+
+
+@pytest.mark.parametrize("kind", FILLS)
+@pytest.mark.parametrize(
+    "line", ["unlink k", "set k 1", "pexpire k 1", "flushall async", "rename k l", "rename small k", "move k 1"]
+)
+def test_no_step_at_any_site_writes_the_rows_of_a_whole_value(kind, line, limits, rows_per_save):
+    limits(disposal, STEP_ELEMENTS=20)
+    limits(transfers, MAX_SENT_AT_ONCE=20)
+    world = upgraded(World(2))
+    node = world.nodes[0]
+    fill(node, kind, "k", 200)
+    node("set small 1")
+    world.exchange()
+    rows_per_save.clear()
+    assert not isinstance(Request(node, line).finish(), ReplyError)
+    world.now += 10
+    node.sweep()
+    world.settle()
+    assert sum(rows_per_save) >= 400
+    assert max(rows_per_save) < 100
+
+
+def test_a_flush_beside_a_concurrent_write_visits_only_that_key(limits, rows_per_save):
+    limits(disposal, STEP_ELEMENTS=20)
+    world = World(2)
+    flusher, writer = world.nodes
+    flusher("mset", *(b"%d" % number for number in range(1000)))
+    world.exchange()
+    flusher("flushall async")
+    writer("set 2 new")
+    writer.flush()
+    rows_per_save.clear()
+    world.exchange()
+    assert [node("keys *") for node in world.nodes] == [[b"2"]] * 2
+    assert max(rows_per_save) < 20
+
+
+def test_a_full_site_takes_writes_right_after_a_flush():
+    (node,) = World().nodes
+    node("mset", *(b"%d" % number for number in range(1000)))
+    node("config set maxmemory 10k")
+    assert [str(node(line))[:3] for line in ("set k 1", "flushall", "set k 1")] == ["OOM", "OK", "OK"]
+
+
+SCRIPT = "eval \"redis.call('rename', 'k', 'l') return redis.call('hlen', 'l')\" 0"
+
+
+@pytest.mark.parametrize("sites", [1, 2])
+@pytest.mark.parametrize("lines", [["rename k l"], ["multi", "hset k 0 new", "rename k l", "exec"], [SCRIPT]])
+def test_a_value_larger_than_a_message_is_renamed_and_readers_see_one_name(sites, lines):
+    world = upgraded(World(sites, payload_limit=600_000))
+    node = world.nodes[0]
+    for number in range(40):
+        node(f"hset k {number}", bytes(30_000))
+        node.flush()
+    node("pexpire k 5000")
+    world.exchange()
+    request = Request(node, *lines)
+    while request.step():
+        node("hincrby k hits 1")
+        world.exchange()
+        assert all(each("keys *") == [b"k"] for each in world.nodes)
+    assert not isinstance(request.reply, ReplyError)
+    world.exchange()
+    for each in world.nodes:
+        assert (each("keys *"), each("pttl l"), each("hlen l")) == ([b"l"], 5000, 39 + sites)
+        assert each.content() == node.content()
+
+
+def test_beside_a_site_of_the_first_release_a_rename_is_one_write():
+    world = World(2, payload_limit=600_000)
+    node = world.nodes[0]
+    fill(node, "set", "k", 2000)
+    for number in range(30):
+        node(f"hset huge {number}", bytes(30_000))
+        node.flush()
+    assert Request(node, "rename k l").reply == "OK"
+    assert isinstance(Request(node, "rename huge l").reply, TooLargeError)
+    node.flush()
+    assert {payload[0] for _, payload in world.logs[0]} == {1}
+
+
+def test_a_watched_key_that_changes_during_the_transfer_ends_the_transaction():
+    node = upgraded(World(2)).nodes[0]
+    fill(node, "set", "k", 2000)
+    request = Request(node, "watch k", "multi", "rename k l", "exec")
+    assert request.step()
+    node("sadd k new")
+    request.finish()
+    assert (node("keys *"), request.client.queued) == ([b"k"], None)
+
+
+def test_what_a_site_has_left_of_a_transfer_goes_once_nothing_more_can_come(monkeypatch):
+    world = upgraded(World(2))
+    author, other = world.nodes
+    fill(author, "set", "k", 2000)
+    request = Request(author, "rename k l")
+    assert request.step()
+    world.exchange()
+    for gone in (False, True):
+        monkeypatch.setattr(other, "never_gets", lambda *_, gone=gone: gone)
+        other.engine.transfers.remove_abandoned()
+        assert len(other.engine.databases[TRANSFERS].values) == (not gone)
+    request.cancel()
+
+
+@pytest.mark.parametrize("sites", [1, 2])
+@pytest.mark.parametrize(
+    ("line", "there", "left"),
+    [("rename k l", "", [b"l"]), ("rename k l", "sadd l newer", [b"k", b"l"]), ("move k 1", "", [b"k"])],
+)
+def test_a_lost_rename_is_replayed_or_leaves_its_source(sites, line, there, left, tmp_path):
+    world, (other,), lost = upgraded(World(sites)), World(1).nodes, LostWrites(tmp_path / "lost")
+    for node in (world.nodes[0], other):
+        fill(node, "set", "k", 1200)
+    known = len(world.logs[0])
+    Request(world.nodes[0], line).finish()
+    world.exchange()
+    for tag, payload in world.logs[0][known:]:
+        lost.add(SimpleNamespace(payload=payload, dot=("x", tag.counter), certain=True))
+    there and other(there)
+    assert lost.count == 2
+    Request(other, *lost.path.read_text().splitlines())
+    assert (sorted(other("keys *")), other("scard", left[0])) == (left, 1200)
+
+
+def test_a_large_key_settles_in_steps(limits):
+    limits(disposal, STEP_ELEMENTS=20)
+    world = World(1)
+    (node,) = world.nodes
+    fill(node, "hash", "k", 200)
+    world.never_settling = {0}
+    world.settle()
+    part, left = node.replica.keyspace.keys["Ak"].shown(), [200]
+    while node.replica.settle(1):
+        left.append(len(part.unsettled))
+    assert left == list(range(200, 0, -20))
+    assert not node.replica.keyspace.unsettled
+
+
+def test_timers_of_keys_that_are_gone_are_dropped_in_steps_and_the_others_kept():
+    world = World(1)
+    (node,) = world.nodes
+    node("set stays 1 px 100")
+    for number in range(3000):
+        node(f"set {number} 1 ex 1000")
+        node(f"del {number}")
+    world.settle()
+    assert len(node.replica.keyspace.timers) == 1
+    world.now += 200
+    node.sweep()
+    assert node("dbsize") == 0
+
+
+def test_the_garbage_collector_tracks_nothing_of_settled_data():
+    def tracked():
+        gc.collect()  # it gives up a tuple of plain values at its first visit
+        keyspace, found = node.replica.keyspace, []
+        left = [keyspace.timers, keyspace.unsettled, keyspace.keys, *keyspace.deadlines.values()]
+        left += keyspace.values["A"].dicts
+        while left:
+            each = left.pop()
+            if isinstance(each, msgspec.Struct):
+                left += msgspec.structs.astuple(each)
+            elif not isinstance(each, type):
+                found += [each] * (gc.is_tracked(each) and not isinstance(each, tuple))
+                left += each.values() if isinstance(each, dict) else gc.get_referents(each)
+        return found
+
+    world = World(1)
+    (node,) = world.nodes
+    node("mset", *(b"%d" % number for number in range(200)))
+    node("flushall")
+    for kind in FILLS:
+        fill(node, kind, kind, 300 if kind == "stream" else 2500)
+        node(f"expire {kind} 1000")
+    world.settle()
+    assert tracked() == []
+    node.restart()
+    assert tracked() == []
