@@ -92,3 +92,22 @@ def test_a_write_after_the_deletion_of_its_item_in_the_same_batch_is_refused():
     with pytest.raises(DeletedItemError):
         edit_twice()
     assert member.value == {"cards": [{"title": "kept"}]}
+
+
+def test_backspaces_make_one_tombstone_and_those_of_a_failed_batch_come_back(limits):
+    limits(PACKED_ENTRIES=0)
+    network = Network(2)
+    a, b = network.members
+    text = a.text("t")
+    text.append("abcdefgh")
+    b.catch_up()
+    b.text("t").insert(7, "!")
+    del text[-1], text[-1]
+    with contextlib.suppress(InterruptedError), a.batch():
+        del text[-1], text[-1]
+        raise InterruptedError
+    assert text == "abcdef"
+    del text[-1]
+    assert sum(not run.size for run in a.document.root.peek("tt").runs) <= 2
+    network.rest()
+    assert a.value == b.value == {"t": "abcde!"}

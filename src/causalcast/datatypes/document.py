@@ -141,7 +141,7 @@ class Document:
         except BaseException:
             self._settled_to = None
             raise
-        recorder = self._recorder()
+        recorder = self._recorder() if self.on_change else None
         if recorder:
             recorder.writing(path, value)
         value.apply(operation, context)
@@ -230,7 +230,8 @@ class Document:
 
     def stable(self, dot: RawDot) -> bool:
         """Note that a batch is stable, and return whether `tidy` may have new work."""
-        self.interrupt()
+        if self._draft is not None:
+            self.interrupt()
         return self.timeline.stable(dot)
 
     def tidy(self) -> bool:

@@ -154,7 +154,8 @@ class GroupHost:
             )
 
     def check_read(self) -> None:
-        self.check_thread()
+        if get_ident() != self._thread:  # every read and write comes here, so it spares a call
+            self.check_thread()
         if self.failure is not None:
             raise self.failure.with_traceback(None)
 

@@ -23,10 +23,11 @@ _size = attrgetter("size")
 class Run:
     """Adjacent elements with the identifiers (author, start) to (author, end - 1).
 
-    A deleted run has `size` 0, and the epoch of its deletion as its `content`.
+    A deleted run has `size` 0, and the epoch of its deletion as its `content`. A run that `continues` is known to have
+    been cut from the one that ends at its `start`.
     """
 
-    __slots__ = ("author", "content", "end", "next", "parent", "previous", "size", "start")
+    __slots__ = ("author", "content", "continues", "end", "next", "parent", "previous", "size", "start")
 
     next: Run
     previous: Run
@@ -38,6 +39,7 @@ class Run:
         self.end = end
         self.content = content
         self.size = size
+        self.continues = False
 
 
 class Node:

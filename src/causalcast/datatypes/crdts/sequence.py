@@ -312,6 +312,8 @@ class Sequence(DataType):
                 run = self.runs.find(author, number)
                 if run.size:
                     if run.start < number:
+                        if end == run.end and self._join_tombstone(run, number, epoch):
+                            break
                         run = self._split(run, number)
                     if end < run.end:
                         self._split(run, end)
@@ -322,6 +324,20 @@ class Sequence(DataType):
                     run.content = epoch
                     self.tombstones.setdefault(epoch, []).append(run)
                 number = run.end
+
+    def _join_tombstone(self, run: Run, number: int, epoch: int) -> bool:
+        """Pass the end of a run to the tombstone that was cut from it, if there is one: backspaces make only one."""
+        after = run.next
+        if not (after.continues and after.start == run.end and after.content == epoch and after.author == run.author):
+            return False
+        kept = number - run.start
+        if self.edits is not None:
+            removed = self.joined([run.content[kept:]])
+            self.edits.append(Edit(self.runs.index(run) + kept, run.size - kept, self.joined(()), removed))
+        run.content = run.content[:kept]
+        run.end = after.start = number
+        self.runs.resize(run, kept - run.size)
+        return True
 
     _delete = _bury
 
@@ -383,7 +399,7 @@ class Sequence(DataType):
         else:
             rest = Run(run.author, number, run.end, run.content, 0)
             self.tombstones[run.content].append(rest)
-        run.end = number
+        run.end, rest.continues = number, True
         self.runs.link(run, rest)
         return rest
 
