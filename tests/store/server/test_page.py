@@ -31,7 +31,7 @@ def test_the_page_shows_an_absent_site_with_its_lag_and_keeps_markup_as_text(clu
         browser.get(f"http://127.0.0.1:{port}/")
         sites, homes, data = (browser.execute_script(ROWS, f"#{name}") for name in ("sites", "homes", "data"))
         assert (browser.title, sites[1][:3], data[1][0]) == (
-            "paris - causalcast store",
+            "! paris - causalcast store",
             ["tokyo", "down", "1,234"],
             "1,234",
         )

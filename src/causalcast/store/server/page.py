@@ -29,9 +29,10 @@ h1, p, li { overflow-wrap: anywhere }
 section div { overflow-x: auto }
 table { border-collapse: collapse; font-variant-numeric: tabular-nums }
 th, td { text-align: left; padding: .3rem 1.5rem .3rem 0; border-bottom: 1px solid var(--line) }
+td:not(:last-child) { white-space: nowrap }
 .bad { color: var(--bad) } .good { color: var(--good) } footer { margin: 2rem 0; font-size: .85rem }
 """
-_BAD: Final = frozenset(("down", "unreachable", "failed"))
+_BAD: Final = frozenset(("down", "unreachable"))
 
 
 def render(server: Server) -> str:
@@ -58,7 +59,10 @@ def _alarms(figures: dict[str, Any], status: Status | None) -> Iterator[str]:
     yield from filter(None, (status.conflict, status.isolation, status.exposure))
     if status.obstacle:
         yield f"Writes wait for {status.obstacle}."
+    if absent := figures["sites"] - figures["sites_connected"]:
+        yield f"Sites that cannot be reached: {absent}."
     for field, text in (
+        ("homes_unreachable", "Homes that cannot be reached: {}. Writes to their keys fail."),
         ("differing_keys", "Keys that differ at another site: {}. CAUSAL DIFFERENCES lists them."),
         ("lost_commands", "Lost commands: {}. CAUSAL LOST LIST shows them."),
         ("clocks_off", "Sites whose clocks are seconds off: {}."),
