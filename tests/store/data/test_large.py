@@ -13,6 +13,8 @@ import pytest
 
 from causalcast import State
 from causalcast.store.data import disposal
+from causalcast.store.data.cut import Cut, Merge
+from causalcast.store.data.digests import Digests
 from causalcast.store.data.keyspace import TRANSFERS
 from causalcast.store.data.large import LargeKeys
 from causalcast.store.data.operations import Move, unpack
@@ -339,6 +341,21 @@ def test_a_lost_rename_is_replayed_or_leaves_its_source(sites, line, there, left
     assert lost.count == 2
     Request(other, *lost.path.read_text().splitlines())
     assert (sorted(other("keys *")), other("scard", left[0])) == (left, 1200)
+
+
+def test_a_backup_during_a_transfer_has_only_the_source():
+    world = upgraded(World(2))
+    node = world.nodes[0]
+    fill(node, "set", "k", 2000)
+    request = Request(node, "rename k l")
+    request.step()
+    cut = Cut(node.engine.databases)
+    request.step()
+    cut.note(Digests(node.replica.keyspace).written(world.logs[0][-1][1]))
+    spool = b"".join(cut.finish())
+    merge = Merge(lambda size, at: spool[at : at + size], len(spool))
+    assert (len(list(merge.pieces(0))) > 0, merge.keys) == (True, 1)
+    request.cancel()
 
 
 def test_a_large_key_settles_in_steps(limits):

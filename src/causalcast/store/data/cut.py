@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.store.data.keyspace import LIBRARIES
+from causalcast.store.data.keyspace import LIBRARIES, TRANSFERS
 from causalcast.store.data.operations import NEVER, Name, database_of, key_of
 from causalcast.store.data.portable import as_value, value_of
 from causalcast.store.data.shards import SHARDS
@@ -56,6 +56,7 @@ class Cut:
         """How often it has gone on with the keys that were written meanwhile."""
         self.large: set[Name] = set()
         """The collections that are left to `finish`."""
+        databases = databases[:TRANSFERS]
         self._databases = {db.letter: db for db in databases}
         self._names: list[Name] = []
         self._round: list[Iterable[Name]] = [shard for db in databases for shard in db.values.dicts]
@@ -70,7 +71,8 @@ class Cut:
     def note(self, written: Written) -> None:
         """Have the keys of a batch encoded again."""
         for name in written.names:
-            self._written[hash(name) % SHARDS].add(name)
+            if name[0] in self._databases:
+                self._written[hash(name) % SHARDS].add(name)
         self._flushed.update(written.owners)
 
     def step(self, goes_on: Callable[[], bool]) -> bool:
