@@ -95,6 +95,7 @@ def all_work(loads):
         until(partial(load.all_ran_since, before), f"the workers of {library}", PATIENCE_S)
 
 
+@pytest.mark.timeout(1500)
 def test_workers_live_and_every_acknowledged_job_runs(cluster, tmp_path):
     paris, *others = cluster.sites
     stop = threading.Event()
