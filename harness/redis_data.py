@@ -84,7 +84,9 @@ def random_key(rng: random.Random, key: bytes, most: int = 600) -> list[tuple[An
                 {(rng.choice(parts[1:]) - rng.randrange(2) * at % 200, rng.choice(parts)) for at in range(count)}
             )
             texts = [f"{ms}-{sequence}" for ms, sequence in ids if ms > 0] or ["1-1"]
-            made = [("XADD", key, text, *("f", _word(rng, style)) * rng.choice((1, 1, 2))) for text in texts]
+            # Versions of Redis disagree on how a stream holds a value of this size, so no file suits them all.
+            values = [word + b"!" * (len(word) == 16_378) for word in words]
+            made = [("XADD", key, text, *("f", rng.choice(values)) * rng.choice((1, 1, 2))) for text in texts]
             made += [("XDEL", key, text) for text in texts if rng.random() < 0.2]
     return made + [("PEXPIREAT", key, FAR_MS + rng.randrange(10**9))] * (rng.random() < 0.3)
 

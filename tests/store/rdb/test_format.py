@@ -74,6 +74,19 @@ def test_a_listpack_gives_back_its_elements(elements):
     assert listpack(as_listpack(elements)) == [b"%d" % each if isinstance(each, int) else each for each in elements]
 
 
+@pytest.mark.parametrize("trailer", [b"\0\xff\xff", b"\x7f\xff"])
+def test_a_listpack_is_read_in_both_forms_on_which_versions_of_redis_disagree(trailer):
+    body = b"\2\0\xf0" + (16_378).to_bytes(4, "little") + bytes(16_378) + trailer + b"\7\1\xff"
+    assert listpack((len(body) + 4).to_bytes(4, "little") + body) == [bytes(16_378), b"7"]
+
+
+def test_a_stream_whose_node_ends_early_is_refused_in_a_file():
+    for elements in ([], [1, 0, 1, b"f", 0], [1, 0, 1, b"f", 0, 2, 0, 0, b"v"]):
+        node = as_listpack(elements)
+        with pytest.raises(RdbError, match="damaged"):
+            list(read_file(sealed(b"REDIS0009\x0f\1k\1\x10%b%c%b\1\1\1\0\xff" % (stream_id(1, 1), len(node), node))))
+
+
 def test_payloads_go_between_a_site_and_redis_both_ways():
     node = World().nodes[0]
     with redis_server("--sanitize-dump-payload", "yes") as port:

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 _END: Final = 0xFF
+_DISPUTED_SIZES: Final = {2**14 - 1, 2**21 - 1, 2**28 - 1}
 _UNCOUNTED: Final = 0xFFFF
 _LISTPACK_INTEGERS: Final = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
 _ZIPLIST_INTEGERS: Final = {0xFE: 1, 0xC0: 2, 0xF0: 3, 0xD0: 4, 0xE0: 8}
@@ -30,7 +31,11 @@ def _whole(elements: list[bytes], data: bytes, end: int, size: int, count: int) 
 
 
 def _trailer_bytes(size: int) -> int:
-    """An element of a listpack is followed by its size, in so many groups of seven bits."""
+    """An element of a listpack is followed by its size, in so many groups of seven bits.
+
+    For the greatest size of each width, Redis 8.8 and Valkey 9.1 take one group less than earlier versions, whose
+    first group is then 0. Neither side reads the other's form. Both are read here, and the earlier one is written.
+    """
     return 1 + (size > 127) + (size >= 2**14 - 1) + (size >= 2**21 - 1) + (size >= 2**28 - 1)
 
 
@@ -57,7 +62,8 @@ def listpack(data: bytes) -> list[bytes]:
         else:
             raise ValueError("a listpack has an unknown encoding")
         elements.append(element)
-        at += size + (1 if size < 128 else _trailer_bytes(size))
+        at += size
+        at += 1 if size < 128 else _trailer_bytes(size - 1 if size in _DISPUTED_SIZES and data[at] else size)
     return _whole(elements, data, at, *struct.unpack_from("<IH", data))
 
 

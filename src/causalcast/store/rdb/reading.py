@@ -48,7 +48,7 @@ FIRST_VALKEY_VERSION: Final = 80
 _MAGIC: Final = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})").fullmatch
 _FIRST_WITH_CHECKSUM: Final = 5
 _MODULE_LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
-_MALFORMED: Final = (ValueError, IndexError, OverflowError, StopIteration, struct.error)
+_MALFORMED: Final = (ValueError, IndexError, OverflowError, struct.error)
 
 
 class ExpansionError(RdbError):
@@ -218,7 +218,7 @@ def _stream_node(cursor: _Cursor) -> list[tuple[bytes, list[bytes]]]:
     first, elements = struct.unpack(">QQ", cursor.string()), iter(listpack(cursor.string()))
 
     def number() -> int:
-        return int(next(elements))
+        return int(next(elements, b""))
 
     def some(count: int) -> list[bytes]:
         if not 0 < count == len(words := list(islice(elements, count))):
