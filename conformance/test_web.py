@@ -170,7 +170,8 @@ def counted(*servers: Server):
     print(f"{acknowledged} acknowledged, {min(counts)} counted, {sent} sent, by {workers} workers")
     assert min(counts) <= sent
     for server in servers:
-        assert "Traceback" not in server.log
+        # On a busy machine, a worker can get its SIGTERM long before it has started.
+        assert not [line for line in re.findall(r"(?m)^[\w.]+Error\b.*", server.log) if "told to stop" not in line]
         server.process.terminate()
         server.process.wait(PATIENCE_S)
 
@@ -234,6 +235,6 @@ def test_a_server_that_waits_for_another_machine_ends_at_sigterm(tmp_path: Path,
         until((tmp_path / "data" / "0" / "journal").exists)
         server.process.terminate()
         server.process.wait(PATIENCE_S)
-        assert "told to stop" in server.log
+        assert ("told to stop" in server.log) == (command == UVICORN)  # gunicorn's workers do not wait while they load
     finally:
         server.kill()

@@ -33,4 +33,4 @@ def visits(request: HttpRequest) -> HttpResponse:
 urlpatterns = [path("visits", visits)]
 settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["localhost", "127.0.0.1"])
 application = get_wsgi_application()
-replica.start()  # so that the worker is a member before its first request
+replica.start(wait=False)  # so that the worker becomes a member even if it gets no request

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from causalcast import GroupClosedError, NoRoomError, datatypes
-from causalcast.datatypes import BatchError, SharedCounter, SyncReplica, WrongTypeError
+from causalcast.datatypes import BatchError, SharedCounter, SyncReplica, WrongTypeError, termination
 from harness.ports import free_address, free_range
 from tests.waiting import PATIENCE_S, wait_until
 
@@ -138,11 +138,25 @@ def test_a_write_waits_for_room() -> None:
         assert (b["s"], refusals) == ({"x", "y"}, [])
 
 
-def test_opening_goes_on_after_a_call_has_given_up() -> None:
+def test_opening_goes_on_after_a_call_has_given_up(limits) -> None:
     both = [free_address(), free_address()]
     a = SyncReplica(datatypes.open("a", listen=both[0], join=both), timeout=0)
     with pytest.raises(TimeoutError, match="has not opened after 0 s"):
         a.start()
+    limits(termination, GRACE_S=0)
+    a._runner._timeout = PATIENCE_S
+
+    def terminate() -> None:
+        wait_until(lambda: termination._waiting)
+        signal.raise_signal(signal.SIGTERM)
+
+    before = signal.signal(signal.SIGTERM, lambda *_: None)
+    try:
+        threading.Thread(target=terminate).start()
+        with pytest.raises(GroupClosedError, match="told to stop"):
+            a.start(wait=False).get("n")
+    finally:
+        signal.signal(signal.SIGTERM, before)
     with SyncReplica(datatypes.open("b", listen=both[1], join=both), timeout=PATIENCE_S) as b:
         assert list(b.status().members) == ["a", "b"]
     a.close()

@@ -268,10 +268,11 @@ def test_a_wait_for_a_missing_machine_ends_at_its_limit_and_at_sigterm(cluster, 
         cluster._loop.call_later(2, signal.raise_signal, signal.SIGTERM)
         with pytest.raises(GroupClosedError, match="told to stop"):
             start("a", join="ab")
-        assert (caught, signal.getsignal(signal.SIGTERM)) == ([True], handler)
+        cluster._loop.call_later(0.01, signal.raise_signal, signal.SIGTERM)
+        assert [each.group.name for each in start("ab", join="ab")] == ["a-0", "b-0"]  # a short wait is not ended
+        assert (caught, signal.getsignal(signal.SIGTERM)) == ([True, True], handler)
     finally:
         signal.signal(signal.SIGTERM, before)
-    assert [each.group.name for each in start("ab", join="ab")] == ["a-0", "b-0"]
     with pytest.raises(JournalError, match="belongs to the machine 'a'"):
         cluster.run(datatypes.worker(tmp_path / "a", machine="z", listen="a:7400").__aenter__())
 

@@ -73,7 +73,7 @@ def open(  # noqa: PLR0913 - all but the first by name
 
     Raises:
         TimeoutError: On entering, after `timeout`. It says what the replica was waiting for.
-        GroupClosedError: On entering, if the program catches SIGTERM or SIGINT meanwhile.
+        GroupClosedError: On entering, if it still waits 5 s after the program has caught SIGTERM or SIGINT.
         FormatError: On entering, if the stored or received state is damaged, of another version, or no replica's.
             All other errors are those of `causalcast.open`.
     """

@@ -20,9 +20,10 @@ from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from causalcast.datatypes.errors import BatchError
-from causalcast.datatypes.termination import on_termination, told_to_stop
+from causalcast.datatypes.termination import GRACE_S, on_termination, told_to_stop
 from causalcast.datatypes.workers import Worker
 from causalcast.model import EvictedError, GroupClosedError, NoRoomError
+from causalcast.printable import logger_named
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
@@ -34,6 +35,8 @@ _Calls: TypeAlias = "SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None]"
 
 POLL_S: Final = 0.1
 """How often a caller that waits for the replica to open looks for a signal."""
+
+_log = logger_named("causalcast.datatypes")
 
 
 class _Run:
@@ -74,6 +77,7 @@ class _Run:
         except asyncio.CancelledError:
             self.opened.set_exception(GroupClosedError(f"{replica!r} was closed before it had entered its group"))
         except Exception as error:
+            _log.error("%r cannot open: %s", replica, error)  # no call may be waiting, and a server may hide its error
             self.opened.set_exception(error)
             await self._finish
         else:
@@ -94,6 +98,11 @@ class ReplicaThread:
         """Held to begin or end a run, to hand work to it, and across a fork."""
         self._local = threading.local()
         _threads.add(self)
+
+    def begin(self) -> None:
+        if not self._is_inside() and self._calls is None:
+            self._check_free()
+            self._begin_run()
 
     def call(self, function: Callable[[], _T], *, until_room: bool = True) -> _T:
         if self._is_inside():
@@ -218,10 +227,10 @@ class ReplicaThread:
         """Return a run that has opened, or that has ended meanwhile. Raises what entering raises."""
         run = self._begin_run()
         if not run.opened.done():
-            end, signals = time.monotonic() + self._timeout, list[None]()
-            with on_termination(lambda: signals.append(None)):
+            end, signals = time.monotonic() + self._timeout, list[float]()
+            with on_termination(lambda: signals.append(time.monotonic())):
                 while not wait([run.opened], POLL_S).done:
-                    if signals:
+                    if signals and time.monotonic() >= signals[0] + GRACE_S:
                         raise told_to_stop(repr(self._replica))
                     if time.monotonic() >= end:
                         raise self._too_late(run)

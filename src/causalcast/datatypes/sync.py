@@ -50,6 +50,9 @@ _ADVICE: Final = "write through a handle, or assign the whole changed value"
 class Runner(Protocol):
     """A runner carries calls to the event loop of a replica."""
 
+    def begin(self) -> None:
+        """Have the replica open in the background."""
+
     def call(self, function: Callable[[], _T], *, until_room: bool = True) -> _T:
         """Run `function` there. If `until_room`, it is run again when there is room, after a `NoRoomError`."""
 
@@ -153,9 +156,11 @@ class SyncReplica(SharedMap):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def start(self) -> Self:
-        """Open the replica now instead of at its first use."""
-        self._runner.call(lambda: None)
+    def start(self, *, wait: bool = True) -> Self:
+        """Open the replica now instead of at its first use. Without `wait` it opens in the background."""
+        self._runner.begin()
+        if wait:
+            self._runner.call(lambda: None)
         return self
 
     def call(self, function: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:

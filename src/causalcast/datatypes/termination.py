@@ -10,13 +10,17 @@ import asyncio
 import signal
 import threading
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.model import GroupClosedError
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
     from types import FrameType
+
+GRACE_S: Final = 5.0
+"""A wait goes on for so long after the signal. Servers take an error at the start of a worker for a reason to end all
+workers, and they signal workers that are only starting at each reload."""
 
 _waiting: list[Callable[[], object]] = []
 
@@ -58,7 +62,7 @@ def told_to_stop(name: str) -> GroupClosedError:
 
 @asynccontextmanager
 async def entering(name: str, seconds: float | None, waiting: Callable[[], str]) -> AsyncIterator[None]:
-    """End the block with `TimeoutError` after `seconds`, or with `GroupClosedError` at a signal.
+    """End the block with `TimeoutError` after `seconds`, or with `GroupClosedError` some time after a signal.
 
     `waiting` says what the member `name` waits for.
     """
@@ -78,7 +82,7 @@ async def entering(name: str, seconds: float | None, waiting: Callable[[], str])
     timer = None if seconds is None else loop.call_later(seconds, time_is_up)
     try:
         async with asyncio.timeout(None) as limit:
-            with on_termination(lambda: loop.call_soon_threadsafe(end, told_to_stop(name))):
+            with on_termination(lambda: loop.call_soon_threadsafe(loop.call_later, GRACE_S, end, told_to_stop(name))):
                 yield
     except TimeoutError:
         if error is None:

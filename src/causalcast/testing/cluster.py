@@ -329,6 +329,9 @@ class _Runner:
     def __init__(self, cluster: Cluster, replica: Replica) -> None:
         self._cluster, self._replica = cluster, replica
 
+    def begin(self) -> None:
+        """The cluster has opened the replica."""
+
     def call(self, function: Callable[[], _T], *, until_room: bool = True) -> _T:
         try:
             return function()
