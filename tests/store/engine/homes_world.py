@@ -29,6 +29,7 @@ from causalcast.store.errors import ReplyError
 from causalcast.store.resp import NULL_ARRAY, encode, words
 from harness.linearizability import Call, judge
 from tests import clock
+from tests.store.data.test_convergence import GROUPS, draw
 from tests.store.world import changed
 
 STEP_S, STEPS, STEPS_PER_TICK = 0.01, 400, 5
@@ -44,24 +45,8 @@ SCENARIOS = {  # sites, lengths of the list (the first at the start), faults
     "3 sites, tables of one or three": (3, (1, 3), (*ROUGH, "heal", "table", "table")),
     "2 sites, one home": (2, (1,), (*ROUGH, "hand over", "table")),
 }
-OTHER_WRITES = [
-    "incr x",
-    "set x 5 px 200",
-    "append x y",
-    "del x",
-    "pexpire x 100",
-    "hincrby xh f 1",
-    "hset xh g 1",
-    "del xh",
-    "pexpire xh 300",
-    "rpush xl a",
-    "lpop xl",
-    "zincrby xz 1 m",
-    "zrem xz m",
-    "incr plain",
-    "flushdb",
-]
-"""In another database, on keys that gain and lose a home. Sites must end equal."""
+OTHER_WRITES = "del K;pexpire K T;persist K;incr plain;flushdb"
+"""With those of some `GROUPS`: in another database, on keys that gain and lose a home. Sites must end equal."""
 
 
 class ViolationError(Exception):
@@ -267,7 +252,8 @@ class Run:
         self.rng = random.Random(f"{scenario} {seed}")
         self._size, self._lengths, self._faults = SCENARIOS[scenario]
         listed = ",".join("abcde"[: self._lengths[0]])
-        self.flags = [(b"h:*", listed), (b"x*", listed)]
+        self.flags = [(b"h:*", listed), (b"[kl]", listed)]
+        self._templates = ";".join([*self.rng.sample(GROUPS, 2), OTHER_WRITES]).replace("flushall;", "").split(";")
         self.sites, self.logs, self.errors, self.history, self.counts = {}, {}, [], [], Counter()
         self._cut, self.believed, self.slow, self._tokens = [], [], set(), {}
         self._numbers, self._steps = itertools.count(1), itertools.count()
@@ -296,7 +282,7 @@ class Run:
                 if rng.random() < (rate if site.up else 0.1):
                     self._fault(rng.choice(self._faults), site)
                 elif rng.random() < busy and site.up and len(site.tasks) < 3:
-                    site.spawn(self._other_write(site) if rng.random() < 0.3 else self._calls(site, self._draw(site)))
+                    site.spawn(self._other_write(site) if rng.random() < 0.4 else self._calls(site, self._draw(site)))
                 await self._step()
             await self._finish()
         finally:
@@ -353,7 +339,7 @@ class Run:
         return all(call.ended < float("inf") for call in calls)
 
     async def _other_write(self, site):
-        async for reply in Session(site, 1).run([words(self.rng.choice(OTHER_WRITES).encode())]):
+        async for reply in Session(site, 1).run([words(draw(self.rng, self._templates).encode())]):
             require("CROSSHOME" not in str(reply) and "internal" not in str(reply), f"a client got {reply}")
 
     # Faults
@@ -383,7 +369,7 @@ class Run:
         rng, placement = self.rng, site.homes.placement
         if kind == "table":  # also while sites are away, which the command refuses
             listed = [",".join(rng.sample(list(self.sites), rng.choice(self._lengths))) for _ in range(2)]
-            homes = [(b"h:*", listed[0]), (b"x*", rng.choice(listed))][: rng.choice((1, 2, 2))]
+            homes = [(b"h:*", listed[0]), (b"[kl]", rng.choice(listed))][: rng.choice((1, 2, 2))]
             placement._send(homes, self.flags, "a")
         elif terms := placement.current.get(placement.of(b"h:")):
             if kind == "hand over":

@@ -164,7 +164,7 @@ class Replayer:
             if not db.live(name):
                 stopped.setdefault(name, ENDED)
             return b""
-        if db is client.db and engine.homes.stages(key):
+        if db is client.db and any(map(engine.homes.stages, entry.keys(args))):
             return FAILED  # only the entries of its home may write it
         field = args[_FIELD_AT[command]] if command in _FIELD_AT else None
         of_key = self._age(db, key, None, clock)

@@ -24,6 +24,7 @@ from causalcast.store.data.operations import (
     Answer,
     Flush,
     Forward,
+    Move,
     Name,
     Operation,
     Publish,
@@ -192,7 +193,7 @@ class Staging:
                 if database_of(each.name) < DATABASES and self._placement.of(key_of(each.name)) == self.home:
                     continue
                 other = f"'{shown(key_of(each.name))}'"
-            elif isinstance(each, Flush):
+            elif isinstance(each, Flush | Move):
                 other = "other keys"
             else:
                 continue
