@@ -7,7 +7,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=2 PARALLEL=1
-.PHONY: help demo demo-gossip demo-pubsub demo-store conformance chaos fuzz test test-all test-quick test-beside test-oldest test-spark pins lint bench bench-audit docs java browser clean
+.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos fuzz test test-all test-quick test-beside test-oldest test-spark pins lint bench bench-audit docs java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -27,16 +27,16 @@ demo-gossip: $(VENV)/.has-audit $(VENV)/.has-java ## Forty processes that know o
 demo-pubsub: $(VENV)/.has-audit $(VENV)/.has-java ## Sixteen processes, topics whose subscribers come and go, and the audit on Spark
 	@$(BIN)/python -m demo.pubsub
 
-demo-store: $(VENV)/.has-clients ## Celery, a rate limiter and sessions on three sites of the store, one cut off and killed
+demo-store: $(VENV)/.has-clients compile ## Celery, a rate limiter and sessions on three sites of the store, one cut off and killed
 	@$(BIN)/python -m demo.store
 
-conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq ## The web examples on real servers; the store under real clients and the suites of Redis and redis-py (Debian 12, tclsh, npm)
+conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq compile ## The web examples on real servers; the store under real clients and the suites of Redis and redis-py (Debian 12, tclsh, npm)
 	$(BIN)/pytest conformance
 	$(BIN)/python -m conformance.redis_suite
 	$(BIN)/python -m conformance.redis_py
 
 SECONDS := 600
-chaos: $(VENV)/.has-store $(VENV)/.has-redis $(VENV)/.has-audit $(VENV)/.has-java ## Members killed, stopped, cut off, joining, leaving, evicted for SECONDS=600, and the audit on Spark
+chaos: $(VENV)/.has-store $(VENV)/.has-redis $(VENV)/.has-audit $(VENV)/.has-java compile ## Members killed, stopped, cut off, joining, leaving, evicted for SECONDS=600, and the audit on Spark
 	@$(BIN)/python -m chaos --seconds $(SECONDS)
 	@$(BIN)/python -m chaos.replicas --seconds $$(( ($(SECONDS) + 2) / 3 ))
 	@$(BIN)/python -m chaos.store --seconds $$(( ($(SECONDS) + 2) / 3 ))
@@ -48,9 +48,10 @@ chaos: $(VENV)/.has-store $(VENV)/.has-redis $(VENV)/.has-audit $(VENV)/.has-jav
 
 fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network and of RDB files, SECONDS=60 for each of five targets
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
+	@$(BIN)/python -m fuzz.core --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 
 test: $(VENV)/.has-tools ## Lint, types, import contracts and all tests
-	@$(MAKE) --silent $(TOGETHER) $(VENV)/.has-dev $(VENV)/.has-oldest $(VENV)/.has-programs
+	@$(MAKE) --silent $(TOGETHER) $(VENV)/.has-dev $(VENV)/.has-oldest $(VENV)/.has-programs compile
 	@$(MAKE) --silent $(VENV)/.has-java
 	$(BIN)/ruff check
 	@$(MAKE) $(TOGETHER) test-all test-beside
@@ -64,6 +65,13 @@ test-all: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-programs
 test-beside:
 	@$(MAKE) --no-print-directory lint
 	@$(MAKE) --no-print-directory test-oldest
+	@$(MAKE) --no-print-directory test-pure
+
+test-pure: $(VENV)/.has-dev $(VENV)/.has-programs ## The store's tests with its core as plain Python
+	CAUSALCAST_PURE=1 $(BIN)/pytest -p no:cacheprovider tests/store
+
+compile: $(VENV)/.has-tools ## Compile the store's core, if there is a C compiler
+	@$(BIN)/python scripts/compile_store.py
 
 test-quick: $(VENV)/.has-dev ## The tests that start neither a child process nor Spark; TESTS=tests/runtime for a part
 	$(BIN)/pytest --quick -n auto --dist worksteal $(TESTS)
@@ -89,7 +97,7 @@ lint: $(VENV)/.has-dev $(VENV)/.has-java ## Lint, formatting, types and import c
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo --no-cache
 
-bench: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-redis $(VENV)/.has-clients ## The benchmarks; figures are printed and kept in build/bench/
+bench: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-redis $(VENV)/.has-clients compile ## The benchmarks; figures are printed and kept in build/bench/
 	@for bench in $(basename $(notdir $(wildcard benchmarks/bench_*.py))); do echo "== $$bench"; $(BIN)/python -m benchmarks.$$bench || exit 1; done
 
 SIZES := 1000000,10000000

@@ -17,9 +17,11 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 import causalcast
+from causalcast.store import compiled
 from scripts.package_metadata import NEXT_RELEASE, REPOSITORY_VARIABLE, repository, version
 
 ROOT = Path(__file__).resolve().parents[2]
+NO_COMPILER = {"CC": "no-such-compiler", "CAUSALCAST_PURE": ""}
 
 
 def call(folder, *command, **variables):
@@ -77,12 +79,14 @@ def test_links_come_from_the_remote_without_its_credentials(clone, remote):
 
 def test_a_wheel_built_from_the_source_distribution_is_complete(clone, tmp_path):
     for name in ("src", "scripts"):
-        shutil.copytree(ROOT / name, clone / name, ignore=shutil.ignore_patterns("__pycache__"))
+        shutil.copytree(ROOT / name, clone / name, ignore=shutil.ignore_patterns("__pycache__", "_compiled"))
     git(clone, "remote", "add", "origin", "https://example.org/a/b")
     build = (sys.executable, "-m", "hatchling", "build", "-d", tmp_path, "-t")
     call(clone, *build, "sdist")
     shutil.unpack_archive(next(tmp_path.glob("*.tar.gz")), tmp_path / "source", filter="data")
-    call(next((tmp_path / "source").iterdir()), *build, "wheel")
+    source = next((tmp_path / "source").iterdir())
+    built = subprocess.run([*build, "wheel"], cwd=source, env=os.environ | NO_COMPILER, capture_output=True, check=True)
+    assert b"will run as plain Python" in built.stdout + built.stderr
     site = tmp_path / "site"
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         wheel.extractall(site)
@@ -95,14 +99,15 @@ def test_a_wheel_built_from_the_source_distribution_is_complete(clone, tmp_path)
     def installed(*arguments):
         return call(tmp_path, sys.executable, "-m", "causalcast", *arguments, PYTHONPATH=str(site))
 
-    assert installed("--version") == f"causalcast {version(clone)}\n"
+    assert installed("--version") == f"causalcast {version(clone)} (store core: python)\n"
     assert all(each["results"] for each in json.loads(installed("lab", "list", "--json"))["experiments"])
     assert json.loads(installed("lab", "show", "choosing", "--json"))["cells"]
     assert json.loads(installed("lab", "compare", "--all", "--json"))["summary"]["met"] > 0
 
 
 def test_the_command_and_the_package_name_one_version(tmp_path):
-    assert call(tmp_path, sys.executable, "-m", "causalcast", "--version") == f"causalcast {causalcast.__version__}\n"
+    said = call(tmp_path, sys.executable, "-m", "causalcast", "--version")
+    assert said == f"causalcast {causalcast.__version__} (store core: {compiled.core()})\n"
 
 
 @pytest.mark.parametrize(("file", "left_out"), [("constraints.txt", ()), ("constraints-oldest.txt", ("dev", "docs"))])

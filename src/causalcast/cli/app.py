@@ -20,6 +20,7 @@ from causalcast.daemon.errors import ControlError
 from causalcast.extras import MissingExtraError
 from causalcast.model import CausalcastError
 from causalcast.printable import printable
+from causalcast.store import compiled
 from causalcast.version import __version__
 
 EXIT_UNUSABLE: Final = 2
@@ -88,7 +89,7 @@ app = typer.Typer(
 
 def _print_version(wanted: bool) -> None:
     if wanted:
-        print(f"causalcast {__version__}")
+        print(f"causalcast {__version__} (store core: {compiled.core()})")
         raise typer.Exit
 
 

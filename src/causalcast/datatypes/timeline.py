@@ -41,7 +41,7 @@ MAX_EPOCH = 2**40 - 1
 MAX_TOKEN_CHARACTERS = 1 << 20
 _TOKEN_PREFIX = "t1."
 _COUNTER_AT, _EPOCH_AT, _ORIGIN_AT = 7, 13, 18
-_LABEL_MARK = b" "  # no member's name has one
+LABEL_MARK = b" "  # no member's name has one
 
 
 def clock_of(stamp: Stamp) -> int:
@@ -56,7 +56,7 @@ def epoch_of(stamp: Stamp) -> int:
 
 def dot_of(stamp: Stamp) -> RawDot:
     """The dot of the message that a stamp stands for."""
-    return stamp[_ORIGIN_AT:].partition(_LABEL_MARK)[0].decode(), int.from_bytes(stamp[_COUNTER_AT:_EPOCH_AT])
+    return stamp[_ORIGIN_AT:].partition(LABEL_MARK)[0].decode(), int.from_bytes(stamp[_COUNTER_AT:_EPOCH_AT])
 
 
 def series_of(stamp: Stamp) -> bytes:
@@ -66,7 +66,7 @@ def series_of(stamp: Stamp) -> bytes:
 
 def label_of(stamp: Stamp) -> bytes:
     """The label given by `Context.labelled`, or nothing."""
-    return stamp[_ORIGIN_AT:].partition(_LABEL_MARK)[2]
+    return stamp[_ORIGIN_AT:].partition(LABEL_MARK)[2]
 
 
 class Context(msgspec.Struct, eq=False, gc=False):
@@ -98,7 +98,7 @@ class Context(msgspec.Struct, eq=False, gc=False):
 
     def labelled(self, label: bytes) -> Context:
         """The same batch with a label in its stamp, by which its operations can be found again."""
-        mark = _LABEL_MARK + label
+        mark = LABEL_MARK + label
         return msgspec.structs.replace(self, stamp=self.stamp + mark, series=self.series + mark)
 
 

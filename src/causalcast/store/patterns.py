@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from causalcast.store.errors import ReplyError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
 MAX_PATTERN_BYTES: Final = 4096
 _TOKEN: Final = re.compile(rb"\[(\^?)((?:\\.|[^\]]-.|[^\]])*+)\]?|\\.|.", re.DOTALL)
@@ -19,6 +19,16 @@ _MEMBER: Final = re.compile(rb"\\(.)|(.)-(.)|(.)", re.DOTALL)
 @functools.lru_cache(maxsize=4096)
 def matcher(pattern: bytes) -> Callable[[bytes], object]:
     """A test for `pattern` that takes O(pattern x text): what stands between two stars is matched only once."""
+    return re.compile(_expression(pattern), re.DOTALL).fullmatch
+
+
+def any_of(patterns: Iterable[bytes]) -> Callable[[bytes], object]:
+    """A test for several patterns, in which those that `matcher` would refuse match nothing."""
+    expressions = [_expression(each) for each in patterns if len(each) <= MAX_PATTERN_BYTES]
+    return re.compile(b"|".join(expressions or [b"(?!)"]), re.DOTALL).fullmatch
+
+
+def _expression(pattern: bytes) -> bytes:
     if len(pattern) > MAX_PATTERN_BYTES:
         raise ReplyError(f"ERR a pattern has at most {MAX_PATTERN_BYTES} bytes, not {len(pattern)}")
     runs = [b""]
@@ -30,7 +40,7 @@ def matcher(pattern: bytes) -> Callable[[bytes], object]:
         else:
             runs[-1] += b"." if token[0] == b"?" else re.escape(token[0][-1:])
     middle = b"".join(b"(?>.*?%b)" % run for run in runs[1:-1])
-    return re.compile(runs[0] + middle + (b".*" + runs[-1] if runs[1:] else b""), re.DOTALL).fullmatch
+    return runs[0] + middle + (b".*" + runs[-1] if runs[1:] else b"")
 
 
 def _class(negation: bytes, members: bytes) -> bytes:

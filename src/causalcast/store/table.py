@@ -58,7 +58,8 @@ class Command:
         self.categories.add("fast" if "fast" in self.flags else "slow")
         self.positions = keys
         self.run = run
-        self.writes = "write" in self.flags
+        self.one_key = keys == ONE_KEY
+        self.reads, self.writes, self.denyoom = (flag in self.flags for flag in ("readonly", "write", "denyoom"))
         self.replicates = self.writes or "may_replicate" in self.flags
         self.needs_backlog = self.writes and name not in _REMOVALS
         """It is refused while the backlog is full. A removal sends only what it removes, and a message can wait."""
@@ -73,6 +74,8 @@ class Command:
 
     def keys(self, arguments: Arguments) -> Arguments:
         """The keys among the arguments."""
+        if self.one_key:
+            return arguments[1:2]
         if callable(self.positions):
             return self.positions(arguments)
         first, last, step = self.positions
@@ -114,7 +117,7 @@ def find(arguments: Arguments) -> Command:
     """The command that a request names. Raises `ReplyError` if there is none, or the arity is wrong."""
     entry = COMMANDS.get(arguments[0].lower())
     if entry is None:
-        rest = "".join(f"'{shown(argument)}' " for argument in arguments[1:9])
+        rest = "".join([f"'{shown(argument)}' " for argument in arguments[1:9]])
         raise ReplyError(f"ERR unknown command '{shown(arguments[0])}', with args beginning with: {rest}")
     count = len(arguments)
     if entry.subcommands and count > 1:

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.datatypes.timeline import epoch_of
+from causalcast.datatypes.timeline import HORIZON_LAG, LABEL_MARK, epoch_of
 from causalcast.store.data import rows
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import WHOLE, String
-from causalcast.store.primitives import NO_INTEGER, Buffer, part, short_integer
+from causalcast.store.primitives import NO_INTEGER, Buffer, number, part, short_integer
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context, Stamp
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 _KIND: Final = String.kind
 _HALF: Final = 2**62
+_EPOCH_BYTES: Final = 5
+"""With which a series begins."""
 _Sum = tuple[bytes, bytes, int, int, int]
 """A series, and of its `RunningSum` the last stamp, count, total and first counter."""
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -69,14 +71,16 @@ class Counter:
         return not self.count or (-_HALF < amount < _HALF and -_HALF < self.total < _HALF)
 
     def add(self, amount: int, context: Context) -> None:
-        """Apply an addition that it `takes`. If there is a lease, that is the context's label."""
+        """Apply an addition that it `takes`."""
         if context.missed and self.count:
             self.concurrent = tuple(filterfalse(context.saw, (*self.concurrent, self.head)))
         else:
             self.concurrent = ()
-        if context.series != self.series:
-            self._turn_to(context)
-        self.last = self.head = context.stamp
+        label = LABEL_MARK + self.lease if self.lease else b""
+        series = context.series + label
+        if series != self.series:
+            self._turn_to(context, series)
+        self.last = self.head = context.stamp + label
         self.count += 1
         self.total += amount
         self.value += amount
@@ -84,7 +88,7 @@ class Counter:
     def expire(self, deadline: int, context: Context) -> None:
         """Apply a deadline that has seen the heads. It begins a lease unless there is one."""
         self.deadline, self.concurrent = deadline, ()
-        self.stated = self.head = context.stamp
+        self.stated = self.head = context.stamp + LABEL_MARK + self.lease if self.lease else context.stamp
         self.lease = self.lease or self.head
         self.latest = max(self.latest, context.epoch)
 
@@ -93,21 +97,22 @@ class Counter:
         work.digits(self.value)
         return rows.compact_row(work, self.lease, self.deadline, work.take())
 
-    def _turn_to(self, context: Context) -> None:
+    def _turn_to(self, context: Context, series: bytes) -> None:
         """Begin or go on with the running sum of `context`, and forget the stable ones."""
         count, total, first = 0, 0, context.counter
         kept: tuple[_Sum, ...] = ()
-        if self.count and self.epoch > (horizon := context.horizon):
+        epoch = context.epoch
+        if self.count and self.epoch + HORIZON_LAG > epoch:
             for each in self.earlier:
-                if each[0] == context.series:
+                if each[0] == series:
                     _, _, count, total, first = each
-                elif epoch_of(each[1]) > horizon:
+                elif number(each[0], 0, _EPOCH_BYTES) + HORIZON_LAG > epoch:
                     kept += (each,)
             kept += ((self.series, self.last, self.count, self.total, self.first),)
-        self.earlier, self.series = kept, context.series
+        self.earlier, self.series = kept, series
         self.count, self.total, self.first = count, total, first
-        if context.epoch > self.epoch:
-            self.epoch = context.epoch
+        if epoch > self.epoch:
+            self.epoch = epoch
             self.latest = max(self.latest, self.epoch)
 
     def row_names(self) -> tuple[str, str]:
@@ -116,7 +121,7 @@ class Counter:
             self.names = rows.KEY_MARK + self.name, rows.field_row(self.name, _KIND, WHOLE)
         return self.names
 
-    def rows(self) -> tuple[bytes, bytes]:
+    def stored(self) -> tuple[bytes, bytes]:
         """What `Key.row` and `Value.row` would give."""
         heads, sums = [(self.head, _KIND)], [(self.last, self.count, self.total, 0, 0, self.first)]
         base = self.value - self.total

@@ -71,9 +71,14 @@ class Database:
 
     def _live(self, name: Name) -> Any:
         """The row or `Value` of a key that has not expired."""
-        found = self._shards[hash(name) % SHARDS].get(name)
-        if found is None or (type(found) is bytes and not found[1]):
-            return found
+        shard = self._shards[hash(name) % SHARDS]
+        found = shard.get(name)
+        if found is None:
+            return None
+        if type(found) is bytes:
+            row = found
+            if not row[1]:
+                return row
         deadline = self.deadlines.get(name)
         return None if deadline is not None and deadline < self.replica.now else found
 
@@ -95,8 +100,9 @@ class Database:
         """As `_find`. Raises `ReplyError` for another type."""
         found = self._find(key)
         if type(found) is bytes:
-            if not found[0] and packed.kind_of(found) == kind.kind:
-                return found
+            row = found
+            if not row[0] and packed.kind_of(row) == kind.kind:
+                return row
         elif found is None or type(found) is kind:
             return found
         raise ReplyError(WRONG_TYPE)
@@ -105,7 +111,8 @@ class Database:
         """The value of a key; a string is `bytes`. A small collection is copied."""
         found: bytes | Value | None = self._find(key)
         if isinstance(found, bytes):
-            return part(found, found[0], len(found)) if found[0] else packed.view(found)
+            row = found
+            return part(row, row[0], len(row)) if row[0] else packed.view(row)
         return found.items[WHOLE] if type(found) is String else found
 
     def string(self, key: bytes) -> bytes | None:

@@ -12,7 +12,7 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.datatypes.timeline import HORIZON_LAG, epoch_of
+from causalcast.datatypes.timeline import HORIZON_LAG, LABEL_MARK, epoch_of
 from causalcast.store.data import packed, rows
 from causalcast.store.data.collector import hide
 from causalcast.store.data.counters import Counter, counter_for
@@ -71,6 +71,7 @@ class Keyspace:
         letters = [name_of(number, b"") for number in range(TRANSFERS + 1)]
         self.values = {letter: Shards() for letter in letters}
         """By the database's letter."""
+        self._shards = {letter: values.dicts for letter, values in self.values.items()}
         self.deadlines: dict[str, dict[Name, int]] = {letter: {} for letter in letters}
         self.timers: list[tuple[int, Name]] = []
         """A heap with an entry for each deadline, no later than it. Stale entries are left to the reader."""
@@ -127,14 +128,14 @@ class Keyspace:
                 if key := self.keys.get(name):
                     yield from self.storage.rows_of(key)
                 elif counter := self.counters.get(name):
-                    yield from zip(counter.row_names(), counter.rows(), strict=True)
+                    yield from zip(counter.row_names(), counter.stored(), strict=True)
                 elif isinstance(row := self.shard(name).get(name) or self.emptied.get(name), bytes):
                     yield name, row
 
     def shard(self, name: Name) -> dict[Name, Any]:
         """The dict in which a name belongs."""
-        values: Shards = self.values[name[0]]
-        return values.dicts[hash(name) % SHARDS]
+        shards = self._shards[name[0]]
+        return shards[hash(name) % SHARDS]
 
     def put(self, put: Put, context: Context) -> None:
         """Apply a SET or DEL. Unless there is a conflict, this only replaces a row."""
@@ -214,10 +215,11 @@ class Keyspace:
 
     def _edited(self, old: bytes, write: Write, context: Context) -> bytes | None:
         """A row after a write that has seen it."""
-        if old[0] or not packed.length(old) or packed.kind_of(old) != write.kind or write.lease != packed.lease(old):
+        lease = write.lease
+        if old[0] or not packed.length(old) or packed.kind_of(old) != write.kind or lease != packed.lease(old):
             return None
         changes, at = write.assign, write.deadline
-        stamp = self._labelled(context, write.lease).stamp
+        stamp = context.stamp + LABEL_MARK + lease if lease else context.stamp
         if changes:
             return self._packer.assigned(old, changes, stamp, context.epoch - HORIZON_LAG) if at is None else None
         return None if at is None or at == NEVER or write.patch else self._packer.expiring(old, at, stamp)
@@ -243,9 +245,9 @@ class Keyspace:
             self.undo.append(partial(self._revert, name, old, counter.copy() if counter.count else None))
         created = not counter.count
         if add is not None:
-            counter.add(add[1], self._labelled(context, write.lease))
+            counter.add(add[1], context)
         else:
-            counter.expire(at or 0, self._labelled(context, write.lease))
+            counter.expire(at or 0, context)
         if counter.concurrent:
             self.conflicts["value"] += 1
         self._place(name, shard, old, counter.shown(self._work))
@@ -255,9 +257,6 @@ class Keyspace:
         if name in self.interest:
             self.touched.append(name)
         return True
-
-    def _labelled(self, context: Context, lease: bytes) -> Context:
-        return context.labelled(lease) if lease else context
 
     def _write_row(
         self, name: Name, shard: dict[Name, Any], old: bytes | None, row: bytes | None, noticed: bool
@@ -445,7 +444,7 @@ class Keyspace:
             key.size = STRING_OVERHEAD + len(name) + len(row) if _is_shown(row) else 0
             if counter is not None:
                 self._forget_counter(name)
-                key_row, field_row = counter.rows()
+                key_row, field_row = counter.stored()
                 key.restore(key_row)
                 key.covered = bool(counter.lease)
                 key.part(_STRING).restore(WHOLE, field_row, 0)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import zlib
 from typing import TYPE_CHECKING, Final
 
@@ -32,7 +31,7 @@ from causalcast.store.data.values import String
 from causalcast.store.errors import StoreError, TooLargeError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
     from causalcast import State, Tag
     from causalcast.datatypes.timeline import Context
@@ -195,22 +194,9 @@ class Replica:
             found[place] = element
         return found
 
-    @contextlib.contextmanager
-    def atomic(self) -> Iterator[None]:
+    def atomic(self) -> Atomic:
         """A block whose writes are taken back if it raises. Blocks may nest."""
-        keyspace, outer = self.keyspace, self.keyspace.undo
-        undo = keyspace.undo = [] if outer is None else outer
-        steps, size, count = len(undo), len(self.batch), self._count
-        try:
-            yield
-        except BaseException:
-            while len(undo) > steps:
-                undo.pop()()
-            del self.batch[size:]
-            self._count = count
-            raise
-        finally:
-            keyspace.undo = outer
+        return Atomic(self)
 
     def payload(self) -> bytes:
         """The open batch as a message. Call `sent` once it has its tag."""
@@ -286,3 +272,29 @@ class Replica:
         if self._timeline_changed:
             self._state[rows.TIMELINE_ROW] = self.timeline.dump()
             self._timeline_changed = False
+
+
+class Atomic:
+    """The context manager of `Replica.atomic`."""
+
+    __slots__ = ("_count", "_outer", "_replica", "_size", "_steps", "_undo")
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+
+    def __enter__(self) -> None:
+        replica = self._replica
+        self._outer = replica.keyspace.undo
+        self._undo = replica.keyspace.undo = [] if self._outer is None else self._outer
+        self._steps, self._size, self._count = len(self._undo), len(replica.batch), replica._count
+
+    def __exit__(self, kind: object, _error: object, _traceback: object) -> None:
+        replica = self._replica
+        try:
+            if kind is not None:
+                while len(self._undo) > self._steps:
+                    self._undo.pop()()
+                del replica.batch[self._size :]
+                replica._count = self._count
+        finally:
+            replica.keyspace.undo = self._outer

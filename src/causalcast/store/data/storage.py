@@ -121,7 +121,7 @@ class Storage:
                 written[rows.field_row(name if plain else self._owner(name, kind), kind, field)] = row
             for counter in self.changed_counters:
                 key_row, field_row = counter.row_names()
-                written[key_row], written[field_row] = counter.rows()
+                written[key_row], written[field_row] = counter.stored()
         for name in self.changed_keys if self.owners else ():
             for kind in list(self.owners.get(name, ())):
                 part = keys[name].parts.get(kind) if name in keys else None

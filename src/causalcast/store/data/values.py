@@ -157,9 +157,11 @@ class Value(msgspec.Struct, eq=False, gc=False):
         if self._pool is None:
             self._pool = list(self.items)
         pool = self._pool
-        while pool[at := below(len(pool))] not in self.items:
+        at = below(len(pool))
+        while pool[at] not in self.items:
             pool[at] = pool[-1]
             pool.pop()
+            at = below(len(pool))
         return pool[at]
 
     def settle(self, horizon: int) -> list[bytes]:

@@ -1,0 +1,171 @@
+"""`python -m fuzz.core`: the store's compiled parser and packed rows under AddressSanitizer.
+
+The modules that handle bytes are compiled with the sanitizer in a copy of the package. There they get damaged requests
+and rows, and any arguments. A find is an access outside an object, a result other than that of plain Python, or a
+request that is read otherwise when it arrives byte by byte. Exit status: 0 nothing was found, 1 something was, 2 it
+cannot run.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import random
+import runpy
+import shutil
+import struct
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.store import compiled, primitives
+from causalcast.store.data import packed
+from causalcast.store.data.key import Key
+from causalcast.store.resp import RequestParser, encode
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+ROOT: Final = Path(__file__).resolve().parent.parent
+OUT: Final = ROOT / "build" / "fuzz" / "core"
+SANITIZED: Final = ("primitives", "numbers", "resp", "packed")
+PLAIN: Final = runpy.run_path(str(compiled.SOURCES / "primitives.py"))
+_PIECES: Final = (b"\r\n", b"\r", b"\n", b"*", b"$", b"-", b"0", b"1", b"9" * 7, b"9" * 19, b"\0", b"\xff", b'"', b" ")
+_OF_DAMAGE: Final = (IndexError, KeyError, OverflowError, TypeError, ValueError, struct.error)
+
+
+def _text(rng: random.Random) -> bytes:
+    return b"".join(rng.choices((*_PIECES, rng.randbytes(rng.randrange(12))), k=rng.randrange(4)))
+
+
+def _damaged(rng: random.Random, data: bytes) -> bytes:
+    for _ in range(rng.randrange(4)):
+        at = rng.randrange(len(data) + 1)
+        piece = rng.choice((_text(rng), rng.randbytes(1)))
+        data = data[:at] + piece + data[at + rng.choice((0, 1, len(piece), len(data))) :]
+    return data
+
+
+def requests(rng: random.Random) -> None:
+    """Parse damaged requests at once, and byte by byte, which never takes the short way."""
+    whole = [[_text(rng) for _ in range(rng.randint(1, 4))] for _ in range(rng.randint(1, 4))]
+    data, found = _damaged(rng, b"".join(map(encode, whole))), []
+    for size in (len(data) + 1, rng.randint(2, 20), 1):
+        parser, parsed = RequestParser(), []
+        for at in range(0, len(data), size):
+            parsed += [] if parser.error else parser.feed(data[at : at + size])
+        found.append((parsed, str(parser.error)))
+    assert found[0] == found[1] == found[2], data
+
+
+def rows(rng: random.Random) -> None:
+    """Hold a row to a dict while it is written, then damage it and do all with it."""
+    packer, kind, model = packed.Packer(), rng.choice("huzl"), dict[bytes, Any]()
+    stamps = [bytes(17) + bytes([epoch]) + b"site" for epoch in range(9)]
+    row = packer.empty(kind, stamps[0], 5, rng.choice((b"", stamps[0])))
+    for stamp in sorted(rng.choices(stamps, k=8)):
+        assert row is not None
+        changes = {_text(rng): rng.choice((None, rng.random() if kind == "z" else _text(rng))) for _ in range(2)}
+        row = packer.assigned(row, changes, stamp, stamp[17] - 3)
+        model = {field: value for field, value in (model | changes).items() if value is not None}
+    assert row is not None
+    assert list(packed.items(row).items()) == (sorted(model.items()) if kind == "l" else list(model.items())), row
+    broken, field = _damaged(rng, row), rng.choice([*model, b""])
+    uses: list[Callable[[bytes], object]] = [
+        *(packed.head, packed.lease, packed.deadline, packed.view),
+        lambda row: packed.get(row, field),
+        lambda row: packed.element(row, rng.randrange(8)),
+        lambda row: packed.expand(row, Key("A")),
+        lambda row: packer.assigned(row, {field: rng.choice((None, b"", 1.0))}, stamps[-1], 9),
+        lambda row: packer.expiring(row, 7, stamps[-1]),
+    ]
+    for use in uses:
+        with contextlib.suppress(*_OF_DAMAGE):
+            use(broken)
+
+
+def operations(rng: random.Random) -> None:
+    """Give each primitive and its plain twin the same arguments."""
+    data, other = _text(rng), _text(rng)
+    start, stop = rng.randrange(len(data) + 3), rng.choice((rng.randrange(len(data) + 3), 2**62))
+    value, size = rng.choice((1, -1)) * rng.choice((rng.getrandbits(rng.randrange(70)), 2**63)), rng.randint(1, 8)
+    for name, *arguments in (
+        *(("part", data, start, stop), ("compare", data, start, stop, other), ("number", data, start, start + size)),
+        *(("score", data, start), ("pack_score", value / 7), ("prefixed", "A", data), ("short_integer", data)),
+        *(("short_integer", b"%d" % value), ("add_bytes", data), ("add_bulk", data), ("add_line", 58, value)),
+        *(("span", data, start, stop), ("counted", data * 20), ("digits", value), ("Buffer.number", value, size)),
+    ):
+        found = [_outcome(module, str(name), arguments) for module in (vars(primitives), PLAIN)]
+        assert found[0] == found[1], (name, arguments, found)
+
+
+def _outcome(module: dict[str, Any], name: str, arguments: list[Any]) -> str:
+    output, buffer = bytearray(b"before"), module["Buffer"]()
+    try:
+        if name.startswith("add_"):
+            module[name](output, *arguments)
+            return repr(output)
+        if name in module:
+            found = module[name](*arguments)
+            return repr(int(found) if name == "compare" else found)
+        getattr(buffer, name.removeprefix("Buffer."))(*arguments)
+        return repr(buffer.take())
+    except _OF_DAMAGE as error:
+        return type(error).__name__
+
+
+def run(seed: int) -> None:
+    """Try one input of each kind. Raises `AssertionError` for a find."""
+    for target in (requests, rows, operations):
+        target(random.Random(seed))
+
+
+def _sanitized_copy() -> dict[str, str]:
+    """Build the copy, and return the environment in which it runs."""
+    for folder in ("src", "scripts"):
+        ignore = shutil.ignore_patterns("__pycache__", compiled.FOLDER, "results")
+        shutil.rmtree(OUT / folder, ignore_errors=True)
+        shutil.copytree(ROOT / folder, OUT / folder, ignore=ignore)
+    for types in (OUT / "src").rglob("*.pxd"):
+        if types.stem not in SANITIZED:
+            types.unlink()
+    environment = os.environ | {"CFLAGS": "-fsanitize=address -g", compiled.PURE_VARIABLE: ""}
+    subprocess.run([sys.executable, OUT / "scripts" / "compile_store.py"], env=environment, check=True)
+    asking = [os.environ.get("CC", "cc"), "-print-file-name=libasan.so"]
+    library = subprocess.run(asking, capture_output=True, text=True, check=True).stdout.strip()
+    # Python's own allocator would hide the ends of small objects.
+    sanitizing = {"LD_PRELOAD": library, "PYTHONMALLOC": "malloc", "ASAN_OPTIONS": "detect_leaks=0"}
+    return environment | sanitizing | {"PYTHONPATH": str(OUT / "src")}
+
+
+def main() -> int:
+    """Fuzz in a child process that has the sanitizer."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seconds", type=float, default=60)
+    parser.add_argument("--seed", type=int, default=random.randrange(2**40), help="of the first input")
+    parser.add_argument("--child", action="store_true", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if not options.child:
+        try:
+            environment = _sanitized_copy()
+        except (OSError, subprocess.CalledProcessError) as error:
+            print(f"fuzz.core needs gcc with AddressSanitizer: {error}", file=sys.stderr)
+            return 2
+        child = [sys.executable, "-m", "fuzz.core", "--child", f"--seed={options.seed}", *sys.argv[1:]]
+        return subprocess.run(child, env=environment, check=False).returncode
+    if not primitives.COMPILED:
+        return 2
+    print(f"core: from --seed {options.seed}", flush=True)
+    count, end = 0, time.monotonic() + options.seconds
+    while time.monotonic() < end:
+        run(options.seed + count)
+        count += 1
+    print(f"core: {count:,} inputs of each kind, nothing found")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,144 @@
+"""Compile the store's core with Cython: in place as `make compile`, and into a wheel as a build hook of Hatch.
+
+A wheel is pure Python if there is no C compiler, or with `CAUSALCAST_PURE=1`. In place, what has not changed is taken
+from build/compiled, and only an error in the sources is a failure.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import runpy
+import shlex
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from importlib.machinery import EXTENSION_SUFFIXES
+from importlib.metadata import version as version_of
+from pathlib import Path
+from typing import Any
+
+from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+
+ROOT = Path(__file__).resolve().parent.parent
+STORE = ROOT / "src" / "causalcast" / "store"
+CORE = runpy.run_path(str(STORE / "compiled.py"))
+# Cython's checks of bounds, of None and of conversions all stay on.
+DIRECTIVES = "nonecheck=True,auto_pickle=False,embedsignature=False"
+FLAGS = ("-O1", "-g0", "-DNDEBUG", "-fPIC", "-fwrapv", "-fno-strict-aliasing", "-w")
+"""`-O2` takes twice as long and gains little. `CFLAGS` come after these."""
+PURE = "causalcast store will run as plain Python, several times slower"
+
+
+def compiler() -> list[str]:
+    """Return the command that makes an extension module of C code."""
+    command = shlex.split(sysconfig.get_config_var("LDSHARED") or "cc -shared")
+    command[:1] = shlex.split(os.environ.get("CC", command[0]))
+    return [*command, *FLAGS, f"-I{sysconfig.get_path('include')}", *shlex.split(os.environ.get("CFLAGS", ""))]
+
+
+def obstacle() -> str:
+    """Return why nothing can be compiled here, if that is so."""
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "probe.c").write_text("#include <Python.h>\n")
+        try:
+            subprocess.run([*compiler(), "probe.c", "-o", "probe.so"], cwd=folder, check=True, capture_output=True)
+        except (OSError, subprocess.CalledProcessError):
+            return f"{compiler()[0]} or Python's headers are missing (Debian: apt install gcc python3-dev)"
+    return ""
+
+
+def _run(*command: str | Path) -> None:
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise RuntimeError(f"{command[-3]} does not compile:\n{done.stderr[-4000:]}")
+
+
+def _digest(*parts: bytes) -> str:
+    return hashlib.sha256(b"\0".join((*parts, EXTENSION_SUFFIXES[0].encode()))).hexdigest()[:24]
+
+
+def _types(source: Path) -> bytes:
+    """Return the `.pxd` of a source, and all that it may cimport."""
+    every, found = {each.stem: each.with_suffix(".pxd") for each in CORE["modules"]().values()}, [source.stem]
+    for name in found:
+        words = re.findall(r"\w+", " ".join(re.findall(r"from causalcast.*", every[name].read_text("utf-8"))))
+        found += sorted({*words} & every.keys() - {*found})
+    return b"".join(every[name].read_bytes() for name in found)
+
+
+def _library(source: Path, cache: Path) -> Path:
+    """Return the extension module of a source."""
+    types = _types(source)
+    # A decorated function, as each handler is, can get its types only from its annotations.
+    directives = f"{DIRECTIVES},annotation_typing={source.parent.name == 'commands'}"
+    code = cache / f"{_digest(source.read_bytes(), types, directives.encode(), version_of('cython').encode())}.c"
+    if not code.exists():
+        draft = cache / f"{source.parent.name}.{source.stem}.c"
+        options = ("-3", "--no-docstrings", "--no-c-in-traceback", "-X", directives, "-I", "src")
+        _run(sys.executable, "-m", "cython", *options, source.relative_to(ROOT), "-o", draft)
+        draft.replace(code)
+    library = cache / f"{_digest(code.read_bytes(), ' '.join(compiler()).encode())}.so"
+    if not library.exists():
+        _run(*compiler(), code, "-o", library.with_suffix(".part"))
+        library.with_suffix(".part").replace(library)
+    return library
+
+
+def build(target: Path, cache: Path) -> None:
+    """Make `target` the folder of the compiled core. Raises `RuntimeError`."""
+    modules: dict[str, Path] = CORE["modules"]()
+    marker = CORE["marker"]()
+    cache.mkdir(parents=True, exist_ok=True)
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        libraries = list(pool.map(lambda source: _library(source, cache), modules.values()))
+    shutil.rmtree(target, ignore_errors=True)
+    target.mkdir()
+    for name, library in zip(modules, libraries, strict=True):
+        shutil.copy(library, target / (name + EXTENSION_SUFFIXES[0]))
+    (target / marker).touch()
+
+
+class CompileStore(BuildHookInterface):  # type: ignore[type-arg]
+    """This hook adds the compiled core to a wheel, or says why not."""
+
+    def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        if version == "editable" or os.environ.get(CORE["PURE_VARIABLE"], "") not in {"", "0"}:
+            return
+        self._folder = tempfile.TemporaryDirectory()
+        built = Path(self._folder.name, "built")
+        try:
+            if not (problem := obstacle()):
+                build(built, built.with_name("cache"))
+        except RuntimeError as error:
+            problem = str(error)
+        if problem:
+            self.app.display_warning(f"{PURE}: {problem}")
+            return
+        build_data["force_include"][str(built)] = f"causalcast/store/{CORE['FOLDER']}"
+        build_data.update(pure_python=False, infer_tag=True)
+
+
+def main() -> int:
+    """Compile in place, unless that is done."""
+    target = STORE / CORE["FOLDER"]
+    if (target / CORE["marker"]()).exists():
+        return 0
+    if problem := obstacle():
+        print(f"{PURE}: {problem}", file=sys.stderr)
+        return 0
+    print("Compiling the store's core ...", file=sys.stderr)
+    try:
+        build(target, ROOT / "build" / "compiled")
+    except RuntimeError as error:
+        print(error, file=sys.stderr)
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,68 @@
+"""This module makes Python import the store's core in its compiled form, where that has been built.
+
+The core is plain Python, to which a `.pxd` file beside a module adds types for Cython. `scripts/compile_store.py` puts
+the extension modules into a folder of their own. They call each other in C, so all of them run or none: only if they
+were built from the very sources that are installed, and unless `CAUSALCAST_PURE=1`. Standard library only.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import sys
+import zlib
+from importlib.machinery import EXTENSION_SUFFIXES
+from importlib.util import spec_from_file_location
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from importlib.machinery import ModuleSpec
+
+PACKAGE: Final = "causalcast.store"
+SOURCES: Final = Path(__file__).parent
+FOLDER: Final = "_compiled"
+PURE_VARIABLE: Final = "CAUSALCAST_PURE"
+
+
+def modules() -> dict[str, Path]:
+    """Return the source of each module of the core by its name."""
+    found = {}
+    for types in sorted([*SOURCES.glob("*.pxd"), *SOURCES.glob("*/*.pxd")]):
+        name = ".".join((PACKAGE, *types.relative_to(SOURCES).with_suffix("").parts))
+        found[name] = types.with_suffix(".pyx" if types.with_suffix(".pyx").exists() else ".py")
+    return found
+
+
+def marker() -> str:
+    """Return the name of the file that ends a build of the present sources for this Python."""
+    checksum = zlib.crc32(EXTENSION_SUFFIXES[0].encode())
+    for source in modules().values():
+        checksum = zlib.crc32(source.read_bytes() + source.with_suffix(".pxd").read_bytes(), checksum)
+    return f"built-{checksum:08x}"
+
+
+@functools.cache
+def in_use() -> bool:
+    """Return whether this process runs the compiled core."""
+    built = SOURCES / FOLDER
+    return os.environ.get(PURE_VARIABLE, "") in {"", "0"} and built.is_dir() and (built / marker()).exists()
+
+
+def core() -> str:
+    """Return a word for the core that this process runs."""
+    return "compiled" if in_use() else "python"
+
+
+class _Finder:
+    def find_spec(self, name: str, _path: object, _target: object = None) -> ModuleSpec | None:
+        if not name.startswith(PACKAGE):
+            return None
+        library = SOURCES / FOLDER / (name + EXTENSION_SUFFIXES[0])
+        return spec_from_file_location(name, library) if library.exists() else None
+
+
+def activate() -> None:
+    """Have the compiled modules imported, if they are `in_use`."""
+    if in_use():
+        sys.meta_path.insert(0, _Finder())

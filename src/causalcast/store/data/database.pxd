@@ -1,0 +1,44 @@
+cimport cython
+
+from causalcast.store.data cimport packed
+from causalcast.store.data.keyspace cimport Keyspace
+from causalcast.store.data.replica cimport Replica
+from causalcast.store.primitives cimport part, prefixed
+
+cdef Py_ssize_t SHARDS, _MAX_REMEMBERED_BYTES
+
+@cython.final
+cdef class Database:
+    cdef dict __dict__
+    cdef public Replica replica
+    cdef public object number, values
+    cdef public str letter
+    cdef public dict deadlines
+    cdef public bint notifying
+    cdef Keyspace _keyspace
+    cdef list _shards
+    cdef bytes _key
+    cdef str _name
+    cpdef notify(self, str category, str event, bytes key)
+    cpdef notify_removal(self, str category, str event, bytes key)
+    cpdef str name(self, bytes key)
+    cpdef bint live(self, str name) except -1
+    @cython.locals(shard=dict, row=bytes)
+    cdef _live(self, str name)
+    cdef _find(self, bytes key)
+    @cython.locals(row=bytes)
+    cdef _collection(self, bytes key, kind)
+    @cython.locals(row=bytes)
+    cpdef get(self, bytes key)
+    cpdef bytes string(self, bytes key)
+    cpdef read(self, bytes key, kind)
+    cpdef Py_ssize_t length(self, bytes key, kind) except -1
+    cpdef field(self, bytes key, kind, bytes field)
+    cpdef tuple element(self, bytes key, Py_ssize_t index)
+    cpdef kind(self, bytes key)
+    cpdef put(self, bytes key, bytes value, deadline=*)
+    @cython.locals(mark=Py_ssize_t)
+    cpdef update(self, bytes key, kind, dict changes, bint noticed=*)
+    cpdef add(self, bytes key, kind, bytes field, amount)
+    @cython.locals(name=str)
+    cdef _edit(self, bytes key, write)

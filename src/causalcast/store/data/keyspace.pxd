@@ -1,0 +1,51 @@
+cimport cython
+
+from causalcast.store.data cimport packed, rows
+from causalcast.store.data.counters cimport Counter, counter_for
+from causalcast.store.data.packed cimport Packer
+from causalcast.store.primitives cimport Buffer, u64
+
+cdef u64 NEVER
+cdef Py_ssize_t SHARDS
+cdef str _STRING
+
+cdef bint _is_shown(bytes row) except -1
+cdef bint _has_seen(context, bytes row) except -1
+
+@cython.final
+cdef class Keyspace:
+    cdef dict __dict__
+    cdef public dict values, deadlines, keys, counters, emptied
+    cdef public set unsettled, interest
+    cdef public list timers, touched, undo
+    cdef public long long size
+    cdef public bint short_forms
+    cdef public object storage
+    cdef dict _shards
+    cdef Packer _packer
+    cdef Buffer _work
+    cdef Py_ssize_t _timer_limit
+    @cython.locals(shards=list)
+    cpdef dict shard(self, str name)
+    @cython.locals(name=str, old=object)
+    cpdef put(self, put, context)
+    @cython.locals(name=str)
+    cpdef write(self, write, context)
+    @cython.locals(name=str, kind=str, old=bytes, base=bytes, row=bytes, counter=Counter)
+    cdef bint _write_short(self, write, context) except -1
+    cdef bytes _created(self, write, context)
+    @cython.locals(lease=bytes, stamp=bytes)
+    cdef bytes _edited(self, bytes old, write, context)
+    cdef bint _write_counter(self, Counter counter, write, dict shard, bytes old, context) except -1
+    cdef _write_row(self, str name, dict shard, bytes old, bytes row, bint noticed)
+    @cython.locals(had=u64, at=u64)
+    cdef _place(self, str name, dict shard, bytes old, bytes row)
+    @cython.locals(counter=Counter)
+    cpdef settle(self, str name, long long horizon)
+    cpdef bytes lease(self, str name)
+    cpdef find(self, str name)
+    cdef _keep_counter(self, Counter counter)
+    @cython.locals(counter=Counter)
+    cdef _forget_counter(self, str name)
+    @cython.locals(deadlines=dict)
+    cdef _set_deadline(self, str name, u64 deadline)

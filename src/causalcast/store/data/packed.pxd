@@ -1,0 +1,49 @@
+cimport cython
+
+from causalcast.store.primitives cimport Buffer, compare, number, pack_score, part, score, u64
+
+cdef u64 NEVER
+cdef Py_ssize_t _MAX_COUNTED, _KIND, _COUNT, _STAMPED, _DEADLINE, _LEASE, _EPOCH_AT, _EPOCH_END
+cdef Py_ssize_t _HASH, _SET, _SORTED_SET, _LIST
+
+cpdef str kind_of(bytes row)
+cpdef Py_ssize_t length(bytes row) except -1
+cpdef u64 deadline(bytes row) except? 1
+cpdef bytes lease(bytes row)
+@cython.locals(at=Py_ssize_t)
+cpdef bytes head(bytes row)
+@cython.locals(at=Py_ssize_t)
+cpdef get(bytes row, bytes field)
+@cython.locals(at=Py_ssize_t, _=Py_ssize_t)
+cpdef tuple element(bytes row, Py_ssize_t index)
+@cython.locals(at=Py_ssize_t)
+cpdef dict items(bytes row)
+cdef bytes _counted(bytes row, Py_ssize_t at)
+@cython.locals(at=Py_ssize_t)
+cdef Py_ssize_t _head_at(bytes row) except -1
+@cython.locals(at=Py_ssize_t)
+cdef Py_ssize_t _first_at(bytes row) except -1
+@cython.locals(start=Py_ssize_t)
+cdef _value(bytes row, Py_ssize_t at)
+@cython.locals(end=Py_ssize_t, size=Py_ssize_t, ordered=bint, order=int)
+cdef Py_ssize_t _seek(bytes row, bytes field, Py_ssize_t at) except? 0
+
+@cython.final
+cdef class Packer:
+    cdef Buffer _work
+    @cython.locals(letter=Py_ssize_t)
+    cpdef bytes empty(self, str kind, bytes birth, u64 at, bytes its_lease)
+    @cython.locals(at=Py_ssize_t)
+    cpdef bytes assigned(self, bytes row, dict changes, bytes stamp, long long horizon)
+    @cython.locals(start=Py_ssize_t)
+    cpdef bytes expiring(self, bytes row, u64 at, bytes stamp)
+    @cython.locals(
+        head_at=Py_ssize_t, birth_at=Py_ssize_t, count=Py_ssize_t, stamped=Py_ssize_t, start=Py_ssize_t,
+        stop=Py_ssize_t, size=Py_ssize_t, data=bytes,
+    )
+    cdef bytes _assigned(self, bytes row, bytes field, value, bytes stamp)
+    @cython.locals(
+        stamped=Py_ssize_t, at=Py_ssize_t, first=Py_ssize_t, stamp_at=Py_ssize_t, stop=Py_ssize_t, size=Py_ssize_t,
+        epoch="long long",
+    )
+    cdef bytes _without_stable_stamps(self, bytes row, long long horizon)

@@ -1,0 +1,29 @@
+cimport cython
+
+from causalcast.store.data.keyspace cimport Keyspace
+from causalcast.store.data.places cimport Places
+
+cdef object _encode_into
+cdef str _STRING
+cdef frozenset _WRITES
+
+@cython.final
+cdef class Replica:
+    cdef dict __dict__
+    cdef public Keyspace keyspace
+    cdef public Places places
+    cdef public long long now
+    cdef public bytearray batch
+    cdef public object context, replayed
+    cdef public Py_ssize_t _count, _batch_limit
+    cpdef begin(self)
+    @cython.locals(size=Py_ssize_t)
+    cpdef emit(self, operation)
+    cpdef write(self, write)
+    cpdef dict placed(self, bytes left, bytes right, list elements)
+
+@cython.final
+cdef class Atomic:
+    cdef Replica _replica
+    cdef list _outer, _undo
+    cdef Py_ssize_t _steps, _size, _count

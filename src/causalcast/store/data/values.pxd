@@ -1,0 +1,2 @@
+from causalcast.store.data.runs cimport Runs
+from causalcast.store.primitives cimport number

@@ -1,0 +1,9 @@
+from causalcast.store.data.database cimport Database
+
+cdef class Client:
+    cdef dict __dict__
+    cdef public object engine, user, last, muted, woken_by, tag, active
+    cdef public Database db
+    cdef public list queued
+    cdef public long long id, queued_bytes
+    cdef public bint authenticated, resp3, doomed, patient, subscribed, wrote

@@ -1,0 +1,38 @@
+cimport cython
+
+from causalcast.store.data.database cimport Database
+from causalcast.store.data.replica cimport Replica
+from causalcast.store.engine.client cimport Client
+from causalcast.store.engine.expiry cimport Eviction
+from causalcast.store.engine.statistics cimport Statistics, Usage
+from causalcast.store.primitives cimport clock
+from causalcast.store.table cimport Command, find
+
+@cython.final
+cdef class Engine:
+    cdef dict __dict__
+    cdef public Replica replica
+    cdef public Statistics statistics
+    cdef public Eviction eviction
+    cdef public object sites, config, pubsub, homes, contention
+    cdef public double ended
+    cdef dict _simple
+    cdef double _slow
+    cdef long long _room
+    cdef bint _guarded, _notes_use
+    @cython.locals(entry=Command, full=bint)
+    cpdef execute(self, Client client, list args)
+    cpdef require_memory(self)
+    cpdef authorize(self, Client client, Command entry, list args)
+    @cython.locals(usage=Usage, began=double, took=double)
+    cpdef call(self, Client client, Command entry, list args)
+    cdef _look_up(self, Database db, Command entry, bytes key)
+    cdef _screen(self, Client client, Command entry, list args)
+    cdef bint _must_wait(self, Command entry) except -1
+    cdef _admit(self, Command entry)
+
+@cython.final
+cdef class _Atomic:
+    cdef Engine _engine
+    cdef object _writes
+    cdef Py_ssize_t _touched, _due, _held

@@ -1,0 +1,29 @@
+cimport cython
+
+ctypedef unsigned long long u64
+
+@cython.final
+cdef class Buffer:
+    cdef unsigned char* data
+    cdef Py_ssize_t size, room
+    cdef unsigned char* grow(self, Py_ssize_t more) except NULL
+    cpdef int append(self, unsigned char value) except -1
+    cpdef int extend(self, bytes data) except -1
+    cpdef int span(self, bytes data, Py_ssize_t start, Py_ssize_t stop) except -1
+    cpdef int counted(self, bytes data) except -1
+    cpdef int number(self, u64 value, int size) except -1
+    cpdef int digits(self, value) except -1
+    cpdef bytes take(self)
+
+cpdef double clock() noexcept
+cpdef bytes pack_score(double value)
+cpdef double score(bytes data, Py_ssize_t start) except? -1
+cpdef bytes part(bytes data, Py_ssize_t start, Py_ssize_t stop)
+cpdef u64 number(bytes data, Py_ssize_t start, Py_ssize_t stop) except? 1
+cpdef int compare(bytes data, Py_ssize_t start, Py_ssize_t stop, bytes other) except -2
+cpdef long long short_integer(bytes text) except? -1
+cpdef str prefixed(str letter, bytes key)
+cpdef int add_bytes(bytearray output, bytes data) except -1
+cpdef int add_line(bytearray output, unsigned char mark, value) except -1
+cpdef int add_bulk(bytearray output, bytes data) except -1
+cpdef bytes split_requests(bytes data, list requests)

@@ -1,0 +1,269 @@
+"""This is `primitives.py` in terms of C, where its functions are described.
+
+Every range is first cut to its data, and `len` refuses `None`, so no argument can lead a pointer outside an object.
+"""
+
+import struct
+
+from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_Resize
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from cpython.long cimport PyLong_AsLongLongAndOverflow
+from cpython.mem cimport PyMem_Free, PyMem_Realloc
+from libc.limits cimport LLONG_MIN
+from libc.string cimport memcmp, memcpy
+from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
+
+cdef extern from "Python.h":
+    str PyUnicode_New(Py_ssize_t size, Py_UCS4 greatest)
+    unsigned char* PyUnicode_1BYTE_DATA(str text)
+
+COMPILED = True
+NO_INTEGER = LLONG_MIN
+
+cdef enum:
+    MAX_DIGITS = 20  # of 64 bits, with a sign
+    MAX_SHORT_DIGITS = 18
+    MAX_COUNT_DIGITS = 6  # longer counts are left to the parser, which knows the limits
+    MAX_IDLE_BYTES = 65536  # a buffer keeps so much room
+
+
+cdef inline const unsigned char* _start(bytes data) noexcept:
+    return <const unsigned char*>PyBytes_AS_STRING(data)
+
+
+cdef inline Py_ssize_t _cut(bytes data, Py_ssize_t* start, Py_ssize_t stop) except -1:
+    """Return the size of a range within `data`, and move `start` into it."""
+    cdef Py_ssize_t size = len(data)
+    if start[0] < 0 or stop < 0:
+        raise IndexError(f"the range from {start[0]} to {stop} has a negative end")
+    stop = min(stop, size)
+    start[0] = min(start[0], stop)
+    return stop - start[0]
+
+
+cdef inline int _decimal(char* end, long long value) noexcept:
+    """Write digits backward from `end`, and return their number."""
+    cdef u64 rest = 0 - <u64>value if value < 0 else <u64>value
+    cdef int size = 0
+    while rest or not size:
+        size += 1
+        end[-size] = 48 + rest % 10
+        rest //= 10
+    if value < 0:
+        size += 1
+        end[-size] = 45
+    return size
+
+
+cdef class Buffer:
+    def __dealloc__(self):
+        PyMem_Free(self.data)
+
+    cdef unsigned char* grow(self, Py_ssize_t more) except NULL:
+        cdef void* larger
+        if self.size + more >= self.room:
+            larger = PyMem_Realloc(self.data, self.size + more + 4096)
+            if not larger:
+                raise MemoryError
+            self.data, self.room = <unsigned char*>larger, self.size + more + 4096
+        self.size += more
+        return self.data + self.size - more
+
+    cpdef int append(self, unsigned char value) except -1:
+        self.grow(1)[0] = value
+        return 0
+
+    cpdef int extend(self, bytes data) except -1:
+        cdef Py_ssize_t size = len(data)
+        memcpy(self.grow(size), _start(data), size)
+        return 0
+
+    cpdef int span(self, bytes data, Py_ssize_t start, Py_ssize_t stop) except -1:
+        cdef Py_ssize_t size = _cut(data, &start, stop)
+        memcpy(self.grow(size), _start(data) + start, size)
+        return 0
+
+    cpdef int counted(self, bytes data) except -1:
+        if len(data) > 255:
+            raise OverflowError(f"{len(data)} bytes cannot be counted in one")
+        self.append(len(data))
+        return self.extend(data)
+
+    cpdef int number(self, u64 value, int size) except -1:
+        if not 0 <= size <= 8 or (size < 8 and value >> 8 * size):
+            raise OverflowError(f"{value} does not fit {size} bytes")
+        cdef unsigned char* target = self.grow(size)
+        while size:
+            size -= 1
+            target[size] = value & 255
+            value >>= 8
+        return 0
+
+    cpdef int digits(self, value) except -1:
+        cdef char text[MAX_DIGITS]
+        cdef int overflow
+        cdef long long small = PyLong_AsLongLongAndOverflow(value, &overflow)
+        if overflow:
+            return self.extend(b"%d" % value)
+        cdef int size = _decimal(text + MAX_DIGITS, small)
+        memcpy(self.grow(size), text + MAX_DIGITS - size, size)
+        return 0
+
+    cpdef bytes take(self):
+        cdef Py_ssize_t size = self.size
+        self.size = 0
+        data = PyBytes_FromStringAndSize(<char*>self.data, size)
+        if self.room > MAX_IDLE_BYTES:
+            PyMem_Free(self.data)
+            self.data, self.room = NULL, 0
+        return data
+
+
+cpdef double clock() noexcept:
+    cdef timespec now
+    clock_gettime(CLOCK_MONOTONIC, &now)
+    return now.tv_sec + now.tv_nsec * 1e-9
+
+
+cpdef bytes pack_score(double value):
+    cdef u64 bits
+    cdef char packed[8]
+    cdef int at
+    memcpy(&bits, &value, 8)
+    for at in range(8):
+        packed[at] = bits >> 56 - 8 * at & 255
+    return PyBytes_FromStringAndSize(packed, 8)
+
+
+cpdef double score(bytes data, Py_ssize_t start) except? -1:
+    cdef double value
+    if not 0 <= start <= len(data) - 8:
+        raise struct.error(f"no score at {start} in {len(data)} bytes")
+    cdef u64 bits = number(data, start, start + 8)
+    memcpy(&value, &bits, 8)
+    return value
+
+
+cpdef bytes part(bytes data, Py_ssize_t start, Py_ssize_t stop):
+    cdef Py_ssize_t size = _cut(data, &start, stop)
+    return PyBytes_FromStringAndSize(<const char*>_start(data) + start, size)
+
+
+cpdef u64 number(bytes data, Py_ssize_t start, Py_ssize_t stop) except? 1:
+    cdef Py_ssize_t at, size = _cut(data, &start, stop)
+    cdef u64 value = 0
+    for at in range(start, start + size):
+        value = value << 8 | _start(data)[at]
+    return value
+
+
+cpdef int compare(bytes data, Py_ssize_t start, Py_ssize_t stop, bytes other) except -2:
+    cdef Py_ssize_t size = _cut(data, &start, stop), theirs = len(other)
+    cdef Py_ssize_t order = memcmp(_start(data) + start, _start(other), min(size, theirs))
+    if not order:
+        order = size - theirs
+    return (order > 0) - (order < 0)
+
+
+cpdef long long short_integer(bytes text) except? -1:
+    cdef Py_ssize_t at, size = len(text)
+    cdef const unsigned char* digits = _start(text)
+    cdef long long value = 0
+    cdef bint negative = size > 0 and digits[0] == 45
+    if not 0 < size - negative <= MAX_SHORT_DIGITS or (digits[negative] == 48 and size > 1):
+        return LLONG_MIN
+    for at in range(negative, size):
+        if not 48 <= digits[at] <= 57:
+            return LLONG_MIN
+        value = value * 10 + (digits[at] - 48)
+    return -value if negative else value
+
+
+cpdef str prefixed(str letter, bytes key):
+    cdef Py_ssize_t at, size = len(key)
+    cdef Py_UCS4 first = letter[0]
+    cdef unsigned char seen = 0
+    if first > 127 or len(letter) > 1:
+        raise ValueError(f"{letter!r} is not one ASCII letter")
+    for at in range(size):
+        seen |= _start(key)[at]
+    name = PyUnicode_New(size + 1, 255 if seen > 127 else 127)
+    PyUnicode_1BYTE_DATA(name)[0] = <unsigned char>first
+    memcpy(PyUnicode_1BYTE_DATA(name) + 1, _start(key), size)
+    return name
+
+
+cdef inline char* _grown(bytearray output, Py_ssize_t more) except NULL:
+    cdef Py_ssize_t size = len(output)
+    PyByteArray_Resize(output, size + more)
+    return PyByteArray_AS_STRING(output) + size
+
+
+cdef inline char* _line(bytearray output, char mark, long long value, Py_ssize_t more) except NULL:
+    """Add a line and room for `more` bytes, and return where that begins."""
+    cdef char text[MAX_DIGITS]
+    cdef int size = _decimal(text + MAX_DIGITS, value)
+    cdef char* target = _grown(output, size + 3 + more)
+    target[0] = mark
+    memcpy(target + 1, text + MAX_DIGITS - size, size)
+    memcpy(target + 1 + size, b"\r\n", 2)
+    return target + size + 3
+
+
+cpdef int add_bytes(bytearray output, bytes data) except -1:
+    cdef Py_ssize_t size = len(data)
+    memcpy(_grown(output, size), _start(data), size)
+    return 0
+
+
+cpdef int add_line(bytearray output, unsigned char mark, value) except -1:
+    cdef int overflow
+    cdef long long small = PyLong_AsLongLongAndOverflow(value, &overflow)
+    if overflow:
+        return add_bytes(output, b"%c%d\r\n" % (mark, value))
+    _line(output, mark, small, 0)
+    return 0
+
+
+cpdef int add_bulk(bytearray output, bytes data) except -1:
+    cdef Py_ssize_t size = len(data)
+    cdef char* target = _line(output, 36, size, size + 2)
+    memcpy(target, _start(data), size)
+    memcpy(target + size, b"\r\n", 2)
+    return 0
+
+
+cdef inline Py_ssize_t _count(const unsigned char* data, Py_ssize_t* at, Py_ssize_t end, char mark) noexcept:
+    """Return the number in a line such as `$12` and move `at` past it, or return -1."""
+    cdef Py_ssize_t first = at[0] + 1, stop = first, count = 0
+    if first >= end or data[first - 1] != mark:
+        return -1
+    while stop < end and stop - first < MAX_COUNT_DIGITS and 48 <= data[stop] <= 57:
+        count = count * 10 + (data[stop] - 48)
+        stop += 1
+    if stop == first or stop + 2 > end or data[stop] != 13 or data[stop + 1] != 10:
+        return -1
+    if data[first] == 48 and stop > first + 1:
+        return -1
+    at[0] = stop + 2
+    return count
+
+
+cpdef bytes split_requests(bytes data, list requests):
+    cdef Py_ssize_t at = 0, done = 0, end = len(data), count, size
+    cdef const unsigned char* text = _start(data)
+    while True:
+        count = _count(text, &at, end, 42)
+        if count <= 0:
+            break
+        arguments = []
+        while count:
+            size = _count(text, &at, end, 36)
+            if not 0 <= size <= end - at - 2:
+                return part(data, done, end)
+            arguments.append(PyBytes_FromStringAndSize(<const char*>text + at, size))
+            at += size + 2
+            count -= 1
+        requests.append(arguments)
+        done = at
+    return part(data, done, end)
