@@ -40,7 +40,7 @@ MAX_CLOCK = 2**56 - 1
 MAX_EPOCH = 2**40 - 1
 MAX_TOKEN_CHARACTERS = 1 << 20
 _TOKEN_PREFIX = "t1."
-_COUNTER_AT, _EPOCH_AT, _ORIGIN_AT = 7, 13, 18
+_COUNTER_AT, EPOCH_AT, ORIGIN_AT = 7, 13, 18
 LABEL_MARK = b" "  # no member's name has one
 
 
@@ -51,22 +51,22 @@ def clock_of(stamp: Stamp) -> int:
 
 def epoch_of(stamp: Stamp) -> int:
     """The epoch of a stamp."""
-    return int.from_bytes(stamp[_EPOCH_AT:_ORIGIN_AT])
+    return int.from_bytes(stamp[EPOCH_AT:ORIGIN_AT])
 
 
 def dot_of(stamp: Stamp) -> RawDot:
     """The dot of the message that a stamp stands for."""
-    return stamp[_ORIGIN_AT:].partition(LABEL_MARK)[0].decode(), int.from_bytes(stamp[_COUNTER_AT:_EPOCH_AT])
+    return stamp[ORIGIN_AT:].partition(LABEL_MARK)[0].decode(), int.from_bytes(stamp[_COUNTER_AT:EPOCH_AT])
 
 
 def series_of(stamp: Stamp) -> bytes:
     """The `Context.series` of a stamp."""
-    return stamp[_EPOCH_AT:]
+    return stamp[EPOCH_AT:]
 
 
 def label_of(stamp: Stamp) -> bytes:
     """The label given by `Context.labelled`, or nothing."""
-    return stamp[_ORIGIN_AT:].partition(LABEL_MARK)[2]
+    return stamp[ORIGIN_AT:].partition(LABEL_MARK)[2]
 
 
 class Context(msgspec.Struct, eq=False, gc=False):
@@ -105,12 +105,12 @@ class Context(msgspec.Struct, eq=False, gc=False):
 def context_of(origin: ProcessId, counter: int, clock: int, epoch: int, missed: Mapping[ProcessId, int]) -> Context:
     """The context of a batch."""
     series = _series(epoch, origin)
-    return Context(origin, counter, clock, epoch, missed, (clock << 48 | counter).to_bytes(_EPOCH_AT) + series, series)
+    return Context(origin, counter, clock, epoch, missed, (clock << 48 | counter).to_bytes(EPOCH_AT) + series, series)
 
 
 @lru_cache(maxsize=1024)
 def _series(epoch: int, origin: ProcessId) -> bytes:
-    return epoch.to_bytes(_ORIGIN_AT - _EPOCH_AT) + origin.encode()
+    return epoch.to_bytes(ORIGIN_AT - EPOCH_AT) + origin.encode()
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
@@ -190,7 +190,7 @@ class Timeline:
         if origin not in self._series:
             return context_of(origin, self.seen.get(origin, 0) + 1, clock, self.epoch, {})
         counter, series = self.seen[origin] + 1, self._series[origin]
-        stamp = (clock << 48 | counter).to_bytes(_EPOCH_AT) + series
+        stamp = (clock << 48 | counter).to_bytes(EPOCH_AT) + series
         return Context(origin, counter, clock, self.epoch, {}, stamp, series)
 
     def context(self, tag: Tag, clock: int, epoch: int) -> Context:
@@ -203,7 +203,7 @@ class Timeline:
         if epoch != self.epoch or author not in self._series:
             return context_of(author, tag.counter, clock, epoch, missed)
         series = self._series[author]
-        stamp = (clock << 48 | tag.counter).to_bytes(_EPOCH_AT) + series
+        stamp = (clock << 48 | tag.counter).to_bytes(EPOCH_AT) + series
         return Context(author, tag.counter, clock, epoch, missed, stamp, series)
 
     def record(self, context: Context) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.datatypes.timeline import HORIZON_LAG, LABEL_MARK, epoch_of
+from causalcast.datatypes.timeline import HORIZON_LAG, LABEL_MARK
 from causalcast.store.data import rows
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import WHOLE, String
@@ -142,7 +142,7 @@ def counter_for(write: Write, row: bytes | None, context: Context) -> Counter | 
     if row is None:
         return Counter(write.name, 0, context.stamp, NEVER) if write.deadline == NEVER and not write.lease else None
     stamp, value = rows.compact_stamp(row), short_integer(part(row, row[0], len(row)))
-    if write.deadline is not None or value == NO_INTEGER or (stamp and epoch_of(stamp) >= context.horizon):
+    if write.deadline is not None or value == NO_INTEGER or (stamp and not rows.is_settled(stamp, context.epoch)):
         return None
     if write.lease != (stamp if row[1] else b""):
         return None

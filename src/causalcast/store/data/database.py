@@ -145,7 +145,7 @@ class Database:
         return None if found is None else packed.get(found, field) if type(found) is bytes else found.items.get(field)
 
     def element(self, key: bytes, index: int) -> tuple[bytes, bytes]:
-        """The place and element of a list at an index from 0 to below its `length`."""
+        """The field and value of a list or stream at an index from 0 to below its `length`."""
         found = self._find(key)
         return packed.element(found, index) if type(found) is bytes else found.items.at(index)
 

@@ -7,6 +7,7 @@ from causalcast.store.primitives cimport Buffer, u64
 
 cdef u64 NEVER
 cdef Py_ssize_t SHARDS
+cdef long long _STRING_OVERHEAD, _COUNTER_OVERHEAD
 cdef str _STRING
 
 cdef bint _is_shown(bytes row) except -1
@@ -20,8 +21,8 @@ cdef class Keyspace:
     cdef public list timers, touched, undo
     cdef public long long size
     cdef public bint short_forms
-    cdef public object storage
-    cdef dict _shards
+    cdef public object storage, conflicts, large
+    cdef dict _shards, _written
     cdef Packer _packer
     cdef Buffer _work
     cdef Py_ssize_t _timer_limit

@@ -23,7 +23,7 @@ from causalcast.store.data.operations import NEVER, Flush, Name, Put, Write, nam
 from causalcast.store.data.packed import Packer
 from causalcast.store.data.shards import SHARDS, Shards
 from causalcast.store.data.storage import Storage
-from causalcast.store.data.values import WHOLE, Stream, String, Value
+from causalcast.store.data.values import WHOLE, String, Value
 from causalcast.store.primitives import Buffer
 
 if TYPE_CHECKING:
@@ -42,6 +42,7 @@ KEY_OVERHEAD: Final = 800
 """Estimated bytes of memory beside the data, for a key in one row and for any other key."""
 COUNTER_OVERHEAD: Final = 500
 """Beside those of its compact row."""
+_STRING_OVERHEAD, _COUNTER_OVERHEAD = STRING_OVERHEAD, COUNTER_OVERHEAD  # as integers of C
 _SPARE_TIMERS: Final = 1024
 _STRING: Final = String.kind
 
@@ -56,11 +57,7 @@ def _has_seen(context: Context, row: bytes | None) -> bool:
     if row is None:
         return True
     stamp = rows.compact_stamp(row) if row[0] else packed.head(row)
-    return not stamp or context.saw(stamp)
-
-
-def _may_fit_a_row(part: Value) -> bool:
-    return part.kind != Stream.kind and len(part.items) <= packed.MAX_PACKED_ELEMENTS
+    return not stamp or rows.is_settled(stamp, context.epoch) or context.saw(stamp)
 
 
 class Keyspace:
@@ -92,6 +89,7 @@ class Keyspace:
         self.short_forms = True
         """Without them each `Write` goes to `Key.apply`, to which tests hold the short forms."""
         self.storage = Storage(state, self.keys)
+        self._written = self.storage.written
         self.large = LargeKeys(self, self._key, self._show)
         self._packer, self._work = Packer(), Buffer()
         self.hide()
@@ -103,7 +101,7 @@ class Keyspace:
         hide(*(values.dicts for values in self.values.values()))
 
     def _load(self, horizon: int) -> None:
-        others = []
+        others, small = [], packed.MAX_PACKED_ELEMENTS
         for row_name, row in self.storage.disposal.unflushed_rows(self.values):
             if row_name[0] in self.values:
                 self._place(row_name, self.shard(row_name), None, row)
@@ -113,7 +111,9 @@ class Keyspace:
         for key in list(self.keys.values()):
             self._show(key)
             key.hide()
-            if key.heads or any(part.unsettled or _may_fit_a_row(part) for part in key.parts.values()):
+            if key.heads or any(
+                part.unsettled or len(part) <= packed.MAX_PACKED_ELEMENTS for part in key.parts.values()
+            ):
                 self.unsettled.add(key.name)
         self.storage.changed_keys.clear()
 
@@ -266,7 +266,7 @@ class Keyspace:
         if self.undo is not None:
             self.undo.append(partial(self._revert, name, old, None))
         self._place(name, shard, old, row)
-        self.storage.written[name] = row
+        self._written[name] = row
         if noticed and name in self.interest and (_is_shown(old) or _is_shown(row)):
             self.touched.append(name)
 
@@ -275,7 +275,7 @@ class Keyspace:
         had = at = NEVER
         if old is not None:
             if old[0] or packed.length(old):
-                self.size -= STRING_OVERHEAD + len(name) + len(old)
+                self.size -= _STRING_OVERHEAD + len(name) + len(old)
                 if old[1]:
                     had = rows.compact_deadline(old) if old[0] else packed.deadline(old)
             else:
@@ -283,7 +283,7 @@ class Keyspace:
                 self.unsettled.discard(name)
         if row is not None and (row[0] or packed.length(row)):
             shard[name] = row
-            self.size += STRING_OVERHEAD + len(name) + len(row)
+            self.size += _STRING_OVERHEAD + len(name) + len(row)
             if row[1]:
                 at = rows.compact_deadline(row) if row[0] else packed.deadline(row)
         else:
@@ -302,7 +302,7 @@ class Keyspace:
         if name in self.keys:
             self._forget_key(name)
         self._place(name, shard, shard.get(name) or self.emptied.get(name), row)
-        self.storage.written[name] = row
+        self._written[name] = row
         if counter is not None:
             self._keep_counter(counter)
             self.storage.changed_counters.add(counter)
@@ -362,7 +362,7 @@ class Keyspace:
         if counter is not None:
             if counter.latest < horizon:
                 self._forget_counter(name)
-                self.storage.written[name] = self.shard(name)[name]
+                self._written[name] = self.shard(name)[name]
         elif key is None:
             row = self.emptied.get(name)
             if row is not None and epoch_of(packed.head(row)) < horizon:
@@ -418,16 +418,16 @@ class Keyspace:
     def _keep_counter(self, counter: Counter) -> None:
         self.counters[counter.name] = counter
         self.unsettled.add(counter.name)
-        self.storage.written[counter.name] = None
-        self.size += COUNTER_OVERHEAD
+        self._written[counter.name] = None
+        self.size += _COUNTER_OVERHEAD
 
     def _forget_counter(self, name: Name) -> None:
         counter = self.counters.pop(name)
         self.unsettled.discard(name)
-        self.size -= COUNTER_OVERHEAD
+        self.size -= _COUNTER_OVERHEAD
         self.storage.changed_counters.discard(counter)
         for row_name in counter.names or ():
-            self.storage.written[row_name] = None
+            self._written[row_name] = None
 
     def _forget_key(self, name: Name) -> None:
         self.size -= self.keys.pop(name).size
@@ -440,7 +440,7 @@ class Keyspace:
         key, counter = self._key(name), self.counters.get(name)
         row = self.shard(name).get(name) or self.emptied.pop(name, None)
         if isinstance(row, bytes):
-            self.storage.written[name] = None
+            self._written[name] = None
             key.size = STRING_OVERHEAD + len(name) + len(row) if _is_shown(row) else 0
             if counter is not None:
                 self._forget_counter(name)

@@ -3,8 +3,8 @@ cimport cython
 from causalcast.store.primitives cimport Buffer, compare, number, pack_score, part, score, u64
 
 cdef u64 NEVER
-cdef Py_ssize_t _MAX_COUNTED, _KIND, _COUNT, _STAMPED, _DEADLINE, _LEASE, _EPOCH_AT, _EPOCH_END
-cdef Py_ssize_t _HASH, _SET, _SORTED_SET, _LIST
+cdef Py_ssize_t _MAX_COUNTED, _KIND, _COUNT, _STAMPED, _DEADLINE, _LEASE, EPOCH_AT, ORIGIN_AT
+cdef Py_ssize_t _SORTED_SET, _LIST, _STREAM
 
 cpdef str kind_of(bytes row)
 cpdef Py_ssize_t length(bytes row) except -1

@@ -1,4 +1,4 @@
-"""A packed row holds a small hash, set, sorted set or list in one `bytes`, in memory and in the journal.
+"""A packed row holds a small collection in one `bytes`, in memory and in the journal.
 
 It is a short form of the `Key` that the same writes would make, provided that each has seen all before it. Any other
 write first turns the row into that `Key`, and settling packs it again. No pass ever visits a row with elements.
@@ -12,13 +12,14 @@ write first turns the row into that `Key`, and settling packs it again. No pass 
 
 A field and a stamp each follow a byte with their length. An element without a stamp was written at the birth or is
 stable. A row that was packed from a settled key has no birth. Elements keep the order of their arrival, but for those
-of a list, which are sorted. Every operation costs O(elements).
+of a list or stream, which are sorted. Every operation costs O(elements).
 """
 
 from __future__ import annotations
 
 from typing import Any, Final
 
+from causalcast.datatypes.timeline import EPOCH_AT, ORIGIN_AT
 from causalcast.store.data.key import Deadline, Key
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import KINDS, Value
@@ -30,8 +31,7 @@ MAX_PACKED_BYTES: Final = 4096
 """Of a packed row, which each write copies and journals whole."""
 _MAX_COUNTED: Final = 255
 _KIND, _COUNT, _STAMPED, _DEADLINE, _LEASE = 2, 3, 4, 5, 13
-_HASH, _SET, _SORTED_SET, _LIST = b"huzl"
-_EPOCH_AT, _EPOCH_END = 13, 18  # within a stamp
+_SORTED_SET, _LIST, _STREAM = b"zlx"
 
 
 def kind_of(row: bytes) -> str:
@@ -130,7 +130,7 @@ def _value(row: bytes, at: int) -> Any:
 
 def _seek(row: bytes, field: bytes, at: int) -> int:
     """Return the offset of a field's element from `at` on, or else the complement of the offset where it belongs."""
-    end, size, ordered = len(row), len(field), row[_KIND] == _LIST
+    end, size, ordered = len(row), len(field), row[_KIND] in (_LIST, _STREAM)
     while at < end:
         if ordered:
             order = compare(row, at + 3, at + 3 + row[at + 2], field)
@@ -151,7 +151,7 @@ class Packer:
     def empty(self, kind: str, birth: bytes, at: int, its_lease: bytes) -> bytes | None:
         """Return a row without elements, with the deadline `at` if there is a lease."""
         work, letter = self._work, ord(kind)
-        if letter not in (_HASH, _SET, _SORTED_SET, _LIST) or max(len(birth), len(its_lease)) > _MAX_COUNTED:
+        if max(len(birth), len(its_lease)) > _MAX_COUNTED:
             return None
         work.number((1 if its_lease else 0) << 24 | letter << 16, _DEADLINE)
         if its_lease:
@@ -173,7 +173,7 @@ class Packer:
             return None
         if row[_STAMPED] > 1 + (row[_COUNT] >> 3):
             at = _head_at(row) + 1
-            if number(row, at + _EPOCH_AT, at + _EPOCH_END) != number(stamp, _EPOCH_AT, _EPOCH_END):
+            if number(row, at + EPOCH_AT, at + ORIGIN_AT) != number(stamp, EPOCH_AT, ORIGIN_AT):
                 row = self._without_stable_stamps(row, horizon)  # at most once in an epoch
         for field, value in changes.items():
             changed = self._assigned(row, field, value, stamp)
@@ -239,7 +239,7 @@ class Packer:
         while at < len(row):
             stamp_at, stop = at + 3 + row[at + 2], at + 2 + (row[at] << 8 | row[at + 1])
             size = row[stamp_at]
-            epoch = number(row, stamp_at + 1 + _EPOCH_AT, stamp_at + 1 + _EPOCH_END) if size else 0
+            epoch = number(row, stamp_at + 1 + EPOCH_AT, stamp_at + 1 + ORIGIN_AT) if size else 0
             if size and epoch <= horizon:
                 work.number(stop - at - 2 - size, 2)
                 work.span(row, at + 2, stamp_at)

@@ -25,6 +25,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from causalcast.datatypes.timeline import EPOCH_AT, HORIZON_LAG, ORIGIN_AT
 from causalcast.store.data.operations import NEVER, Name
 from causalcast.store.primitives import Buffer, number, part
 
@@ -64,6 +65,11 @@ def compact_stamp(row: bytes) -> bytes:
 def compact_deadline(row: bytes) -> int:
     """The deadline of a compact row."""
     return number(row, 2, 10) if row[1] else NEVER
+
+
+def is_settled(stamp: bytes, epoch: int) -> bool:
+    """Whether a stamp lies before the horizon of an epoch. Every batch of that epoch has then seen it."""
+    return number(stamp, EPOCH_AT, ORIGIN_AT) + HORIZON_LAG < epoch
 
 
 def field_row(name: Name, kind: str, field: bytes) -> str:

@@ -45,7 +45,7 @@ class Run:
 
     def close(self) -> None:
         """Pack the elements, unless they are large."""
-        if not self.data and sum(map(len, self.values)) <= MAX_CLOSED_BYTES:
+        if not self.data and self.count and sum(map(len, self.values)) <= MAX_CLOSED_BYTES:
             packer = zlib.compressobj(1, zlib.DEFLATED, _WINDOW_BITS, _MEMORY_LEVEL)
             self.data = bytes(
                 memoryview(_encode((packer.compress(_encode(self.fields)) + packer.flush(), self.values)))

@@ -284,6 +284,11 @@ class Stream(Ordered):
     first: int = 0
     """The rank of the first entry."""
 
+    @classmethod
+    def of(cls, items: dict[bytes, Any], size: int) -> Self:
+        runs = Runs(items)
+        return cls(runs, size=size, first=runs.rank(_FIRST_ID))
+
     def clear(self) -> None:
         Value.clear(self)
         self.first = 0
@@ -306,11 +311,7 @@ class Stream(Ordered):
     @property
     def top(self) -> bytes:
         """The greatest ID ever given."""
-        items: Runs = self.items
-        top = items.at(len(items) - 1)[0] if len(items) > self.first else _NO_ID
-        for rank in range(self.first):
-            top = max(top, items.at(rank)[1])
-        return top
+        return top_of(self.items.at, len(self.items))
 
     def plain(self) -> Any:
         entries = self.items.between(self.first, len(self.items))
@@ -324,5 +325,17 @@ class Stream(Ordered):
         return old
 
 
+def top_of(element: Callable[[int], tuple[bytes, bytes]], length: int) -> bytes:
+    """The greatest ID ever given in a stream, of which `element` gives the field and value at a rank."""
+    top = _NO_ID
+    for rank in range(length):
+        field, value = element(rank)
+        if len(field) == len(_NO_ID):
+            return max(top, element(length - 1)[0])
+        top = max(top, value)
+    return top
+
+
 _NO_ID: Final = bytes(Stream.ID_BYTES)
+_FIRST_ID: Final = (1).to_bytes(Stream.ID_BYTES)
 KINDS: Final[dict[str, type[Value]]] = {each.kind: each for each in (String, Hash, Set, SortedSet, List, Stream)}

@@ -2,8 +2,8 @@ from causalcast.store.data.database cimport Database
 
 cdef class Client:
     cdef dict __dict__
-    cdef public object engine, user, last, muted, woken_by, tag, active
+    cdef public object engine, user, last, muted, woken_by, watched, tag, active
     cdef public Database db
     cdef public list queued
     cdef public long long id, queued_bytes
-    cdef public bint authenticated, resp3, doomed, patient, subscribed, wrote
+    cdef public bint authenticated, resp3, doomed, patient, queued_scripts, disturbed, scripted, subscribed, wrote

@@ -14,12 +14,19 @@ cdef class Engine:
     cdef public Replica replica
     cdef public Statistics statistics
     cdef public Eviction eviction
-    cdef public object sites, config, pubsub, homes, contention
+    cdef public object sites, config, pubsub, homes, contention, trials, scripts, waiting, _resting
     cdef public double ended
     cdef dict _simple
+    cdef public double paused_until
     cdef double _slow
     cdef long long _room
     cdef bint _guarded, _notes_use
+    @cython.locals(entry=Command)
+    cpdef Command command(self, list args)
+    cdef bint _is_clear(self) except -1
+    cpdef str refusal(self)
+    cpdef require_writable(self, Command entry=*)
+    cpdef end_transaction(self, Client client)
     @cython.locals(entry=Command, full=bint)
     cpdef execute(self, Client client, list args)
     cpdef require_memory(self)
@@ -27,6 +34,7 @@ cdef class Engine:
     @cython.locals(usage=Usage, began=double, took=double)
     cpdef call(self, Client client, Command entry, list args)
     cdef _look_up(self, Database db, Command entry, bytes key)
+    @cython.locals(argument=bytes, steps=list)
     cdef _screen(self, Client client, Command entry, list args)
     cdef bint _must_wait(self, Command entry) except -1
     cdef _admit(self, Command entry)

@@ -80,7 +80,7 @@ class Header(NamedTuple):
     @classmethod
     def parse(cls, args: Arguments) -> Header | None:
         """Return the header that a command is, if any. Raises `ReplyError` for a damaged one."""
-        if [word.lower() for word in args[:3]] != [b"causal", b"lost", b"entry"]:
+        if args[0].lower() != b"causal" or [word.lower() for word in args[:3]] != [b"causal", b"lost", b"entry"]:
             return None
         if len(args) != 8 or args[3] not in {b"certain", b"unproven"} or natural(args[6]) >> 32 or len(args[4]) > 255:
             raise ReplyError("ERR the entry is damaged; give it as it stands in the file of lost writes")

@@ -10,13 +10,12 @@ from typing import TYPE_CHECKING, Any, Final
 from lupa.lua51 import lua_type
 
 from causalcast.store.errors import ReplyError
+from causalcast.store.lua.libraries import Budget
 from causalcast.store.numbers import INT_MAX, INT_MIN
 from causalcast.store.resp import BigNumber, Members, NullArray, Pairs, Reply, flat
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-
-    from causalcast.store.lua.libraries import Budget
 
 MAX_DEPTH: Final = 100
 
@@ -25,9 +24,11 @@ def to_lua(reply: Reply, table: Callable[[Any], Any], resp3: bool) -> Any:
     """A command's reply as a script sees it; `table` makes a Lua table."""
     if type(reply) is bytes or isinstance(reply, int):
         return reply
+    if reply is None:
+        return None if resp3 else False
     inner = partial(to_lua, table=table, resp3=resp3)
     match reply:
-        case None | NullArray():
+        case NullArray():
             return None if resp3 else False
         case str() | ReplyError():
             return table({b"ok" if isinstance(reply, str) else b"err": str(reply).encode("latin-1", "replace")})
@@ -46,8 +47,11 @@ def to_lua(reply: Reply, table: Callable[[Any], Any], resp3: bool) -> Any:
     return table(list(map(inner, reply)))
 
 
-def from_lua(value: Any, resp3: bool, budget: Budget, depth: int = 0) -> Reply:
+def from_lua(value: Any, resp3: bool, budget: Budget | None = None, depth: int = 0) -> Reply:
     """A script's result as a reply. Tables are read raw, so no code of the script runs."""
+    if type(value) is int and budget is None:
+        return value if INT_MIN <= value <= INT_MAX else INT_MIN
+    budget = budget or Budget()
     budget.spend(value)
     if isinstance(value, bytes):
         return value

@@ -1,7 +1,7 @@
 -- The world of a script. It sees only `globals`, read-only, and never holds a Python object: each function of the host
 -- is wrapped in a closure, and reports failure as (false, message).
 local host, libraries, instructions_per_check, bound_patterns = ...
-local find = string.find
+local find, collect_above_kb = string.find, host.collect_above_kb
 
 local aborted = false
 local protected = setmetatable({}, {__mode = "k"})
@@ -201,7 +201,7 @@ local function run(body, keys, arguments)
   local ok, result = xpcall(function() return body(keys, arguments) end, locate)
   debug.sethook()
   globals.KEYS, globals.ARGV = nil, nil
-  collectgarbage(collectgarbage("count") > host.collect_above_kb and "collect" or "step")
+  if collectgarbage("count") > collect_above_kb then collectgarbage("collect") end
   return ok, result, where
 end
 

@@ -2,9 +2,27 @@ cimport cython
 
 from causalcast.store.engine.client cimport Client
 from causalcast.store.engine.engine cimport Engine
+from causalcast.store.engine.statistics cimport Statistics
 from causalcast.store.primitives cimport clock
 from causalcast.store.resp cimport RequestParser, encode_into
 
 @cython.locals(engine=Engine, batch=bytearray, touched=list, due=list, runs=dict, ends=double, args=list,
                batch_bytes=Py_ssize_t, unread_bytes=Py_ssize_t, _=Py_ssize_t)
 cdef tuple _answer(Client client, requests, bytearray output)
+
+@cython.final
+cdef class Connection(Client):
+    cdef public Py_ssize_t held
+    cdef object _site, _loop, _task, _timer, _waits_in
+    cdef public object _transport, _requests
+    cdef RequestParser _parser
+    cdef bytearray _input, _output
+    cdef bint _closing, _congested, _ended, _finite, _paused, _scheduled, _timed_out
+    @cython.locals(statistics=Statistics, engine=Engine, waiting=Py_ssize_t)
+    cpdef data_received(self, bytes data)
+    @cython.locals(statistics=Statistics, engine=Engine)
+    cpdef _run(self)
+    cdef _execute(self)
+    cpdef bytes take_output(self)
+    @cython.locals(statistics=Statistics)
+    cpdef write(self, bytes data)

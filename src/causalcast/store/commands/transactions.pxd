@@ -1,0 +1,1 @@
+from causalcast.store.engine.client cimport Client
