@@ -125,9 +125,8 @@ class Database:
     def read(self, key: bytes, kind: type[V]) -> V:
         """The collection at `key`, or an empty one, to be read before the next write. Raises `ReplyError`."""
         found = self._collection(key, kind)
-        found = _EMPTY[kind] if found is None else packed.view(found) if type(found) is bytes else found
-        value: V = found
-        return value
+        value: Any = _EMPTY[kind] if found is None else packed.view(found) if type(found) is bytes else found
+        return value  # type: ignore[no-any-return]
 
     def items(self, key: bytes, kind: type[Value]) -> dict[bytes, Any]:
         """The `items` of the hash, set or sorted set that `read` gives."""

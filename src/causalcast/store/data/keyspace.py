@@ -101,7 +101,7 @@ class Keyspace:
         hide(*(values.dicts for values in self.values.values()))
 
     def _load(self, horizon: int) -> None:
-        others, small = [], packed.MAX_PACKED_ELEMENTS
+        others = []
         for row_name, row in self.storage.disposal.unflushed_rows(self.values):
             if row_name[0] in self.values:
                 self._place(row_name, self.shard(row_name), None, row)
