@@ -134,4 +134,6 @@ class Loading(asyncio.Protocol):
             self._reply(ReplyError(_LOADING))
         else:
             self._reply("OK")
-        self._transport.close()
+            self._transport.close()
+        self._serving = None
+        self._serve()
