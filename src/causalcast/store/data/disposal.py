@@ -88,30 +88,27 @@ class Disposal:
     def take_apart(self, owner: str, part: Value, cells: list[bytes], *, flushed: bool = False) -> Iterator[int]:
         """Delete the rows of a value that no key has, and free its memory."""
         erase = self.erase_flushed if flushed else self._erase
-        yield erase(rows.field_row(owner, part.kind, field) for field in cells) + len(cells)
+        yield erase([rows.field_row(owner, part.kind, field) for field in cells])
         groups: Iterator[Sequence[bytes]]
         if isinstance(part.items, Runs):
             groups = groups_of(part)
         else:
             groups = ([field for field, _ in group] for group in drained(part.items))
         for fields in groups:
-            yield erase(rows.field_row(owner, part.kind, field) for field in fields) or STEP_ELEMENTS // 4
+            yield erase([rows.field_row(owner, part.kind, field) for field in fields])
         yield from map(len, drained(part.unsettled))
         if isinstance(part, SortedSet):
             yield from map(len, drained(part.order))
 
-    def _erase(self, row_names: Iterable[str]) -> int:
-        before = len(self._written)
-        if self._state.recording:
-            self._written.update(dict.fromkeys(row_names))
-        return len(self._written) - before
+    def _erase(self, row_names: list[str]) -> int:
+        self._written.update(dict.fromkeys(row_names))
+        return len(row_names)
 
-    def erase_flushed(self, row_names: Iterable[str]) -> int:
-        """Delete rows of a flushed database, except those that were written since; returns about how many."""
-        return self._erase(name for name in row_names if name not in self._written and not self._is_marked(name))
-
-    def _is_marked(self, row_name: str) -> bool:
-        return row_name in self.flushes[rows.letter_of(row_name)][1]
+    def erase_flushed(self, row_names: list[str]) -> int:
+        """Delete rows of one flushed database, except those that were written since; returns how many were given."""
+        marked = self.flushes[rows.letter_of(row_names[0])][1] if row_names else ()
+        self._erase([name for name in row_names if name not in self._written and name not in marked])
+        return len(row_names)
 
     def flush(self, letter: str, steps: Iterator[int]) -> None:
         """Make all rows of a database garbage, those in `written` too. `steps` passes them to `erase_flushed`."""
@@ -132,8 +129,7 @@ class Disposal:
             del self.flushes[letter]
             self._written[rows.FLUSH_MARK + letter] = None
         for group in drained(marked):
-            self._erase(rows.mark_row(number, row_name) for row_name in group)
-            yield len(group)
+            yield self._erase([rows.mark_row(number, row_name) for row_name in group])
 
     def mark_written(self) -> None:
         """Add the marks that the rows in `written` need."""

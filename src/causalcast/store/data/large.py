@@ -158,7 +158,7 @@ class LargeKeys:
             for group in drained(shard):
                 plain = [each for each in group if type(each[1]) is bytes]
                 keyspace.size -= sum(row_overhead + len(name) + len(row) for name, row in plain)
-                disposal.erase_flushed(name for name, _ in plain)
+                disposal.erase_flushed([name for name, _ in plain])
                 yield len(group)
         while keys:
             name, key = keys.popitem()
