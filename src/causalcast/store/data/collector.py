@@ -25,7 +25,7 @@ def hide(*roots: object) -> None:
         if gc.is_tracked(each):
             _untrack(each)
         if isinstance(each, list):
-            if each and not isinstance(each[0], bytes | int | tuple):
+            if each and not isinstance(each[0], bytes | str | int | tuple):
                 left += filter(gc.is_tracked, each)
         elif hasattr(each, "__dict__"):
             left += vars(each), *vars(each).values()

@@ -12,6 +12,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.store.data import rows
+from causalcast.store.data.collector import hide
 from causalcast.store.data.runs import Runs
 from causalcast.store.data.values import KINDS, SortedSet, Value
 
@@ -35,7 +36,7 @@ def groups_of(part: Value) -> Iterator[Sequence[bytes]]:
     """Yield in groups at least the fields that a value shows from now until the last group."""
     items = part.items
     if not isinstance(items, Runs):
-        fields = tuple(items)
+        hide(fields := tuple(items))
         yield from (fields[at : at + STEP_ELEMENTS] for at in range(0, len(fields), STEP_ELEMENTS))
         return
     start = 0

@@ -245,6 +245,7 @@ class Key(msgspec.Struct, eq=False, gc=False):
             if self.unsettled_fields() <= STEP_ELEMENTS:
                 return None
             self.due = [*chain.from_iterable(part.unsettled for part in self.parts.values())]
+            hide(self.due)
         some = self.due[-STEP_ELEMENTS:]
         del self.due[-STEP_ELEMENTS:]
         return some

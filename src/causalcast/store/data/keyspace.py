@@ -534,7 +534,8 @@ class Keyspace:
         stale, self.timers = self.timers, []
         hide(self.timers)
         for letter in self.deadlines:
-            for group in drained(list(self.deadlines[letter])):
+            hide(names := list(self.deadlines[letter]))
+            for group in drained(names):
                 for name in filter(self.deadlines[letter].__contains__, group):
                     heapq.heappush(self.timers, (self.deadlines[letter][name], name))
                 yield len(group)

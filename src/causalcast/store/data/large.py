@@ -102,7 +102,7 @@ class LargeKeys:
             keyspace.changing(key, rest, field)
         rest.clear()
         self._before_change(self._way_back(key, rest), self._way_back(source, value))
-        self._storage.move(source.name, key.name, value, cells_of(value))
+        self._storage.move(source.name, key.name, value)
         key.parts[kind], key.adopted = source.parts.pop(kind), context.stamp
         observed = (move.observed or {}).get(kind, {})
         for field, remembered in concurrent:

@@ -170,10 +170,10 @@ class Storage:
         """Have a value's rows and memory removed in steps. Call it before the value, with these `cells`, leaves."""
         self.disposal.drop(self._detach(name, part.kind, cells), part, cells)
 
-    def move(self, source: Name, target: Name, part: Value, cells: list[bytes]) -> None:
+    def move(self, source: Name, target: Name, part: Value) -> None:
         """Give a value's rows to a key that has no fields of that kind. Call it before the value moves."""
         self.changed_keys.add(target)
-        owner = self._detach(source, part.kind, cells)
+        owner = self._detach(source, part.kind, [field for name, _, field in self._patch_rows if name == source])
         self._bind(target, part.kind, owner)
         for moved in self._moved.values():
             moved[part.kind + owner] = part

@@ -15,6 +15,8 @@ from itertools import compress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from zlib import crc32
 
+from causalcast.store.data.collector import hide
+
 if TYPE_CHECKING:
     from collections.abc import Collection, Hashable, Sequence
 
@@ -40,6 +42,7 @@ class _Copy:
 
     def __init__(self, keys: tuple[Any, ...]) -> None:
         self.keys, self.idle = keys, 0
+        hide(keys)
 
 
 class Cursors:
@@ -121,6 +124,7 @@ class Cursors:
             pool = self._pools.pop(id(table), None)
             if pool is None or self._uses[id(table)] * _PICKS_PER_COPY >= len(table):
                 pool, self._uses[id(table)] = (table, tuple(table)), 0
+                hide(pool[1])
             self._pools[id(table)] = pool
             self._uses[id(table)] += 1
             if len(self._pools) > MAX_COPIES:
