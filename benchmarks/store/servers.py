@@ -150,4 +150,5 @@ def fill(server: Server, request: Callable[[int], bytes], count: int, step: int 
             link.sendall(b"".join(map(request, range(start, min(start + step, count)))) + wire("PING"))
             while (line := replies.readline()) != b"+PONG\r\n":
                 if line[:1] in b"-":
-                    raise RunError(f"the server answered {line!r}")
+                    log = server.log.read_text() if isinstance(server, SiteProcess) else ""
+                    raise RunError(f"the server answered {line!r} {log}")

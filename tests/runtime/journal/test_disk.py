@@ -187,8 +187,9 @@ def test_rows_follow_their_changes_and_damage_is_refused(tmp_path):
             assert dict(journal.rows()) == {key: value for key, value in model.items() if value is not None}
             for size in (5_000, 3):
                 changes = {key: draw.choice([None, b"", draw.randbytes(9)]) for key in draw.sample(keys, size)}
-                assert journal.replace(b"snapshot", changes)
-                model |= changes
+                later = {key: draw.choice([None, b"later"]) for key in list(changes)[-2:]}
+                assert journal.replace(b"snapshot", changes, later)
+                model |= changes | later
     assert owner_of(path) == OWNER
     with closing(sqlite3.connect(path)) as connection, connection:
         connection.execute("UPDATE state SET value = x'00' WHERE rowid = (SELECT max(rowid) FROM state)")

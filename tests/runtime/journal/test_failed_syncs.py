@@ -133,17 +133,17 @@ def test_a_commit_or_checkpoint_that_fails_inside_sqlite_is_written_anew(tmp_pat
     limits(WAL_BYTES=2**14 if failing == "j" else 2**24)
     with contextlib.closing(database.JournalFile(tmp_path / "j", OWNER)) as file:
         file.check(OWNER)
-        file.replace(0, b"old", {})
+        file.replace(0, b"old", [{}])
         # Nothing has to be read meanwhile.
         with mock.patch.object(file, "_execute", lambda *a: "shrink" in a[0] or file._connection.execute(*a)):
-            file.replace(0, b"older", {"0": b""})
+            file.replace(0, b"older", [{"0": b""}])
             with swallowing(tmp_path / failing), contextlib.ExitStack() as stack:
                 if failing == "j-wal":
                     stack.enter_context(pytest.raises(sqlite3.OperationalError, check=names_the_sync))
-                file.replace(0, b"new", {"1": b"one"})
+                file.replace(0, b"new", [{"1": b"one"}])
         if failing == "j-wal":
-            file.replace(0, b"new", {"1": b"one"})
-        file.replace(0, b"new", {"2": b"two"})
+            file.replace(0, b"new", [{"1": b"one"}])
+        file.replace(0, b"new", [{"2": b"two"}])
     with contextlib.closing(Journal(tmp_path / "j", OWNER, "interval")) as journal:
         assert (journal.state, dict(journal.rows())) == (b"new", {"0": b"", "1": b"one", "2": b"two"})
 
@@ -156,7 +156,7 @@ def test_a_log_whose_sync_failed_in_a_process_that_was_killed_is_written_anew(tm
     kernel = Kernel(monkeypatch, ())
     (source := tmp_path / "killed").mkdir()
     with contextlib.closing(Journal(tmp_path / "j", OWNER, "interval")) as journal:
-        journal._file.replace(0, b"in the cache only", {})
+        journal._file.replace(0, b"in the cache only", [{}])
         for path in tmp_path.glob("j*"):
             (source / path.name).write_bytes(path.read_bytes())
     kernel.disk.clear()
