@@ -25,29 +25,33 @@ nav:
       - Quickstart: start/quickstart.md
       - Concepts: start/concepts.md
       - Choosing: start/choosing.md
-  - Build a service:
-      - The library: library/library.md
-      - Members: library/members.md
-      - The journal: operate/journal.md
-      - Restored disks: operate/forks.md
-      - Operations: operate/operations.md
-      - Security: operate/security.md
-      - Overlays: library/overlays.md
-      - Multicast over a tree: library/locamu.md
-  - Replicate data:
-      - Replicated data types: library/datatypes.md
+      - Glossary: start/glossary.md
+  - Library:
+      - Replicated data in Python: library/index.md
+      - Data types: library/datatypes.md
       - Replicas in a web service: library/web.md
       - Editors and boards: library/editors.md
       - Testing an application: library/testing.md
+      - Groups and messages: library/library.md
+      - Members: library/members.md
+      - Overlays: library/overlays.md
+      - Multicast over a tree: library/locamu.md
+  - Store:
       - A Redis at several sites: store/store.md
       - Exact locks and queues: store/homes.md
       - Running the store: store/store-operation.md
       - Deploying the store: store/deploy.md
       - Backups: store/backup.md
       - Moving in and out: store/moving-in.md
-  - Check logs:
-      - The audit: audit/audit.md
+  - Operate:
+      - Operations: operate/operations.md
+      - The journal: operate/journal.md
+      - Restored disks: operate/forks.md
+      - Security: operate/security.md
+  - Audit:
+      - Audit your logs: audit/index.md
       - Logs as they are: audit/mapping.md
+      - Verdicts and findings: audit/audit.md
       - Audit rules: audit/audit-rules.md
       - The trace: audit/trace.md
       - Files and storage: audit/inputs.md
@@ -55,14 +59,18 @@ nav:
       - Watching: audit/watch.md
       - Traces of other systems: audit/importers.md
       - Client histories: audit/histories.md
-  - Study protocols:
+  - Research:
       - Your own protocol: research/tutorial.md
       - Layers of your own protocol: research/layers.md
       - Simulation: research/simulation.md
       - The explorer: research/explorer.md
       - The laboratory: research/lab.md
       - From a protocol to a paper's figure: research/paper.md
-  - Look up:
+      - Reproduction: research/reproduction.md
+      - Errata: research/errata.md
+      - References: research/references.md
+  - Reference:
+      - Look up: reference/index.md
       - Commands: reference/cli.md
       - Options: reference/options.md
       - Python interface: reference/api.md
@@ -71,16 +79,13 @@ nav:
       - Stacks: reference/protocols.md
       - Limits: reference/limits.md
       - Probes: reference/probes.md
-  - Results:
       - Performance: reference/performance.md
-      - Reproduction: research/reproduction.md
-      - Failure tests: internals/scenarios.md
   - Internals:
+      - How it works: internals/index.md
       - Design: design.md
       - Links and backpressure: internals/runtime.md
-      - Members that come and go: internals/tcb-dynamic.md
-      - Errata: research/errata.md
-      - References: research/references.md
+      - The tcb-dynamic protocol: internals/tcb-dynamic.md
+      - Failure tests: internals/scenarios.md
 
 markdown_extensions:
   - admonition
@@ -88,7 +93,11 @@ markdown_extensions:
   - toc:
       permalink: true
   - pymdownx.highlight
-  - pymdownx.superfences
+  - pymdownx.superfences:
+      custom_fences:
+        - name: mermaid
+          class: mermaid
+          format: !!python/name:pymdownx.superfences.fence_code_format
 
 plugins:
   - search

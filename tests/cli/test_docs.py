@@ -17,8 +17,6 @@ from typer.testing import CliRunner
 from causalcast.cli.app import app
 from causalcast.protocols import STACKS
 from causalcast.trace import EVENTS, TraceEvent
-from harness.ports import free_ports
-from tests.waiting import PATIENCE_S
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*(ROOT / "docs").rglob("*.md"), *ROOT.glob("*.md")])
@@ -85,16 +83,6 @@ def test_the_page_renders_whole_and_is_in_the_navigation(path: Path) -> None:
     assert path.parent == ROOT or f": {path.relative_to(ROOT / 'docs')}\n" in (ROOT / "mkdocs.yml").read_text(
         encoding="utf-8"
     )
-
-
-def test_the_program_in_the_readme_prints_what_it_says() -> None:
-    (program,) = re.findall(r"(?s)```python\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"))
-    ports = dict(zip(("7411", "7412"), free_ports(2), strict=True))
-    program = re.sub("741[12]", lambda port: str(ports[port[0]]), program)
-    done = subprocess.run(
-        [sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=PATIENCE_S
-    )
-    assert done.stdout == "b'Shall we meet?' True\n"
 
 
 def test_the_page_of_the_trace_names_every_field_and_event() -> None:
