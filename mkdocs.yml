@@ -66,6 +66,7 @@ nav:
       - The explorer: research/explorer.md
       - The laboratory: research/lab.md
       - From a protocol to a paper's figure: research/paper.md
+      - Stacks side by side: research/comparisons.md
       - Reproduction: research/reproduction.md
       - Errata: research/errata.md
       - References: research/references.md

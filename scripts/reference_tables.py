@@ -14,7 +14,7 @@ import typer
 
 from causalcast.cli.app import app
 from causalcast.cli.lab import RESULTS
-from causalcast.cli.stacks import stack_rows
+from causalcast.cli.stacks import StackRow, stack_rows
 from causalcast.lab import summary
 from causalcast.lab.compare import OUTCOMES, compare
 from causalcast.lab.experiment import current_names, load
@@ -38,13 +38,26 @@ def table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     return "".join(f"| {' | '.join(line)} |\n" for line in cells)
 
 
+def properties() -> str:
+    """Each property with its name, its code and its meaning."""
+    rows = ((name, code, meaning) for code, text in PROPERTIES.items() for name, meaning in [text.split(": ", 1)])
+    return table(("Property", "Code", "Meaning"), rows)
+
+
+def promises(row: StackRow) -> str:
+    """The names of what a stack promises beyond integrity and agreement, which the page says of all."""
+    assert {"P1", "P2"} <= set(row.promises), row.name
+    names = ", ".join(PROPERTIES[code].partition(":")[0] for code in row.promises if code not in {"P1", "P2"})
+    return names if row.survives_crashes else f"{names}; agreement only without crashes"
+
+
 def stacks(*, deployable: bool) -> str:
     """The stacks for services, or all others."""
     rows = [row for row in stack_rows() if (row.sockets != "experiment") == deployable]
     return table(
-        ("Stack", "What it is", "Promises", "On sockets" if deployable else "Members", "Has"),
+        ("Stack", "What it is", "Also promises", "On sockets" if deployable else "Members", "Has"),
         (
-            (f"`{row.name}`", row.summary, row.promised, row.sockets if deployable else row.members, row.features)
+            (f"`{row.name}`", row.summary, promises(row), row.sockets if deployable else row.members, row.features)
             for row in sorted(rows, key=lambda row: row.sockets != "service")
         ),
     )
@@ -126,7 +139,7 @@ def _figure(value: float | str) -> str:
 
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each generated part."""
-    yield "start/concepts.md", "the properties", table(("Property", "Meaning"), PROPERTIES.items())
+    yield "start/concepts.md", "the properties", properties()
     yield "reference/protocols.md", "the stacks to deploy", stacks(deployable=True)
     yield "reference/protocols.md", "the other stacks", stacks(deployable=False)
     yield "research/references.md", "the works", works()

@@ -8,14 +8,11 @@ from causalcast.protocols.ordering import Ordering
 NOBODY = Roster(())
 
 
-# --8<-- [start:wire]
 class Rumour(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=500):
     counter: int
     payload: bytes
-    # --8<-- [end:wire]
 
 
-# --8<-- [start:dissemination]
 class Gossip(Dissemination):
     def __init__(self, port: Port, membership: StaticMembership, *, fanout: int = 3) -> None:
         self.port = port
@@ -31,10 +28,8 @@ class Gossip(Dissemination):
         if isinstance(message, Rumour) and message not in self.seen:
             self.broadcast(message)
             self.upward(message)
-        # --8<-- [end:dissemination]
 
 
-# --8<-- [start:ordering]
 class OnArrival(Ordering):
     wire_types = (Rumour,)
     unstable = 0
@@ -61,8 +56,6 @@ class OnArrival(Ordering):
     def take(self, event: Event) -> None: ...
 
     def timer(self, timer: Timer) -> None: ...
-
-    # --8<-- [end:ordering]
 
 
 STACK = Stack(

@@ -1,0 +1,71 @@
+"""Write the charts of docs/start/choosing.md from the kept results; `--check` only says whether they are current."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from marked import keep_current
+
+RESULTS = Path(__file__).resolve().parent.parent / "src" / "causalcast" / "lab" / "results" / "choosing.json"
+
+MEMBERS = 100
+"""The largest group in which every stack was run."""
+
+STYLE = """---
+config:
+  xyChart: {height: 300, titleFontSize: 16}
+  themeVariables: {xyChart: {plotColorPalette: "#5c6bc0"}}
+---"""
+
+
+class Chart(NamedTuple):
+    """One bar for each stack: a statistic of a metric in one workload, divided by `unit`."""
+
+    title: str
+    axis: str
+    payload_bytes: int
+    senders: int
+    metric: str
+    statistic: str
+    unit: float
+
+
+CHARTS = (
+    Chart("Delay: 100 B, 10 senders", "ms until another member takes it, mean", 100, 10, "latency_ns", "mean", 1e6),
+    Chart("Traffic: 100 B, 10 senders", "bytes on the wire for each delivery", 100, 10, "delivery_bytes", "value", 1),
+    Chart("Delay: 100 kB, 1 sender", "ms until another member takes it, mean", 100_000, 1, "latency_ns", "mean", 1e6),
+    Chart("Busiest member: 100 kB, 1 sender", "copies that it sends", 100_000, 1, "busiest_bytes", "value", 100_000),
+)
+
+
+def mermaid(chart: Chart, cells: list[dict[str, Any]]) -> str:
+    """The chart as a block of Mermaid, the best stack first. Labels carry the values, since short bars look alike."""
+    where = {"nodes": MEMBERS, "payload_bytes": chart.payload_bytes, "senders": chart.senders}
+    bars = sorted(
+        (round(cell["measured"][chart.metric][chart.statistic][0] / chart.unit), cell["parameters"]["stack"])
+        for cell in cells
+        if where.items() <= cell["parameters"].items()
+    )
+    return f"""```mermaid
+{STYLE}
+xychart-beta horizontal
+    title "{chart.title}"
+    x-axis {json.dumps([f"{stack}: {value:,}" for value, stack in bars])}
+    y-axis "{chart.axis}" 0 --> {bars[-1][0]}
+    bar {[value for value, _ in bars]}
+```
+"""
+
+
+def generated() -> str:
+    """The charts, and the release that they were measured with."""
+    kept = json.loads(RESULTS.read_text(encoding="utf-8"))
+    origin = f"These are groups of {MEMBERS}, simulated once with release {kept['version'].partition('+')[0]}.\n"
+    return "\n".join([origin, *(mermaid(chart, kept["cells"]) for chart in CHARTS)])
+
+
+if __name__ == "__main__":
+    sys.exit(keep_current("start/choosing.md", "`causalcast lab run choosing`", "choosing_charts.py", generated()))
