@@ -71,6 +71,8 @@ class _Content(msgspec.Struct, array_like=True):
     epoch: int
     wall_ms: int
     operations: msgspec.Raw
+    patterns: list[bytes] = []
+    """In a first entry, those of its home. A site that applies it may have a newer table already."""
 
 
 class _Clocks(msgspec.Struct, array_like=True):
@@ -137,7 +139,7 @@ class Staging:
         self._engine.make_way()
         if terms.single:
             self._move_deadlines(terms.log.id.home, None)
-            terms.append(self._content(self._replica.mark()))
+            terms.append(self._content(terms, self._replica.mark()))
             return
         chain = terms.chain(terms.highest)
         with self._entry(terms, chain):
@@ -172,17 +174,18 @@ class Staging:
                 with contextlib.suppress(TooLargeError):
                     for at in range(waiting, len(held)):
                         replica.emit(held[at][1])
-                content = self._content(mark)
+                content = self._content(terms, mark)
                 raise _RollBack
         finally:
             self.home = None
         terms.append(content)
 
-    def _content(self, mark: tuple[int, int]) -> bytes:
+    def _content(self, terms: Terms, mark: tuple[int, int]) -> bytes:
         replica, batch = self._replica, self._replica.begin()
         self.heard(replica.identity, replica.now)
         stamp = batch.origin, batch.counter, batch.clock, batch.epoch
-        return msgspec.msgpack.encode(_Content(*stamp, replica.now, msgspec.Raw(replica.since(mark))))
+        patterns = [each for each, home in self._placement.patterns if home == terms.log.id.home and not terms.leads]
+        return msgspec.msgpack.encode(_Content(*stamp, replica.now, msgspec.Raw(replica.since(mark)), patterns))
 
     def require_own(self, mark: tuple[int, int]) -> None:
         """Raise `AbortError` if an entry is being made, and another home's key or an ordinary one was written."""
@@ -245,13 +248,10 @@ class Staging:
                 answers.append(each)
         if names:
             engine.sites.applied(names)
-        if entry.position.term != entry.parent.term and (table := self._placement.table):
+        if content.patterns:
             masters = self._clocks.masters
-            self._clocks.masters = {
-                pattern: content.origin if home == entry.log.home else masters[pattern]
-                for pattern, home in table.homes
-                if home == entry.log.home or pattern in masters
-            }
+            kept = {pattern: masters[pattern] for pattern, _ in self._placement.patterns if pattern in masters}
+            self._clocks.masters = kept | dict.fromkeys(content.patterns, content.origin)
             self._save()
         return content.wall_ms, answers
 
