@@ -46,13 +46,13 @@ SHORT_LOG_RATIO = 0.25
 """The same when memory counts for more than CPU: at rest, and while nothing becomes stable."""
 STALLED_BYTES = 1 << 21
 """So much log within one epoch is taken to mean that nothing becomes stable."""
-UNPACKED_OPERATIONS = 8192
+UNPACKED_OPERATIONS = 4096
 """Values are packed again after so many operations."""
 PIECED_FIELDS = 4096
 """A top-level map with more fields is kept in pieces from its next checkpoint on."""
 FIELD_BYTES = 96
 """A changed field of such a map counts as so much log, which bounds the fields of one checkpoint."""
-FIELD_OPERATIONS = 32
+FIELD_OPERATIONS = 16
 """And as so many operations, so that few are left for the checkpoint to pack."""
 MERGED_AT_ONCE = 4096
 """The weight of the layers that one call of `merge` takes, or that of one piece."""
@@ -217,7 +217,7 @@ class Storage:
         """Decode one piece that has not been used since the start, and return whether there was one."""
         for layers in self._layers.values():
             if layers.map.stored:
-                layers.map.piece(next(iter(layers.map.stored)))
+                layers.map.piece(next(iter(layers.map.stored))).occurring()  # which the first read would find
                 return True
         return False
 
