@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context
     from causalcast.model import ProcessId, RawDot, Tag
 
-SETTLED_AT_ONCE = 600
+SETTLED_AT_ONCE = 400
 """Values that one call of `tidy` settles."""
 
 

@@ -51,7 +51,7 @@ UNPACKED_OPERATIONS = 4096
 PIECED_FIELDS = 4096
 """A top-level map with more fields is kept in pieces from its next checkpoint on."""
 FIELD_BYTES = 96
-"""A changed field of such a map counts as so much log, which bounds the fields of one checkpoint."""
+"""A changed field of a top-level map counts as so much log, which bounds the fields of one checkpoint."""
 FIELD_OPERATIONS = 16
 """And as so many operations, so that few are left for the checkpoint to pack."""
 MERGED_AT_ONCE = 4096
@@ -145,7 +145,7 @@ class Storage:
         for path, operations in batch.steps:
             self._operations += len(operations)
             self._dirty.add(key := path[0] if path else operations[0][0])
-            if key in self._layers:
+            if len(path) == 2 or key in self._layers:
                 self._log_bytes += FIELD_BYTES
                 self._operations += FIELD_OPERATIONS
         if self.history and batch.steps:
