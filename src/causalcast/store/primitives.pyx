@@ -14,6 +14,8 @@ from libc.string cimport memcmp, memcpy
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 cdef extern from "Python.h":
+    ctypedef struct PyByteArrayObject:
+        Py_ssize_t ob_alloc
     str PyUnicode_New(Py_ssize_t size, Py_UCS4 greatest)
     unsigned char* PyUnicode_1BYTE_DATA(str text)
 
@@ -195,6 +197,8 @@ cpdef str prefixed(str letter, bytes key):
 
 cdef inline char* _grown(bytearray output, Py_ssize_t more) except NULL:
     cdef Py_ssize_t size = len(output)
+    if size + more >= (<PyByteArrayObject*>output).ob_alloc and size + more < MAX_IDLE_BYTES:
+        PyByteArray_Resize(output, 2 * (size + more) - 1)  # it would grow by an eighth, and keeps up to twice its size
     PyByteArray_Resize(output, size + more)
     return PyByteArray_AS_STRING(output) + size
 
@@ -252,6 +256,7 @@ cdef inline Py_ssize_t _count(const unsigned char* data, Py_ssize_t* at, Py_ssiz
 cpdef bytes split_requests(bytes data, list requests):
     cdef Py_ssize_t at = 0, done = 0, end = len(data), count, size
     cdef const unsigned char* text = _start(data)
+    cdef bytes word = b""
     while True:
         count = _count(text, &at, end, 42)
         if count <= 0:
@@ -261,7 +266,13 @@ cpdef bytes split_requests(bytes data, list requests):
             size = _count(text, &at, end, 36)
             if not 0 <= size <= end - at - 2:
                 return part(data, done, end)
-            arguments.append(PyBytes_FromStringAndSize(<const char*>text + at, size))
+            if arguments:
+                arguments.append(PyBytes_FromStringAndSize(<const char*>text + at, size))
+            else:
+                # A pipeline often repeats its command, whose name then needs no new object and no new hash.
+                if size != len(word) or memcmp(text + at, _start(word), size):
+                    word = PyBytes_FromStringAndSize(<const char*>text + at, size)
+                arguments.append(word)
             at += size + 2
             count -= 1
         requests.append(arguments)

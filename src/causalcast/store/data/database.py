@@ -281,7 +281,7 @@ class Database:
         self._edit(key, Write(self.name(key), kind.kind, patch=(field, patch)))
 
     def _edit(self, key: bytes, write: Write) -> None:
-        name = write.name
+        name = self.name(key)
         if name in self.deadlines:
             if self.deadlines[name] < self.replica.now:
                 self.remove_expired(key)

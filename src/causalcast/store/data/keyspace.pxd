@@ -7,7 +7,7 @@ from causalcast.store.primitives cimport Buffer, u64
 
 cdef u64 NEVER
 cdef Py_ssize_t SHARDS
-cdef long long _STRING_OVERHEAD, _COUNTER_OVERHEAD
+cdef long long HORIZON_LAG, _STRING_OVERHEAD, _COUNTER_OVERHEAD
 cdef str _STRING
 
 cdef bint _is_shown(bytes row) except -1
@@ -21,6 +21,7 @@ cdef class Keyspace:
     cdef public list timers, touched, undo
     cdef public long long size
     cdef public bint short_forms
+    cdef bint _recording
     cdef public object storage, conflicts, large
     cdef dict _shards, _written
     cdef Packer _packer
@@ -32,11 +33,11 @@ cdef class Keyspace:
     cpdef put(self, put, context)
     @cython.locals(name=str)
     cpdef write(self, write, context)
-    @cython.locals(name=str, kind=str, old=bytes, base=bytes, row=bytes, counter=Counter)
-    cdef bint _write_short(self, write, context) except -1
+    @cython.locals(kind=str, ends=bint, old=bytes, base=bytes, row=bytes, counter=Counter)
+    cdef bint _write_short(self, str name, write, context) except -1
     cdef bytes _created(self, write, context)
     @cython.locals(lease=bytes, stamp=bytes)
-    cdef bytes _edited(self, bytes old, write, context)
+    cdef bytes _edited(self, bytes old, str kind, write, context)
     cdef bint _write_counter(self, Counter counter, write, dict shard, bytes old, context) except -1
     cdef _write_row(self, str name, dict shard, bytes old, bytes row, bint noticed)
     @cython.locals(had=u64, at=u64)

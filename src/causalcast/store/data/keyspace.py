@@ -89,7 +89,7 @@ class Keyspace:
         self.short_forms = True
         """Without them each `Write` goes to `Key.apply`, to which tests hold the short forms."""
         self.storage = Storage(state, self.keys)
-        self._written = self.storage.written
+        self._written, self._recording = self.storage.written, True
         self.large = LargeKeys(self, self._key, self._show)
         self._packer, self._work = Packer(), Buffer()
         self.hide()
@@ -117,8 +117,13 @@ class Keyspace:
                 self.unsettled.add(key.name)
         self.storage.changed_keys.clear()
 
+    def note_recording(self) -> None:
+        """Find out, before a batch or a pass, whether anybody takes its rows. A site without a journal seldom does."""
+        self._recording = self._state.recording or bool(self.storage.disposal.flushes)
+
     def all_rows(self) -> Iterator[tuple[str, bytes]]:
         """The rows for a joiner. Keys may change between any two."""
+        self._recording = True
         return self.storage.with_moved(self._rows_by_name())
 
     def _rows_by_name(self) -> Iterator[tuple[str, bytes]]:
@@ -157,7 +162,7 @@ class Keyspace:
         name = write.name
         key = self.keys.get(name)
         if key is None:
-            if self.short_forms and not write.revives and self._write_short(write, context):
+            if self.short_forms and not write.revives and self._write_short(name, write, context):
                 return
             key = self.expand(name)
         elif self.short_forms and write.assign and self._assign(key, write, write.assign, context):
@@ -177,9 +182,9 @@ class Keyspace:
         if name in self.interest and (name in values or (existed and not write.expired)):
             self.touched.append(name)
 
-    def _write_short(self, write: Write, context: Context) -> bool:
+    def _write_short(self, name: Name, write: Write, context: Context) -> bool:
         """Apply a write to a key that is absent or in a short form, if the result has one; returns whether it did."""
-        name, kind = write.name, write.kind
+        kind, ends = write.kind, write.ends
         shard = self.shard(name)
         old = shard.get(name)
         counter = self.counters.get(name)
@@ -190,16 +195,16 @@ class Keyspace:
         if context.missed and not _has_seen(context, old):
             return False
         # A write that ends a key, or that finds an emptied one without a lease, owes nothing to what was there.
-        base = None if write.ends or (old is not None and not old[1] and not _is_shown(old)) else old
+        base = None if ends or (old is not None and not old[1] and not _is_shown(old)) else old
         row = None
         if write.add is not None:
             counter = counter_for(write, base, context) if kind == _STRING and (base is None or base[0]) else None
             return counter is not None and self._write_counter(counter, write, shard, old, context)
         if kind:
-            row = self._created(write, context) if base is None else self._edited(base, write, context)
-        if row is None and (kind or not write.ends):
+            row = self._created(write, context) if base is None else self._edited(base, kind, write, context)
+        if row is None and (kind or not ends):
             return False
-        self._write_row(name, shard, old, row, not write.expired)
+        self._write_row(name, shard, old, row, not (ends and write.expired))
         return True
 
     def _created(self, write: Write, context: Context) -> bytes | None:
@@ -213,10 +218,10 @@ class Keyspace:
         row = self._packer.empty(write.kind, stamp, at, b"" if at == NEVER else stamp)
         return None if row is None else self._packer.assigned(row, changes, stamp, 0)
 
-    def _edited(self, old: bytes, write: Write, context: Context) -> bytes | None:
+    def _edited(self, old: bytes, kind: str, write: Write, context: Context) -> bytes | None:
         """A row after a write that has seen it."""
         lease = write.lease
-        if old[0] or not packed.length(old) or packed.kind_of(old) != write.kind or lease != packed.lease(old):
+        if old[0] or not packed.length(old) or packed.kind_of(old) != kind or lease != packed.lease(old):
             return None
         changes, at = write.assign, write.deadline
         stamp = context.stamp + LABEL_MARK + lease if lease else context.stamp
@@ -253,7 +258,8 @@ class Keyspace:
         self._place(name, shard, old, counter.shown(self._work))
         if created:
             self._keep_counter(counter)
-        self.storage.changed_counters.add(counter)
+        if self._recording or self._written:
+            self.storage.changed_counters.add(counter)
         if name in self.interest:
             self.touched.append(name)
         return True
@@ -266,7 +272,8 @@ class Keyspace:
         if self.undo is not None:
             self.undo.append(partial(self._revert, name, old, None))
         self._place(name, shard, old, row)
-        self._written[name] = row
+        if self._recording or self._written:  # a joiner may come, and must get no outdated row
+            self._written[name] = row
         if noticed and name in self.interest and (_is_shown(old) or _is_shown(row)):
             self.touched.append(name)
 
@@ -340,7 +347,7 @@ class Keyspace:
 
     def flush(self, flush: Flush, context: Context, unseen: Iterable[Name] | None = ()) -> None:
         """End every key of a database. `unseen` has the names with writes that it has not seen, if they are known."""
-        letter = name_of(flush.database, b"")
+        letter, self._recording = name_of(flush.database, b""), True
         values = self.values[letter]
         if not (many := len(values) > MAX_REMOVED_AT_ONCE):
             unseen = values

@@ -19,6 +19,7 @@ cdef class Replica:
     cpdef begin(self)
     @cython.locals(size=Py_ssize_t)
     cpdef emit(self, operation)
+    @cython.locals(name=str)
     cpdef write(self, write)
     cpdef dict placed(self, bytes left, bytes right, list elements)
 

@@ -112,6 +112,7 @@ class Replica:
     def begin(self) -> Context:
         """Open a batch unless one is open."""
         if self.context is None:
+            self.keyspace.note_recording()
             self.context = self.timeline.begin(self.identity, self.now * 1000)
         return self.context
 
@@ -155,8 +156,10 @@ class Replica:
 
     def write(self, write: Write) -> None:
         """Apply an own write and add it to the batch. Raises `TooLargeError` before anything changes."""
-        keeps = write.kind == _STRING and not (write.ends or write.assign)  # and so removes nothing of a counter
-        key = self.keyspace.keys.get(write.name) if keeps else self.keyspace.find(write.name)
+        keyspace, name = self.keyspace, write.name
+        key = keyspace.keys.get(name)
+        if name in keyspace.counters and (write.ends or write.assign or write.kind != _STRING):
+            key = keyspace.expand(name)  # since the write removes its sums
         if key is not None:
             write.observed = key.observed(write)
         self.keyspace.write(write, self.emit(write))
@@ -222,6 +225,7 @@ class Replica:
         if payload[0] > self.format:
             self.raise_format(payload[0])
         context = self.timeline.context(tag, batch.clock, batch.epoch)
+        keyspace.note_recording()
         signals: list[Signal] = [batch.note] if batch.note else []
         for operation in batch.operations:
             if type(operation) is Put:
@@ -250,6 +254,7 @@ class Replica:
     def settle(self, most: int) -> bool:
         """Drop the stable metadata of about so many keys, or twice as many fields; returns whether more are due."""
         horizon = self.timeline.horizon
+        self.keyspace.note_recording()
         if not self._settling and self._settled_to != horizon:
             self._settling, self._settled_to = list(self.keyspace.unsettled), horizon
         while most > 0 and self._settling:
