@@ -163,7 +163,7 @@ class Config:
         """Milliseconds after which a starting site serves although it is behind; -1 is never."""
         self.script_time_limit = 1000
         """Milliseconds of processor time, after which a script is ended and rolled back."""
-        self.home_timeout = 4000
+        self.home_timeout = 5000
         """Milliseconds that a forwarded command waits for its home. redis-py waits 5 s for a reply."""
         self.failover_timeout = 1000
         """Milliseconds that a site misses a home with several sites before it doubts it."""
