@@ -136,6 +136,9 @@ class Site:
     def others(self):
         return [each.identity for each in self.world.sites.values() if each is not self]
 
+    def has_others(self):
+        return True
+
     def connected(self):
         """A link seems to stand for a while after it has failed."""
         return [each.identity for each in self.world.sites.values() if {self.name, each.name} in self.world.believed]
