@@ -16,7 +16,7 @@ MEMBERS = 100
 
 STYLE = """---
 config:
-  xyChart: {height: 300, titleFontSize: 16}
+  xyChart: {height: 300, titleFontSize: 16, yAxis: {labelFontSize: 10}}
   themeVariables: {xyChart: {plotColorPalette: "#5c6bc0"}}
 ---"""
 
