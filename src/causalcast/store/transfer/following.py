@@ -87,6 +87,10 @@ class _Shard:
         self._volatile: set[int] = set()
         """The hashes of all places that may have a deadline."""
         self._touched: set[Place] = set()
+        self._busy: set[Place] = set()
+        """Those written since the last pass began. They are left to a later one, or they would be read in vain."""
+        self.compared = 0
+        """The keys of `whole_pass` so far."""
         self._flushes = self._database = 0
         self._steps: list[_Step] = []
         self._transaction: list[tuple[int, Arguments]] | None = None
@@ -101,7 +105,8 @@ class _Shard:
             self.feed.check()
             _require_going(stop)
             if self._report.is_due():
-                self._report.say(f"received {self.feed.snapshot_bytes:,} bytes of the snapshot of {self.master.title}")
+                size = self.feed.snapshot_bytes
+                self._report.say(f"waiting for the snapshot of {self.master.title}; {size:,} bytes have come")
         file = RdbFile(self.feed.snapshot, f"the snapshot of {self.master.title}", self._source.selection)
         count, total = 0, sum(self._source.sizes(self.master).values())
         for database, batch in living(map(self._noting_deadline, file.entries())):
@@ -194,6 +199,7 @@ class _Shard:
             self.uncompared.difference_update(keys)
         else:
             self.uncompared.update(keys)
+            self._busy.update(keys)
             self.writes += 1
         if transaction is None or (self.stale and any(self.stale.get(place, 0) >= offset for place in keys)):
             self.stale.update((place, math.inf) for place in keys if self.stale.get(place, 0) < offset)
@@ -295,11 +301,11 @@ class _Shard:
 
     def _reads(self, keys: Arguments) -> list[Arguments]:
         reads = (each for key in keys for each in ([b"DUMP", key], self.master.deadline_request(key)))
-        return [[b"INFO", b"replication"], [b"PING" if self.master.has_exact_deadlines else b"TIME"], *reads]
+        return [[b"INFO", b"replication"], *reads, *[[b"TIME"]] * (not self.master.has_exact_deadlines)]
 
-    def _read(self, db: int, keys: Arguments, info: bytes, clock: Any, *rest: Any) -> tuple[int, dict[bytes, Found]]:
-        now, found = 0 if self.master.has_exact_deadlines else milliseconds(clock), dict[bytes, "Found"]()
-        for key, dump, deadline in zip(keys, rest[::2], rest[1::2], strict=True):
+    def _read(self, db: int, keys: Arguments, info: bytes, *rest: Any) -> tuple[int, dict[bytes, Found]]:
+        now, found = 0 if self.master.has_exact_deadlines else milliseconds(rest[-1]), dict[bytes, "Found"]()
+        for key, dump, deadline in zip(keys, rest[::2], rest[1::2], strict=False):
             try:
                 entry = dump and Entry(db, key, read_payload(dump), None if deadline < 0 else now + deadline)
                 found[key] = entry and self._noting_deadline(entry)
@@ -314,10 +320,12 @@ class _Shard:
         if self.whole_pass is not None:
             if batch := next(self.whole_pass, None):
                 self._compare(*batch)
+                self.compared += len(batch[1])
                 return True
             self.whole_pass = None
         if self._pass_began is None and self.uncompared and time.monotonic() >= self._next_pass:
-            self._pass, self._pass_began = _batches(list(self.uncompared)), time.monotonic()
+            self._pass, self._pass_began = _batches(list(self.uncompared - self._busy)), time.monotonic()
+            self._busy.clear()
         if batch := next(self._pass, None):
             self._compare(*batch)
         elif self._pass_began is not None:
@@ -349,8 +357,7 @@ class _Shard:
         self.catch_up()
         self.refresh(at_once=True)
         while self.whole_pass is not None and self.compare_some():
-            if self._report.is_due():
-                self._report.say(f"still comparing the keys of {self.master.title}")
+            self._report.progress("compared", self.compared)
         for batch in _batches(list(self.uncompared)):
             self._compare(*batch)
 
@@ -432,10 +439,10 @@ def _keep_up(shards: list[_Shard], report: Report, stop: threading.Event) -> Non
             report.say("ready to switch: stop the writers of the source, then end this with Ctrl-C or SIGTERM")
         if report.is_due():
             sizes, seconds = zip(*(shard.lag() for shard in shards), strict=True)
-            left = f"{sum(len(shard.uncompared) for shard in shards):,} keys to compare" if is_whole else "comparing"
-            report.say(
-                f"behind by {sum(sizes):,} bytes, {max(seconds):.0f} s; {left}; {len(report.problems):,} problems"
-            )
+            left, done = sum(len(shard.uncompared) for shard in shards), sum(shard.compared for shard in shards)
+            state = f"{left:,} keys to compare" if is_whole else f"{done:,} keys compared"
+            behind = f"behind by {sum(sizes):,} bytes, {max(seconds):.0f} s"
+            report.say(f"{behind}; {state}; {len(report.problems):,} problems")
 
 
 def _finish(shards: list[_Shard], report: Report, title: str) -> None:
