@@ -109,8 +109,8 @@ def churn(port: int, rng: random.Random, count: int) -> None:
     for _ in range(count):
         steps = rng.choices(_WRITES.split(";"), k=rng.choice((1, 1, 1, 3)))
         for step in ["multi", *steps, "exec"] if len(steps) > 1 else steps:
-            draws = {"K": lambda: f"{{hot}}{rng.randrange(30)}", "V": lambda: rng.randrange(4)}
-            pipeline.execute_command(*(draws[word]() if word in draws else word for word in step.split()))
+            draws = {"K": [f"{{hot}}{number}" for number in range(30)], "V": list("0123")}
+            pipeline.execute_command(*(rng.choice(draws.get(word, [word])) for word in step.split()))
     with contextlib.suppress(redis.exceptions.ClusterError):
         pipeline.execute(raise_on_error=False)
 
