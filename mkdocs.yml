@@ -37,17 +37,27 @@ nav:
       - Overlays: library/overlays.md
       - Multicast over a tree: library/locamu.md
   - Store:
-      - A Redis at several sites: store/store.md
+      - A Redis at several sites: store/index.md
+      - Commands and concurrent writes: store/store.md
       - Exact locks and queues: store/homes.md
-      - Running the store: store/store-operation.md
-      - Deploying the store: store/deploy.md
-      - Backups: store/backup.md
+      - Clients: store/clients.md
       - Moving in and out: store/moving-in.md
+      - Deploying: store/deploy.md
+      - Running: store/store-operation.md
+      - Monitoring: store/monitoring.md
+      - Backups: store/backup.md
+      - Repair: store/repair.md
+      - Large keys and long scripts: store/large-keys.md
   - Operate:
-      - Operations: operate/operations.md
+      - Run a group: operate/index.md
+      - Troubleshooting: operate/troubleshooting.md
+      - Absent members: operate/absent.md
+      - Settings and monitoring: operate/operations.md
+      - Security: operate/security.md
+      - Sizing: operate/sizing.md
       - The journal: operate/journal.md
       - Restored disks: operate/forks.md
-      - Security: operate/security.md
+      - Upgrading: operate/upgrading.md
   - Audit:
       - Audit your logs: audit/index.md
       - Logs as they are: audit/mapping.md
@@ -86,7 +96,7 @@ nav:
       - Design: design.md
       - Links and backpressure: internals/runtime.md
       - The tcb-dynamic protocol: internals/tcb-dynamic.md
-      - Failure tests: internals/scenarios.md
+      - What is tested: internals/tested.md
 
 markdown_extensions:
   - admonition

@@ -91,7 +91,7 @@ def test_the_page_of_the_trace_names_every_field_and_event() -> None:
 
 
 def test_every_link_between_pages_and_from_the_readme_leads_somewhere() -> None:
-    for source in PAGES:
+    for source in (*PAGES, ROOT / "tests/README.md", ROOT / "chaos/README.md"):
         for file, anchor in re.findall(r'(?:href|src)="([^"#:]*)(?:#([^"]*))?"', rendered(source)):
             target = source.parent / file if file else source
             assert target.exists(), f"{source.name}: {file}"
@@ -100,6 +100,18 @@ def test_every_link_between_pages_and_from_the_readme_leads_somewhere() -> None:
 
 def test_every_test_named_for_a_situation_or_an_erratum_is_there() -> None:
     source = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "tests").rglob("test_*.py"))
-    named = re.findall(r"`(test_\w+)`", page("internals/scenarios.md") + page("research/errata.md"))
+    named = re.findall(r"`(test_\w+)`", page("../tests/README.md") + page("research/errata.md"))
     assert len(named) > 30
     assert [name for name in named if f"def {name}(" not in source] == []
+
+
+def test_every_text_that_troubleshooting_quotes_is_in_the_source() -> None:
+    source = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "src").rglob("*.py"))
+    source = re.sub(r'"\n *f?"', "", source)  # joins the strings that go on in the next line
+    tables = re.findall(r"(?m)^\| Text \|.*\n((?:\|.*\n)+)", page("operate/troubleshooting.md"))
+    cells = [row.split("|")[1] for table in tables for row in table.splitlines()[1:]]
+    assert len(cells) > 40
+    for cell in cells:
+        texts = re.findall(r"`(.+?)`", cell)
+        assert texts, cell
+        assert [part for text in texts for part in text.split(" … ") if part not in source] == []

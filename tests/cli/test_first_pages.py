@@ -42,7 +42,6 @@ NAVIGATION = re.findall(r"(?m): (\w+/\S+\.md)$", (ROOT / "mkdocs.yml").read_text
 FIRST = {page.partition("/")[0]: page for page in reversed(NAVIGATION)}
 ELSEWHERE = {
     "research/tutorial.md",  # tests/examples/test_tutorial.py runs it
-    "operate/operations.md",  # a page for look-up, whose commands name other machines
 }
 PAGES = ["README.md", *(f"docs/{page}" for page in sorted(set(FIRST.values()) - ELSEWHERE))]
 

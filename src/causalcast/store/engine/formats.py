@@ -2,8 +2,7 @@
 
 Each site announces the newest format that it reads. A feature that needs a newer one than is in use asks `adopt`. Once
 one site has adopted a format, its messages carry that number, and every site that receives one adopts it too. The
-number is a row, so it outlasts restarts and absences, and an older release refuses to join. It never goes down: a store
-that uses no new feature can therefore still go back to the older release.
+number is a row, so it outlasts restarts and absences, and an older release refuses to join. It never goes down.
 """
 
 from __future__ import annotations
