@@ -37,7 +37,8 @@ FILLS = {
     "stream": "xadd K * a 1",
 }
 CHANGES = (
-    "del K;pexpire K T;persist K;set K N;set F N;incr F;flushall;rename k l;rename l k;rename k l;copy k l replace"
+    "del K;pexpire K T;persist K;set K N;set F N;incr F;incr F;append F N;flushall;"
+    "rename k l;rename l k;rename k l;copy k l replace"
 )
 
 
@@ -108,13 +109,15 @@ def act(rng, world, templates, requests, done):
         rng.choice(requests).cancel()
     elif chance < 0.47:
         node.replica.keyspace.storage.disposal.step()
-        node.engine.transfers.remove_abandoned()
+        node.engine.transfers.tidy()
     elif chance < 0.52:
         before = node.content()
         with contextlib.suppress(InterruptedError), node.engine.atomic():
             for _ in range(4):
                 node(draw(rng, templates))
             raise InterruptedError
+        if rng.random() < 0.3:
+            node.restart()
         assert node.content() == before
     elif chance < 0.55:
         before = node.content()
@@ -179,7 +182,7 @@ def checked_carry(self, source, key, target, new_key, *, keeps, carry=Transfers.
 
 def check_that_nothing_is_left(world):
     for node in world.nodes:
-        node.engine.transfers.remove_abandoned()
+        node.engine.transfers.tidy()
     world.settle()
     for node in world.nodes:
         keyspace = node.replica.keyspace
@@ -318,7 +321,7 @@ def test_what_a_site_has_left_of_a_transfer_goes_once_nothing_more_can_come(monk
     world.exchange()
     for gone in (False, True):
         monkeypatch.setattr(other, "never_gets", lambda *_, gone=gone: gone)
-        other.engine.transfers.remove_abandoned()
+        other.engine.transfers.tidy()
         assert len(other.engine.databases[TRANSFERS].values) == (not gone)
     request.cancel()
 
@@ -356,6 +359,26 @@ def test_a_backup_during_a_transfer_has_only_the_source():
     merge = Merge(lambda size, at: spool[at : at + size], len(spool))
     assert (len(list(merge.pieces(0))) > 0, merge.keys) == (True, 1)
     request.cancel()
+
+
+@pytest.mark.parametrize("removal", ["del k", "rename k l", "flushall"])
+@pytest.mark.parametrize("before", ["set a 1", "incr a", "hset a f 1", "sadd a f;srem a f"])
+@pytest.mark.parametrize("saved", [False, True])
+def test_a_rollback_past_a_removal_in_steps_leaves_the_rows_of_other_keys_right(removal, before, saved, limits):
+    limits(MAX_REMOVED_AT_ONCE=1, MAX_SENT_AT_ONCE=1, MAX_PACKED_ELEMENTS=2)
+    (node,) = World(1).nodes
+    for line in (FILLS["set"].replace("K", "k"), *before.split(";")):
+        node(line)
+    if saved:
+        node.flush()
+    content = node.content()
+    with contextlib.suppress(InterruptedError), node.engine.atomic():
+        for line in (removal, "incr a", "append a 1", "hincrby a f 1"):
+            node(line)
+        raise InterruptedError
+    node.restart()
+    assert node.content() == content
+    check_that_nothing_is_left(node.world)
 
 
 def test_a_large_key_settles_in_steps(limits):

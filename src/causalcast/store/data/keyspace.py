@@ -446,6 +446,8 @@ class Keyspace:
         """The `Key` for a name that has none, with the content of its short form."""
         key, counter = self._key(name), self.counters.get(name)
         row = self.shard(name).get(name) or self.emptied.pop(name, None)
+        if self.undo is not None:  # a checkpoint of the storage needs every key back in its form
+            self.undo.append(partial(self._revert, name, row, counter))
         if isinstance(row, bytes):
             self._written[name] = None
             key.size = STRING_OVERHEAD + len(name) + len(row) if _is_shown(row) else 0

@@ -52,8 +52,12 @@ class LargeKeys:
         origin, counter = dot_of(key.adopted)
         for field in fields:
             found = part.unsettled.get(field)
-            dot = dot_of(found) if isinstance(found, bytes) else None
-            if field in part.items if found is None else dot and dot[0] == origin and dot[1] < counter:
+            if isinstance(found, bytes):
+                # One that has the stamp may have it from a write that was rolled back, and its row may lack it.
+                adopted = found == key.adopted or ((dot := dot_of(found))[0] == origin and dot[1] < counter)
+            else:
+                adopted = found is None and field in part.items
+            if adopted:
                 part.unsettled[field] = key.adopted
                 self._storage.changed_fields.add((key.name, part.kind, field))
 

@@ -96,8 +96,13 @@ class Storage:
 
     def save(self) -> None:
         """Write the rows of what has changed."""
-        if self.changed_keys or self.changed_fields or self.changed_counters:
+        if self.changed_keys or self.changed_fields:
             self.collect()
+        if self.changed_counters:
+            for counter in self.changed_counters if self._needs_rows() else ():
+                key_row, field_row = counter.row_names()
+                self.written[key_row], self.written[field_row] = counter.stored()
+            self.changed_counters.clear()
         if self.written:
             if self.disposal.flushes:
                 self.disposal.mark_written()
@@ -105,23 +110,24 @@ class Storage:
                 self._state.record(self.written)
             self.written.clear()
 
+    def _needs_rows(self) -> bool:
+        """During a flush all rows need their marks, since a joiner may come before it has ended."""
+        return self._state.recording or bool(self.disposal.flushes)
+
     def collect(self) -> None:
-        """Add the rows of the changed keys, fields and counters to `written`."""
+        """Add the rows of the changed keys and fields to `written`."""
         keys, written, plain = self._keys, self.written, not self.disposal.taken
         self.tell_followers()
         for at in self.changed_fields if self._patch_rows else ():
             for number in range(self._patch_rows.pop(at, 0)):
                 written[rows.patch_row(number, self._owner(at[0], at[1]), at[1], at[2])] = None
-        if self._state.recording or self.disposal.flushes:  # a joiner may come before the flush has ended
+        if self._needs_rows():
             for name in self.changed_keys:
                 written[rows.KEY_MARK + name] = keys[name].row() if name in keys else None
             for name, kind, field in self.changed_fields:
                 key = keys.get(name)
                 row = key.parts[kind].row(field) if key is not None and kind in key.parts else None
                 written[rows.field_row(name if plain else self._owner(name, kind), kind, field)] = row
-            for counter in self.changed_counters:
-                key_row, field_row = counter.row_names()
-                written[key_row], written[field_row] = counter.stored()
         for name in self.changed_keys if self.owners else ():
             for kind in list(self.owners.get(name, ())):
                 part = keys[name].parts.get(kind) if name in keys else None
@@ -129,7 +135,6 @@ class Storage:
                     self.disposal.taken.remove((self._unbind(name, kind), kind))
         self.changed_keys.clear()
         self.changed_fields.clear()
-        self.changed_counters.clear()
 
     def tell_followers(self) -> None:
         """Bring the sets in `followed` up to date."""
@@ -183,7 +188,7 @@ class Storage:
 
         It is needed before `collect` within a transaction, and costs O(unsaved changes + owners + patched fields).
         """
-        tables: list[Any] = [self.written, self.changed_keys, self.changed_fields, self.changed_counters]
+        tables: list[Any] = [self.written, self.changed_keys, self.changed_fields]
         tables += self.owners, self.disposal.taken, self.disposal.flushes
         copies = [table.copy() for table in tables]
         patch_rows, chores = self._patch_rows.copy(), len(self.disposal.chores)

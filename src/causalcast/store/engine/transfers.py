@@ -173,8 +173,11 @@ class Transfers:
             raise ReplyError(refusal)
         await asyncio.sleep(0 if room else ROOM_POLL_S)
 
-    def remove_abandoned(self) -> None:
-        """Remove the hidden keys that nobody will adopt: own ones of ended requests, and those of former sites."""
+    def tidy(self) -> None:
+        """Remove the hidden keys that nobody will adopt: own ones of ended requests, and those of former sites.
+
+        The others lose their stamps, since nothing is concurrent with their writes.
+        """
         engine, hidden, replica = self._engine, self._engine.databases[TRANSFERS], self._engine.replica
         for key in [key_of(name) for name in hidden.values] if hidden.values else ():
             origin = key.partition(b" ")[0].decode()
@@ -184,3 +187,5 @@ class Transfers:
                 else engine.sites.never_gets(origin, replica.timeline.seen[origin] + 1)
             ):
                 hidden.delete(key)
+            elif isinstance(value := hidden.values[hidden.name(key)], Value):
+                value.unsettled = {}
