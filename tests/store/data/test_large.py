@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import gc
+import os
 import random
 from collections import Counter
 from types import SimpleNamespace
@@ -29,6 +30,7 @@ from causalcast.store.server.lost_writes import LostWrites
 from tests.store.data.test_convergence import GROUPS, draw
 from tests.store.world import RUNS, World
 
+FIRST_SEED = int(os.environ.get("CAUSALCAST_STORE_SEED", "0"))
 FILLS = {
     "hash": "hset K a 1 b 2 c 3 d 4 e 5",
     "set": "sadd K a b c d e",
@@ -203,7 +205,7 @@ def test_steps_change_no_content_and_leave_no_rows(limits, monkeypatch):
     limits(CHECKPOINT_DISTANCES=(8, 2, 1), STEP_ELEMENTS=2, MAX_PACKED_ELEMENTS=2, MAX_SENT_AT_ONCE=1)
     monkeypatch.setattr(Transfers, "carry", checked_carry)
     done, move = Counter(), LargeKeys.move
-    for seed in range(RUNS // 2):
+    for seed in range(FIRST_SEED, FIRST_SEED + RUNS // 2):
         limits(MAX_REMOVED_AT_ONCE=1, TRAIL_BYTES=(600, 10**6)[seed % 2])
         monkeypatch.setattr(LargeKeys, "move", move)
         logs, seen = history(seed, done)
@@ -379,6 +381,27 @@ def test_a_rollback_past_a_removal_in_steps_leaves_the_rows_of_other_keys_right(
     node.restart()
     assert node.content() == content
     check_that_nothing_is_left(node.world)
+
+
+@pytest.mark.parametrize("given", range(12))
+@pytest.mark.parametrize(
+    "lines", ["ltrim k 1 0;;rpush k x y z", "rename k l", "rename k l;;ltrim l 1 0;;rpush l x y z"]
+)
+def test_a_joiner_gets_a_value_that_changes_its_owner_while_it_is_given(given, lines, limits):
+    limits(MAX_REMOVED_AT_ONCE=1, MAX_SENT_AT_ONCE=1, MAX_PACKED_ELEMENTS=2, STEP_ELEMENTS=2)
+    world = World(1)
+    (node,) = world.nodes
+    for line in ("rpush k a b c", "del k", "rpush k a b c d e f"):
+        node(line)
+    node.flush()
+    while node.replica.keyspace.storage.disposal.step():
+        pass
+    node.give_some(given)
+    for line in lines.split(";"):
+        node(line) if line else node.flush()
+    world.join(node)
+    assert world.nodes[1].content() == node.content()
+    check_that_nothing_is_left(world)
 
 
 def test_a_large_key_settles_in_steps(limits):

@@ -26,6 +26,20 @@ SPARE_PATCH_ROWS: Final = 1000
 _Field = tuple[Name, str, bytes]
 
 
+class _Copy:
+    """What has happened to owners while the rows for a joiner are given."""
+
+    def __init__(self) -> None:
+        self.moved: dict[tuple[str, str], Value] = {}
+        """By owner and kind. A move may have carried them past the names that are still to come."""
+        self.released: set[tuple[str, str]] = set()
+        """Their values were emptied, and may be filled again under another owner. The changes tell all of that."""
+
+    def needs(self, row: tuple[str, bytes]) -> bool:
+        """Whether a row is no field of a released owner."""
+        return not (self.released and row[0][0] in KINDS and rows.parse_field_row(row[0])[:2] in self.released)
+
+
 class Storage:
     """A row for each field, so that a write costs what it changes. Rows are not kept in memory.
 
@@ -50,8 +64,7 @@ class Storage:
         self.disposal = Disposal(state, self.written)
         self._patch_rows: collections.Counter[_Field] = collections.Counter()
         self._next_owner = 0
-        self._moved: dict[int, dict[str, Value]] = {}
-        """For each copy for a joiner, by owner, the values that were moved while it ran."""
+        self._copies: list[_Copy] = []
 
     def load(self, row_names: list[str], key: Callable[[Name], Key], horizon: int) -> None:
         """Read rows into the keys that `key` finds or makes. The names must be sorted."""
@@ -132,7 +145,9 @@ class Storage:
             for kind in list(self.owners.get(name, ())):
                 part = keys[name].parts.get(kind) if name in keys else None
                 if part is None or not (part.items or part.unsettled):
-                    self.disposal.taken.remove((self._unbind(name, kind), kind))
+                    self.disposal.taken.remove(released := (self._unbind(name, kind), kind))
+                    for copy in self._copies:
+                        copy.released.add(released)
         self.changed_keys.clear()
         self.changed_fields.clear()
 
@@ -180,8 +195,8 @@ class Storage:
         self.changed_keys.add(target)
         owner = self._detach(source, part.kind, [field for name, _, field in self._patch_rows if name == source])
         self._bind(target, part.kind, owner)
-        for moved in self._moved.values():
-            moved[part.kind + owner] = part
+        for copy in self._copies:
+            copy.moved[owner, part.kind] = part
 
     def checkpoint(self) -> Callable[[], None]:
         """Return the step that takes back what follows, once the keys are again as they are now.
@@ -204,15 +219,15 @@ class Storage:
         return restore
 
     def with_moved(self, found: Iterator[tuple[str, bytes]]) -> Iterator[tuple[str, bytes]]:
-        """Yield a joiner's rows, and then those of the values that a move may have carried past `found`."""
-        moved = self._moved[id(found)] = {}
+        """Yield a joiner's rows, and then those of the values that were moved meanwhile."""
+        self._copies.append(copy := _Copy())
         try:
-            yield from found
-            while moved:
-                at, part = moved.popitem()
-                yield from _rows_of(at[1:], part)
+            yield from filter(copy.needs, found)
+            while copy.moved:
+                (owner, _), part = copy.moved.popitem()
+                yield from filter(copy.needs, _rows_of(owner, part))
         finally:
-            del self._moved[id(found)]
+            self._copies.remove(copy)
 
     def rows_of(self, key: Key) -> Iterator[tuple[str, bytes]]:
         """The rows of a key for a joiner, each as it is when its turn comes."""
