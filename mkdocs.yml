@@ -32,6 +32,7 @@ nav:
       - Replicas in a web service: library/web.md
       - Editors and boards: library/editors.md
       - Testing an application: library/testing.md
+      - When replicas fail: library/failures.md
       - Groups and messages: library/library.md
       - Members: library/members.md
       - Overlays: library/overlays.md
@@ -96,6 +97,7 @@ nav:
       - Design: design.md
       - Links and backpressure: internals/runtime.md
       - The tcb-dynamic protocol: internals/tcb-dynamic.md
+      - Inside the data types: internals/datatypes.md
       - What is tested: internals/tested.md
 
 markdown_extensions:
