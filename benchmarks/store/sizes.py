@@ -28,6 +28,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
 SHAPE_COUNT: Final = 100_000
+LONG_COUNT: Final = 1_000_000
+"""Of the elements of one key. With fewer, the 30 MB that a journal leaves allocated would be most of the figure."""
+_LONG_SHAPES: Final = ("long-list", "stream")
 MANY_KEYS: Final = 1_000_000
 LARGE_KEY: Final = 300_000
 _PER_COMMAND: Final = 100
@@ -69,7 +72,7 @@ def _held(server: Server, request: Callable[[int], bytes], count: int) -> tuple[
 
 def memory(shape: str, scale: float) -> Case:
     """One Redis with a snapshot beside one site with a journal."""
-    (title, request), count = SHAPES[shape], round(SHAPE_COUNT * scale)
+    (title, request), count = SHAPES[shape], round((LONG_COUNT if shape in _LONG_SHAPES else SHAPE_COUNT) * scale)
     with redis() as (server,):
         theirs = _held(server, request, count)
     with sites(1, "interval") as (site,):

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from typing import TYPE_CHECKING
 
 import pytest
 
 import causalcast
+from causalcast.runtime.limits import HEARTBEAT_S
 from tests import clock
 
 if TYPE_CHECKING:
@@ -35,5 +37,19 @@ def test_the_file_shrinks_and_keeps_the_rest(tmp_path: Path, when: str, limits) 
         assert sum(file.stat().st_size for file in tmp_path.iterdir()) < 500_000
         async with member() as group:
             assert dict(group.state) == kept
+
+    clock.run(main())
+
+
+@pytest.mark.parametrize(("rows", "saved"), [(49, False), (50, True)])
+def test_an_idle_member_keeps_few_changed_rows_in_memory(tmp_path: Path, limits, rows: int, saved: bool) -> None:
+    limits(IDLE_UNSAVED_ROWS=50)
+
+    async def main() -> None:
+        async with causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "j", apply=lambda _: None) as group:
+            group.state.update({str(number): bytes(200) for number in range(rows)})
+            await group.commit()
+            await asyncio.sleep(5 * HEARTBEAT_S)
+            assert (not group.state._table.unsaved) == saved
 
     clock.run(main())
