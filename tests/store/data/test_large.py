@@ -146,7 +146,7 @@ def history(seed, done):
         for step in range(70):
             act(rng, world, templates, requests, done)
             requests[:] = [each for each in requests if rng.random() < 0.1 or each.step()]
-            if step > 50:
+            if step > 35:
                 contact.give_some(rng.randrange(3))
             if step % 5 == 0:
                 world.nodes[0].flush()
@@ -402,6 +402,21 @@ def test_a_joiner_gets_a_value_that_changes_its_owner_while_it_is_given(given, l
     world.join(node)
     assert world.nodes[1].content() == node.content()
     check_that_nothing_is_left(world)
+
+
+def test_a_joiner_gets_nothing_of_a_rename_that_was_rolled_back(limits):
+    limits(MAX_REMOVED_AT_ONCE=1, MAX_SENT_AT_ONCE=1, MAX_PACKED_ELEMENTS=2)
+    world = World(1, unjournaled={0})
+    (node,) = world.nodes
+    for line in ("sadd k a b c", "del k", "sadd k a b c", "set a 1"):
+        node(line)
+    node.flush()
+    node.give_some(1)
+    with contextlib.suppress(InterruptedError), node.engine.atomic():
+        node("rename k l")
+        raise InterruptedError
+    world.join(node)
+    assert world.nodes[1].content() == node.content()
 
 
 def test_a_large_key_settles_in_steps(limits):

@@ -205,6 +205,7 @@ class Storage:
         """
         tables: list[Any] = [self.written, self.changed_keys, self.changed_fields]
         tables += self.owners, self.disposal.taken, self.disposal.flushes
+        tables += (table for copy in self._copies for table in (copy.moved, copy.released))
         copies = [table.copy() for table in tables]
         patch_rows, chores = self._patch_rows.copy(), len(self.disposal.chores)
 
