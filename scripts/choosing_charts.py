@@ -7,18 +7,12 @@ import sys
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from marked import keep_current
+from marked import bar_chart, keep_current
 
 RESULTS = Path(__file__).resolve().parent.parent / "src" / "causalcast" / "lab" / "results" / "choosing.json"
 
 MEMBERS = 100
 """The largest group in which every stack was run."""
-
-STYLE = """---
-config:
-  xyChart: {height: 300, titleFontSize: 16, yAxis: {labelFontSize: 10}}
-  themeVariables: {xyChart: {plotColorPalette: "#5c6bc0"}}
----"""
 
 
 class Chart(NamedTuple):
@@ -42,22 +36,14 @@ CHARTS = (
 
 
 def mermaid(chart: Chart, cells: list[dict[str, Any]]) -> str:
-    """The chart as a block of Mermaid, the best stack first. Labels carry the values, since short bars look alike."""
+    """The chart as a block of Mermaid, the best stack first."""
     where = {"nodes": MEMBERS, "payload_bytes": chart.payload_bytes, "senders": chart.senders}
     bars = sorted(
         (round(cell["measured"][chart.metric][chart.statistic][0] / chart.unit), cell["parameters"]["stack"])
         for cell in cells
         if where.items() <= cell["parameters"].items()
     )
-    return f"""```mermaid
-{STYLE}
-xychart-beta horizontal
-    title "{chart.title}"
-    x-axis {json.dumps([f"{stack}: {value:,}" for value, stack in bars])}
-    y-axis "{chart.axis}" 0 --> {bars[-1][0]}
-    bar {[value for value, _ in bars]}
-```
-"""
+    return bar_chart(chart.title, chart.axis, {stack: value for value, stack in bars})
 
 
 def generated() -> str:

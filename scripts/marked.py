@@ -1,9 +1,14 @@
-"""The part of a page of the documentation that a script writes, between two marks."""
+"""The part of a page of the documentation that a script writes, between two marks, and its tables and charts."""
 
 from __future__ import annotations
 
+import json
 import sys
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"
 
@@ -34,3 +39,29 @@ def store(path: Path, text: str, script: str) -> int:
         return 1
     path.write_text(text, encoding="utf-8")
     return 0
+
+
+def table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
+    """A Markdown table."""
+    lines = (headings, ["---"] * len(headings), *rows)
+    cells = ((" ".join(str(cell).split()).replace("|", "\\|") for cell in line) for line in lines)
+    return "".join(f"| {' | '.join(line)} |\n" for line in cells)
+
+
+def bar_chart(title: str, axis: str, bars: Mapping[str, float]) -> str:
+    """A block of Mermaid with a bar for each label. Labels carry the values, since short bars look alike."""
+    values = [int(value) if value == int(value) else value for value in bars.values()]
+    labels = [f"{label}: {value:,}" for label, value in zip(bars, values, strict=True)]
+    return f"""```mermaid
+---
+config:
+  xyChart: {{height: {max(300, 100 + 22 * len(bars))}, titleFontSize: 16, yAxis: {{labelFontSize: 10}}}}
+  themeVariables: {{xyChart: {{plotColorPalette: "#5c6bc0"}}}}
+---
+xychart-beta horizontal
+    title "{title}"
+    x-axis {json.dumps(labels)}
+    y-axis "{axis}" 0 --> {max(values)}
+    bar {values}
+```
+"""

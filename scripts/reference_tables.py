@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import inspect
-import json
 import sys
 from collections import Counter
 from itertools import pairwise
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import typer
 
+import performance
 from causalcast.cli.app import app
 from causalcast.cli.lab import RESULTS
 from causalcast.cli.stacks import StackRow, stack_rows
@@ -22,20 +22,10 @@ from causalcast.lab.metrics import PROBES
 from causalcast.lab.works import WORKS
 from causalcast.protocols import PROPERTIES
 from causalcast.runtime import limits
-from marked import DOCS, keep_current
+from marked import keep_current, table
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-    from pathlib import Path
-
-BENCH_FILES = DOCS.parent / "benchmarks" / "results"
-
-
-def table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
-    """A Markdown table."""
-    lines = (headings, ["---"] * len(headings), *rows)
-    cells = ((" ".join(str(cell).split()).replace("|", "\\|") for cell in line) for line in lines)
-    return "".join(f"| {' | '.join(line)} |\n" for line in cells)
+    from collections.abc import Iterator
 
 
 def properties() -> str:
@@ -122,21 +112,6 @@ def comparison() -> str:
     return table(("Systems", *map(str.capitalize, OUTCOMES)), [*rows, ("All", *compared.outcomes.values())])
 
 
-def benchmark(file: Path) -> str:
-    """A file that a benchmark wrote, as a table with its machine."""
-    kept = json.loads(file.read_text(encoding="utf-8"))
-    columns = list(dict.fromkeys(column for case in kept["cases"] for column in case))
-    rows = ([_figure(case.get(column, "")) for column in columns] for case in kept["cases"])
-    machine = "{cpus} cores, {processor}, Python {python}.".format(**kept["machine"])
-    return f"{table([column.replace('_', ' ') for column in columns], rows)}\n{machine}\n"
-
-
-def _figure(value: float | str) -> str:
-    if isinstance(value, str):
-        return value
-    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
-
-
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each generated part."""
     yield "start/concepts.md", "the properties", properties()
@@ -147,8 +122,7 @@ def sections() -> Iterator[tuple[str, str, str]]:
     yield "reference/limits.md", "the limits", bounds()
     yield "reference/probes.md", "the probes", probes()
     yield "research/reproduction.md", "the comparison", comparison()
-    for file in sorted(BENCH_FILES.glob("*.json")):
-        yield "reference/performance.md", file.name, benchmark(file)
+    yield from performance.sections()
 
 
 if __name__ == "__main__":

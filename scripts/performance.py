@@ -1,0 +1,241 @@
+"""The parts of docs/reference/performance.md that follow from `benchmarks/results`: summary, charts and tables."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from marked import DOCS, bar_chart, table
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+PAGE = "reference/performance.md"
+RESULTS = DOCS.parent / "benchmarks" / "results"
+
+HEADINGS = {
+    # Delivery and groups
+    "us_per_delivery": "CPU for a delivery (µs)",
+    "cpu_us_a_delivery": "CPU for a delivery (µs)",
+    "ratio_to_bare_mesh": "Times the bare mesh",
+    "ratio_to_base": "Times the simpler case",
+    "idle_%_of_a_core": "Idle CPU (% of a core)",
+    "messages_a_second": "Messages a second",
+    "median_ms": "Median latency (ms)",
+    "p99_ms": "p99 latency (ms)",
+    "connections": "Connections",
+    "MiB_a_member": "Memory of a member (MiB)",
+    "sending_s": "Sending (s)",
+    "longest_wait_ms": "Longest wait of a sender (ms)",
+    "catching_up_s": "Catching up (s)",
+    "catching_up_cpu_s": "Its CPU (s)",
+    "peak_memory_mib": "Peak memory (MiB)",
+    "joining_s": "Joining (s)",
+    "contact_pause_ms": "Pause at the contact (ms)",
+    "contact_pause_cpu_ms": "Its CPU (ms)",
+    "other_pause_ms": "Pause at the other member (ms)",
+    "other_pause_cpu_ms": "Its CPU (ms)",
+    # Data types
+    "writer_us": "CPU at the writer (µs)",
+    "other_member_us": "CPU at another member (µs)",
+    "bytes_left": "Bytes left over",
+    "causalcast_s": "causalcast (s)",
+    "pycrdt_s": "pycrdt (s)",
+    "ratio": "Times pycrdt",
+    "longest_step_ms": "Longest pause (ms)",
+    "longest_full_collection_ms": "Longest garbage collection (ms)",
+    # The store
+    "redis_us": "CPU at Redis (µs)",
+    "store_us": "CPU at the site (µs)",
+    "speed_of_redis": "Speed, Redis = 1",
+    "other_site_us": "CPU at another site (µs)",
+    "valkey_speed_of_redis": "Valkey's speed, Redis = 1",
+    "speed_of_plain_command": "Speed, plain command = 1",
+    "interval_over_none": "CPU with a journal, none = 1",
+    "redis_bytes": "Bytes each in Redis",
+    "store_bytes": "Bytes each in the store",
+    "memory_over_redis": "Memory, Redis = 1",
+    "redis_restart_s": "Restart of Redis (CPU s)",
+    "store_restart_s": "Restart of the site (CPU s)",
+    "restart_over_redis": "Restart, Redis = 1",
+    "other_site_ms": "Longest pause at another site (ms)",
+    "slowest_set_ms": "Slowest SET (ms)",
+    "redis_MB": "Redis (MB)",
+    "store_MB": "The site (MB)",
+    "process_over_redis": "Process, Redis = 1",
+    "data_over_redis": "Data, Redis = 1",
+    "restart_s": "Restart (s)",
+    "restart_cpu_s": "Its CPU (s)",
+    "pause_by_endless_script_ms": "Pause by an endless script (ms)",
+    "longest_pause_in_join_ms": "Longest pause in a join (ms)",
+    "resident_mb": "Memory at rest (MB)",
+    "more_memory_percent": "Extra memory (%)",
+    "writes": "Writes meanwhile",
+    # The audit
+    "local_cpu_seconds": "CPU without Spark (s)",
+    "local_cpu_seconds_per_million": "For a million events (s)",
+    "spark_cpu_seconds": "CPU on Spark (s)",
+    "spark_cpu_seconds_per_million": "For a million events (s)",
+    "ratio_to_local": "Spark's CPU, without = 1",
+    "spark_wall_seconds": "Time on Spark (s)",
+    "local_peak_mib": "Peak memory without Spark (MiB)",
+    "spark_peak_mib": "Peak memory on Spark (MiB)",
+    "clock_mib": "Size of all vector clocks (MiB)",
+    "driver_mib": "Memory of Spark's driver (MiB)",
+    "one_piece_mib": "Memory without Spark (MiB)",
+    "same_findings": "Findings, equal on both",
+    "rows": "Rows",
+    "findings": "Findings",
+    "delay_median_seconds": "Median delay (s)",
+    "delay_longest_seconds": "Longest delay (s)",
+    "step_median_seconds": "Median step (s)",
+    "rows_held_second_quarter": "Rows held early",
+    "state_kib_second_quarter": "State early (KiB)",
+    "rows_held_last_quarter": "Rows held late",
+    "state_kib_last_quarter": "State late (KiB)",
+    # Simulation
+    "events": "Events",
+    "cpu_s": "CPU (s)",
+    "cpu_seconds": "CPU (s)",
+    "events_per_cpu_second": "Events a CPU second",
+    "peak_bytes": "Peak memory (bytes)",
+    "peak_mb": "Peak memory (MB)",
+    "bytes_per_node": "Bytes for a process",
+    "causalcast_is_faster_by": "causalcast's speed, this = 1",
+    "join_ms_per_node": "CPU for a join (ms)",
+    "events_per_delivery": "Events for a delivery",
+    "members": "Members",
+    "messages": "Messages",
+    "deliveries": "Deliveries",
+    "deliveries_per_cpu_s": "Deliveries a CPU second",
+    "deliveries_per_virtual_s": "Deliveries a simulated second",
+    "metadata_bytes": "Metadata (bytes)",
+    "states": "States",
+}
+"""The heading of each column that a benchmark writes."""
+
+REPEATED = {"delivery": ("members", "messages"), "delivery_one_a_turn": ("members", "messages")}
+"""By result, the columns that only repeat the name of the case."""
+
+
+class Series(NamedTuple):
+    """One column of a result, in the cases that match a pattern. The pattern's first group labels each figure."""
+
+    result: str
+    column: str
+    cases: str = "(.*)"
+
+    def figures(self) -> dict[str, float]:
+        """The figures by label; none if the result is not kept."""
+        if not (kept := _read(self.result)):
+            return {}
+        matches = ((re.fullmatch(self.cases, case["case"]), case) for case in kept["cases"] if self.column in case)
+        found = {match[match.lastindex or 0]: case[self.column] for match, case in matches if match}
+        if not found:
+            raise SystemExit(f"{self.result}.json has no {self.column} in a case like {self.cases}: see {__file__}")
+        return found
+
+
+ONE_BY_ONE = Series("store", "speed_of_redis", r"(.*), pipeline 1\b.*")
+PIPELINED = Series("store", "speed_of_redis", r"(.*), pipeline 16\b.*")
+MEMORY = Series("store_memory", "memory_over_redis", r"[\d,]+ (.*)")
+_FOUR = "4 members, 8,000 messages: "
+
+SUMMARY = (
+    ("store", "A request to the store", "{} of Redis's speed, by command", ONE_BY_ONE),
+    ("store", "The same in pipelines of 16", "{} of Redis's speed", PIPELINED),
+    ("store", "The store's memory", "{} times Redis's, by type", MEMORY),
+    ("backups", "A backup of a million keys", "{} s of CPU", Series("backup", "cpu_s")),
+    ("delivery", "Delivering a message", "{} µs of CPU", Series("delivery", "us_per_delivery", ".*: tcb-dynamic")),
+    (
+        "delivery",
+        "The same with a journal",
+        "{} µs of CPU",
+        Series("delivery", "us_per_delivery", ".*: tcb-dynamic, journal, interval"),
+    ),
+    (
+        "groups-on-sockets",
+        "Five members on two cores",
+        "{} messages a second",
+        Series("groups", "messages_a_second", "5 members, tcb-dynamic"),
+    ),
+    (
+        "absence-and-joins",
+        "Catching up on 5 million messages",
+        "{} s",
+        Series("absence", "catching_up_s", "5,000,000 .*"),
+    ),
+    ("absence-and-joins", "Joining with 1 GiB of state", "{} s", Series("join", "joining_s", "1,024 MiB .*")),
+    ("data-types", "A write to a data type", "{} µs of CPU", Series("datatypes", "writer_us", "(.*): causalcast")),
+    ("audit", "Auditing 100 million events", "{} s", Series("audit_sizes", "spark_wall_seconds", "100 M .*")),
+    (
+        "simulation",
+        "Simulating 10 broadcasts among 100,000 processes",
+        "{} s of CPU",
+        Series("simulate-scale", "cpu_seconds", ".* 100,000 nodes, 10 messages: stack flood"),
+    ),
+)
+"""For each line: the section that has its table, its subject, and the text around the range of its figures."""
+
+CHARTS = (
+    ("The store, one request at a time", "speed, Redis = 1", ONE_BY_ONE),
+    ("The store, pipelines of 16", "speed, Redis = 1", PIPELINED),
+    ("The store's memory", "memory, Redis = 1", MEMORY),
+    (
+        "A delivery among four members",
+        "µs of CPU",
+        Series("delivery", "us_per_delivery", f"{_FOUR}(bare mesh|tcb-dynamic.*)"),
+    ),
+    ("Fifty members on two cores", "messages a second", Series("groups", "messages_a_second", "50 members, (.*)")),
+)
+
+
+def sections() -> Iterator[tuple[str, str, str]]:
+    """The page, the source named in the mark, and the text of each part. A mark without a kept result stays empty."""
+    yield PAGE, "the results", "\n".join((_summary(), *_charts()))
+    marked = re.findall(r"<!-- from (\S+)\.json: ", (DOCS / PAGE).read_text(encoding="utf-8"))
+    for name in sorted({*marked, *(file.stem for file in RESULTS.glob("*.json"))}):
+        yield PAGE, f"{name}.json", _table(name)
+
+
+def _read(name: str) -> dict[str, Any]:
+    file = RESULTS / f"{name}.json"
+    return json.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
+
+
+def _summary() -> str:
+    rows = []
+    for section, subject, text, series in SUMMARY:
+        if figures := series.figures().values():
+            ends = dict.fromkeys(_figure(_rounded(end)) for end in (min(figures), max(figures)))
+            rows.append((f"[{subject}](#{section})", text.format(" to ".join(ends))))
+    return table(("What", "Measured"), rows)
+
+
+def _charts() -> Iterator[str]:
+    for title, axis, series in CHARTS:
+        if figures := series.figures():
+            yield bar_chart(title, axis, {label: _rounded(value) for label, value in figures.items()})
+
+
+def _table(name: str) -> str:
+    if not (kept := _read(name)):
+        return ""
+    written = dict.fromkeys(column for case in kept["cases"] for column in case)
+    columns = [column for column in written if column not in ("case", *REPEATED.get(name, ()))]
+    if unnamed := [column for column in columns if column not in HEADINGS]:
+        raise SystemExit(f"{name}.json: add {', '.join(unnamed)} to HEADINGS in {__file__}")
+    rows = (
+        [case["case"], *(_figure(case[each]) if each in case else "" for each in columns)] for case in kept["cases"]
+    )
+    machine = "{cpus} cores, {processor}, Python {python}.".format(**kept["machine"])
+    return f"{table(['Case', *(HEADINGS[column] for column in columns)], rows)}\n{machine}\n"
+
+
+def _rounded(value: float) -> float:
+    return round(value) if value >= 100 else float(f"{value:.2g}")
+
+
+def _figure(value: float) -> str:
+    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
