@@ -96,7 +96,8 @@ def operations(rng: random.Random) -> None:
         *(("part", data, start, stop), ("compare", data, start, stop, other), ("number", data, start, start + size)),
         *(("score", data, start), ("pack_score", value / 7), ("prefixed", "A", data), ("short_integer", data)),
         *(("short_integer", b"%d" % value), ("add_bytes", data), ("add_bulk", data), ("add_line", 58, value)),
-        *(("span", data, start, stop), ("counted", data * 20), ("digits", value), ("Buffer.number", value, size)),
+        *(("span", data, start, stop), ("counted", data * 20), ("Buffer.number", value, size)),
+        *(("with_digits", data, value), ("big_endian", value, size)),
     ):
         found = [_outcome(module, str(name), arguments) for module in (vars(primitives), PLAIN)]
         assert found[0] == found[1], (name, arguments, found)

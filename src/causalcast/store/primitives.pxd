@@ -12,7 +12,6 @@ cdef class Buffer:
     cpdef int span(self, bytes data, Py_ssize_t start, Py_ssize_t stop) except -1
     cpdef int counted(self, bytes data) except -1
     cpdef int number(self, u64 value, int size) except -1
-    cpdef int digits(self, value) except -1
     cpdef bytes take(self)
 
 cpdef double clock() noexcept
@@ -22,6 +21,8 @@ cpdef bytes part(bytes data, Py_ssize_t start, Py_ssize_t stop)
 cpdef u64 number(bytes data, Py_ssize_t start, Py_ssize_t stop) except? 1
 cpdef int compare(bytes data, Py_ssize_t start, Py_ssize_t stop, bytes other) except -2
 cpdef long long short_integer(bytes text) except? -1
+cpdef bytes big_endian(u64 value, int size)
+cpdef bytes with_digits(bytes data, value)
 cpdef str prefixed(str letter, bytes key)
 cpdef int add_bytes(bytearray output, bytes data) except -1
 cpdef int add_line(bytearray output, unsigned char mark, value) except -1

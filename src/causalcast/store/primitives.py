@@ -21,6 +21,7 @@ _LINES: Final = {b"*%d" % count: 2 * count + 1 for count in range(1, 256)}
 _SIZES: Final = {b"$%d" % size: size for size in range(4096)}
 
 clock: Final = time.perf_counter
+big_endian: Final = int.to_bytes
 pack_score: Final = _SCORE.pack
 
 
@@ -40,10 +41,6 @@ class Buffer(bytearray):
     def number(self, value: int, size: int) -> None:
         """Add an unsigned number of at most 8 bytes, the highest first."""
         self += value.to_bytes(size)
-
-    def digits(self, value: int) -> None:
-        """Add an integer of any size in decimal."""
-        self += b"%d" % value
 
     def take(self) -> bytes:
         """Return the bytes, and begin anew."""
@@ -77,6 +74,11 @@ def score(data: bytes, start: int) -> float:
 def short_integer(text: bytes) -> int:
     """Return the value of an integer in canonical form and of at most 18 digits, else `NO_INTEGER`."""
     return int(text) if _SHORT_INTEGER(text) else NO_INTEGER
+
+
+def with_digits(data: bytes, value: int) -> bytes:
+    """Return `data` followed by an integer of any size in decimal."""
+    return b"%b%d" % (data, value)
 
 
 def prefixed(letter: str, key: bytes) -> str:

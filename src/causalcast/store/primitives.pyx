@@ -57,6 +57,19 @@ cdef inline int _decimal(char* end, long long value) noexcept:
     return size
 
 
+cdef inline int _require_fit(u64 value, int size) except -1:
+    if not 0 <= size <= 8 or (size < 8 and value >> 8 * size):
+        raise OverflowError(f"{value} does not fit {size} bytes")
+    return 0
+
+
+cdef inline void _write_number(unsigned char* target, u64 value, int size) noexcept:
+    while size:
+        size -= 1
+        target[size] = value & 255
+        value >>= 8
+
+
 cdef class Buffer:
     def __dealloc__(self):
         PyMem_Free(self.data)
@@ -92,23 +105,8 @@ cdef class Buffer:
         return self.extend(data)
 
     cpdef int number(self, u64 value, int size) except -1:
-        if not 0 <= size <= 8 or (size < 8 and value >> 8 * size):
-            raise OverflowError(f"{value} does not fit {size} bytes")
-        cdef unsigned char* target = self.grow(size)
-        while size:
-            size -= 1
-            target[size] = value & 255
-            value >>= 8
-        return 0
-
-    cpdef int digits(self, value) except -1:
-        cdef char text[MAX_DIGITS]
-        cdef int overflow
-        cdef long long small = PyLong_AsLongLongAndOverflow(value, &overflow)
-        if overflow:
-            return self.extend(b"%d" % value)
-        cdef int size = _decimal(text + MAX_DIGITS, small)
-        memcpy(self.grow(size), text + MAX_DIGITS - size, size)
+        _require_fit(value, size)
+        _write_number(self.grow(size), value, size)
         return 0
 
     cpdef bytes take(self):
@@ -127,14 +125,17 @@ cpdef double clock() noexcept:
     return now.tv_sec + now.tv_nsec * 1e-9
 
 
+cpdef bytes big_endian(u64 value, int size):
+    cdef unsigned char packed[8]
+    _require_fit(value, size)
+    _write_number(packed, value, size)
+    return PyBytes_FromStringAndSize(<char*>packed, size)
+
+
 cpdef bytes pack_score(double value):
     cdef u64 bits
-    cdef char packed[8]
-    cdef int at
     memcpy(&bits, &value, 8)
-    for at in range(8):
-        packed[at] = bits >> 56 - 8 * at & 255
-    return PyBytes_FromStringAndSize(packed, 8)
+    return big_endian(bits, 8)
 
 
 cpdef double score(bytes data, Py_ssize_t start) except? -1:
@@ -179,6 +180,19 @@ cpdef long long short_integer(bytes text) except? -1:
             return LLONG_MIN
         value = value * 10 + (digits[at] - 48)
     return -value if negative else value
+
+
+cpdef bytes with_digits(bytes data, value):
+    cdef char text[MAX_DIGITS]
+    cdef int overflow
+    cdef long long small = PyLong_AsLongLongAndOverflow(value, &overflow)
+    if overflow:
+        return data + b"%d" % value
+    cdef Py_ssize_t before = len(data), size = _decimal(text + MAX_DIGITS, small)
+    joined = PyBytes_FromStringAndSize(NULL, before + size)
+    memcpy(PyBytes_AS_STRING(joined), _start(data), before)
+    memcpy(PyBytes_AS_STRING(joined) + before, text + MAX_DIGITS - size, size)
+    return joined
 
 
 cpdef str prefixed(str letter, bytes key):

@@ -1,7 +1,7 @@
 cimport cython
 
 from causalcast.store.data cimport rows
-from causalcast.store.primitives cimport Buffer, number, part, short_integer, u64
+from causalcast.store.primitives cimport number, part, short_integer, u64
 
 cdef u64 NEVER
 cdef long long NO_INTEGER, HORIZON_LAG, _HALF
@@ -11,16 +11,17 @@ cdef long long NO_INTEGER, HORIZON_LAG, _HALF
 cdef class Counter:
     cdef public str name
     cdef public object value
-    cdef public bytes lease, stated, series, last, head
+    cdef public bytes lease, stated, series, last, head, header
     cdef public u64 deadline
     cdef public long long count, total, first, epoch, latest
     cdef public tuple earlier, concurrent, names
     @cython.locals(twin=Counter)
     cpdef Counter copy(self)
     cpdef bint takes(self, long long amount) except -1
+    @cython.locals(stamp=bytes, series=bytes)
     cpdef add(self, long long amount, context)
+    cpdef bint is_seen(self, context) except -1
     cpdef expire(self, u64 deadline, context)
-    cpdef bytes shown(self, Buffer work)
     @cython.locals(kept=tuple, each=tuple, epoch="long long")
     cdef _turn_to(self, context, bytes series)
 

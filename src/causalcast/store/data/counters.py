@@ -15,7 +15,7 @@ from causalcast.datatypes.timeline import HORIZON_LAG, LABEL_MARK
 from causalcast.store.data import rows
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import WHOLE, String
-from causalcast.store.primitives import NO_INTEGER, Buffer, number, part, short_integer
+from causalcast.store.primitives import NO_INTEGER, number, part, short_integer
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context, Stamp
@@ -37,8 +37,8 @@ class Counter:
     """
 
     __slots__ = (
-        "concurrent", "count", "deadline", "earlier", "epoch", "first", "head", "last", "latest", "lease", "name",
-        "names", "series", "stated", "total", "value",
+        "concurrent", "count", "deadline", "earlier", "epoch", "first", "head", "header", "last", "latest", "lease",
+        "name", "names", "series", "stated", "total", "value",
     )  # fmt: skip
 
     def __init__(self, name: Name, value: int, stamp: Stamp, deadline: int) -> None:
@@ -46,6 +46,8 @@ class Counter:
         self.name, self.value = name, value
         self.lease = b"" if deadline == NEVER else stamp
         self.stated, self.deadline = stamp, deadline
+        self.header = rows.compact_header(self.lease, deadline)
+        """Of the compact row that commands read, and that is left once it has settled."""
         self.series = self.last = self.head = b""
         self.count = self.total = self.first = 0
         self.earlier: tuple[_Sum, ...] = ()
@@ -61,7 +63,8 @@ class Counter:
     def copy(self) -> Counter:
         """An independent counter with the same state."""
         twin = Counter(self.name, self.value, self.stated, self.deadline)
-        twin.lease, twin.series, twin.last, twin.head = self.lease, self.series, self.last, self.head
+        twin.lease, twin.header = self.lease, self.header
+        twin.series, twin.last, twin.head = self.series, self.last, self.head
         twin.count, twin.total, twin.first, twin.names = self.count, self.total, self.first, self.names
         twin.earlier, twin.concurrent, twin.epoch, twin.latest = self.earlier, self.concurrent, self.epoch, self.latest
         return twin
@@ -70,17 +73,23 @@ class Counter:
         """Whether the running sum stays within 64 bits."""
         return not self.count or (-_HALF < amount < _HALF and -_HALF < self.total < _HALF)
 
+    def is_seen(self, context: Context) -> bool:
+        """Whether a batch has seen all its writes."""
+        return not context.missed or all(map(context.saw, (self.head, *self.concurrent)))
+
     def add(self, amount: int, context: Context) -> None:
         """Apply an addition that it `takes`."""
         if context.missed and self.count:
             self.concurrent = tuple(filterfalse(context.saw, (*self.concurrent, self.head)))
         else:
             self.concurrent = ()
-        label = LABEL_MARK + self.lease if self.lease else b""
-        series = context.series + label
+        stamp, series = context.stamp, context.series
+        if self.lease:
+            label = LABEL_MARK + self.lease
+            stamp, series = stamp + label, series + label
         if series != self.series:
             self._turn_to(context, series)
-        self.last = self.head = context.stamp + label
+        self.last = self.head = stamp
         self.count += 1
         self.total += amount
         self.value += amount
@@ -90,12 +99,8 @@ class Counter:
         self.deadline, self.concurrent = deadline, ()
         self.stated = self.head = context.stamp + LABEL_MARK + self.lease if self.lease else context.stamp
         self.lease = self.lease or self.head
+        self.header = rows.compact_header(self.lease, deadline)
         self.latest = max(self.latest, context.epoch)
-
-    def shown(self, work: Buffer) -> bytes:
-        """The compact row that commands read, and that is left once it has settled."""
-        work.digits(self.value)
-        return rows.compact_row(work, self.lease, self.deadline, work.take())
 
     def _turn_to(self, context: Context, series: bytes) -> None:
         """Begin or go on with the running sum of `context`, and forget the stable ones."""

@@ -3,7 +3,7 @@ cimport cython
 from causalcast.store.data cimport packed, rows
 from causalcast.store.data.counters cimport Counter, counter_for
 from causalcast.store.data.packed cimport Packer
-from causalcast.store.primitives cimport Buffer, u64
+from causalcast.store.primitives cimport u64, with_digits
 
 cdef u64 NEVER
 cdef Py_ssize_t SHARDS
@@ -25,19 +25,21 @@ cdef class Keyspace:
     cdef public object storage, conflicts, large
     cdef dict _shards, _written
     cdef Packer _packer
-    cdef Buffer _work
+    cdef bytes _header, _header_stamp
+    cdef u64 _header_deadline
     cdef Py_ssize_t _timer_limit
     @cython.locals(shards=list)
     cpdef dict shard(self, str name)
-    @cython.locals(name=str, old=object)
+    @cython.locals(name=str, old=object, value=bytes, deadline=u64, shard=dict)
     cpdef put(self, put, context)
     @cython.locals(name=str)
     cpdef write(self, write, context)
-    @cython.locals(kind=str, ends=bint, old=bytes, base=bytes, row=bytes, counter=Counter)
+    @cython.locals(kind=str, ends=bint, shard=dict, old=bytes, base=bytes, row=bytes, counter=Counter)
     cdef bint _write_short(self, str name, write, context) except -1
     cdef bytes _created(self, write, context)
     @cython.locals(lease=bytes, stamp=bytes)
     cdef bytes _edited(self, bytes old, str kind, write, context)
+    @cython.locals(row=bytes, created=bint, fits=bint)
     cdef bint _write_counter(self, Counter counter, write, dict shard, bytes old, context) except -1
     cdef _write_row(self, str name, dict shard, bytes old, bytes row, bint noticed)
     @cython.locals(had=u64, at=u64)

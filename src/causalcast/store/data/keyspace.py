@@ -24,7 +24,7 @@ from causalcast.store.data.packed import Packer
 from causalcast.store.data.shards import SHARDS, Shards
 from causalcast.store.data.storage import Storage
 from causalcast.store.data.values import WHOLE, String, Value
-from causalcast.store.primitives import Buffer
+from causalcast.store.primitives import with_digits
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -91,7 +91,9 @@ class Keyspace:
         self.storage = Storage(state, self.keys)
         self._written, self._recording = self.storage.written, True
         self.large = LargeKeys(self, self._key, self._show)
-        self._packer, self._work = Packer(), Buffer()
+        self._packer = Packer()
+        self._header = self._header_stamp = b""
+        self._header_deadline = NEVER
         self.hide()
         self._load(horizon)
 
@@ -144,14 +146,16 @@ class Keyspace:
 
     def put(self, put: Put, context: Context) -> None:
         """Apply a SET or DEL. Unless there is a conflict, this only replaces a row."""
-        name, value = put.name, put.value
-        shard = self.shard(name)
+        name, value, deadline = put.name, put.value, put.deadline
+        shard = self._shards[name[0]][hash(name) % SHARDS]
         old = shard.get(name)
         if old is None and self.emptied:
             old = self.emptied.get(name)
         if name not in self.keys and name not in self.counters and (not context.missed or _has_seen(context, old)):
-            row = None if value is None else rows.compact_row(self._work, context.stamp, put.deadline, value)
-            self._write_row(name, shard, old, row, True)
+            if context.stamp is not self._header_stamp or deadline != self._header_deadline:
+                self._header_stamp, self._header_deadline = context.stamp, deadline
+                self._header = rows.compact_header(context.stamp, deadline)
+            self._write_row(name, shard, old, None if value is None else self._header + value, True)
         elif value is None:
             self.write(Write(name, ends=True), context)
         else:
@@ -185,7 +189,7 @@ class Keyspace:
     def _write_short(self, name: Name, write: Write, context: Context) -> bool:
         """Apply a write to a key that is absent or in a short form, if the result has one; returns whether it did."""
         kind, ends = write.kind, write.ends
-        shard = self.shard(name)
+        shard = self._shards[name[0]][hash(name) % SHARDS]
         old = shard.get(name)
         counter = self.counters.get(name)
         if counter is not None:
@@ -214,7 +218,7 @@ class Keyspace:
         if not changes or at is None or write.lease or not (write.ends or at == NEVER):
             return None
         if write.kind == _STRING:
-            return rows.compact_row(self._work, stamp, at, changes[WHOLE]) if write.ends else None
+            return rows.compact_header(stamp, at) + changes[WHOLE] if write.ends else None
         row = self._packer.empty(write.kind, stamp, at, b"" if at == NEVER else stamp)
         return None if row is None else self._packer.assigned(row, changes, stamp, 0)
 
@@ -233,18 +237,11 @@ class Keyspace:
         self, counter: Counter, write: Write, shard: dict[Name, Any], old: bytes | None, context: Context
     ) -> bool:
         name, at, add = counter.name, write.deadline, write.add
-        if write.ends or write.lease != counter.lease:
-            return False
-        if add is not None:
-            if not counter.takes(add[1]) or (at is not None and counter.count):
-                return False
-        elif (
-            at is None
-            or at == NEVER
-            or write.assign
-            or write.patch
-            or (context.missed and not all(map(context.saw, (counter.head, *counter.concurrent))))
-        ):
+        if add is None:
+            fits = at is not None and at != NEVER and not (write.assign or write.patch) and counter.is_seen(context)
+        else:
+            fits = counter.takes(add[1]) and (at is None or not counter.count)
+        if not fits or write.ends or write.lease != counter.lease:
             return False
         if self.undo is not None:
             self.undo.append(partial(self._revert, name, old, counter.copy() if counter.count else None))
@@ -255,7 +252,12 @@ class Keyspace:
             counter.expire(at or 0, context)
         if counter.concurrent:
             self.conflicts["value"] += 1
-        self._place(name, shard, old, counter.shown(self._work))
+        row = with_digits(counter.header, counter.value)
+        if old is None or created or add is None:
+            self._place(name, shard, old, row)
+        else:
+            shard[name] = row
+            self.size += len(row) - len(old)
         if created:
             self._keep_counter(counter)
         if self._recording or self._written:
@@ -271,7 +273,11 @@ class Keyspace:
             return
         if self.undo is not None:
             self.undo.append(partial(self._revert, name, old, None))
-        self._place(name, shard, old, row)
+        if old is not None and row is not None and old[0] and row[0] and not (old[1] or row[1]):
+            shard[name] = row  # the commonest write
+            self.size += len(row) - len(old)
+        else:
+            self._place(name, shard, old, row)
         if self._recording or self._written:  # a joiner may come, and must get no outdated row
             self._written[name] = row
         if noticed and name in self.interest and (_is_shown(old) or _is_shown(row)):
@@ -383,7 +389,7 @@ class Keyspace:
     def _shorten(self, key: Key, part: Value) -> None:
         name, lease, at = key.name, max(key.leases, default=b""), key.deadline(part.kind) or NEVER
         if part.kind == _STRING:
-            row: bytes | None = rows.compact_row(self._work, lease, at, part.items[WHOLE])
+            row: bytes | None = rows.compact_header(lease, at) + part.items[WHOLE]
         else:
             row = self._packer.settled(part, at, lease)
         if row is None:

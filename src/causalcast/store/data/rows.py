@@ -27,7 +27,7 @@ from typing import Final
 
 from causalcast.datatypes.timeline import EPOCH_AT, HORIZON_LAG, ORIGIN_AT
 from causalcast.store.data.operations import NEVER, Name
-from causalcast.store.primitives import Buffer, number, part
+from causalcast.store.primitives import big_endian, number, part
 
 ROW_FORMAT: Final = 2
 FORMAT_ROW: Final = "!format"
@@ -45,16 +45,11 @@ MAX_SITE_NAME_BYTES: Final = 128
 """The stamp must leave the offset of the value within a byte."""
 
 
-def compact_row(work: Buffer, stamp: bytes, deadline: int, value: bytes) -> bytes:
-    """A compact string, which is put together in `work`."""
+def compact_header(stamp: bytes, deadline: int) -> bytes:
+    """What precedes the value in a compact row."""
     if deadline == NEVER:
-        work.number((2 + len(stamp)) << 8, 2)
-    else:
-        work.number((10 + len(stamp)) << 8 | 1, 2)
-        work.number(deadline, 8)
-    work.extend(stamp)
-    work.extend(value)
-    return work.take()
+        return b"%c\0%b" % (2 + len(stamp), stamp) if stamp else b"\2\0"
+    return big_endian((10 + len(stamp)) << 8 | 1, 2) + big_endian(deadline, 8) + stamp
 
 
 def compact_stamp(row: bytes) -> bytes:
