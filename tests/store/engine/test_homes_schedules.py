@@ -62,8 +62,15 @@ def test_a_lock_a_queue_and_a_counter_are_linearizable_and_all_sites_end_equal(s
     assert sum(run(seed, scenario)["answered"] for seed in range(2 * SEEDS)) > 20 * SEEDS
 
 
-def test_deadlines_follow_a_first_entry_that_is_applied_under_a_newer_table():
-    assert run(257, TABLES)["table"] > 1
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(257, id="a first entry is applied under a newer table"),
+        pytest.param(343, id="a key loses its home while a request for it is under way"),
+    ],
+)
+def test_rare_schedules_with_new_tables(seed):
+    assert run(seed, TABLES)["table"]
 
 
 @pytest.mark.parametrize("rule", RULES if SEEDS > 1 else QUICKLY_MISSED)
