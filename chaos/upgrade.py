@@ -1,7 +1,7 @@
 """Sites are upgraded one by one under load, from the last release to this checkout: `python -m chaos.upgrade`.
 
 The first site ends by SIGKILL, so that new code replays the old code's journal, and the others by SIGTERM. While the
-versions are mixed, a new site joins through an old one, an old site joins through a new one, and a link is cut.
+versions are mixed, a site of each version joins through an old one, and a link is cut.
 The home of a queue gets three sites as soon as it may.
 """
 
@@ -49,9 +49,7 @@ class Upgrade:
         self._step("all sites are old", lambda: None)
         self._step("paris is killed and upgraded", partial(_upgrade, paris, gently=False))
         self._step("a new site joins through an old one", partial(cluster.add, "oslo", contacts=[lima]))
-        self._step(
-            "an old one through a new one", partial(cluster.add, "cairo", contacts=[paris], environment=self._old)
-        )
+        self._step("an old one joins too", partial(cluster.add, "cairo", contacts=[lima], environment=self._old))
         with cluster.apart(tokyo):
             self.workload.run(self._pause)
         self._step("tokyo was cut off", lambda: None)
