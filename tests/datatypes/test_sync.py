@@ -138,12 +138,11 @@ def test_a_write_waits_for_room() -> None:
         assert (b["s"], refusals) == ({"x", "y"}, [])
 
 
-def test_opening_goes_on_after_a_call_has_given_up(limits) -> None:
+def test_opening_goes_on_after_a_call_has_given_up() -> None:
     both = [free_address(), free_address()]
     a = SyncReplica(datatypes.open("a", listen=both[0], join=both), timeout=0)
     with pytest.raises(TimeoutError, match="has not opened after 0 s"):
         a.start()
-    limits(termination, GRACE_S=0)
     a._runner._timeout = PATIENCE_S
 
     def terminate() -> None:

@@ -270,7 +270,10 @@ def test_a_wait_for_a_missing_machine_ends_at_its_limit_and_at_sigterm(cluster, 
             start("a", join="ab")
         cluster._loop.call_later(0.01, signal.raise_signal, signal.SIGTERM)
         assert [each.group.name for each in start("ab", join="ab")] == ["a-0", "b-0"]  # a short wait is not ended
-        assert (caught, signal.getsignal(signal.SIGTERM)) == ([True, True], handler)
+        cluster._loop.call_later(2, signal.raise_signal, signal.SIGTERM)
+        with pytest.raises(GroupClosedError, match="told to stop"):  # only a worker's wait goes on after the signal
+            cluster.run(datatypes.open("x", listen="x:1", join=["x:1", "y:1"], timeout=2.1).__aenter__())
+        assert (caught, signal.getsignal(signal.SIGTERM)) == ([True] * 3, handler)
     finally:
         signal.signal(signal.SIGTERM, before)
     with pytest.raises(JournalError, match="belongs to the machine 'a'"):

@@ -73,7 +73,7 @@ def open(  # noqa: PLR0913 - all but the first by name
 
     Raises:
         TimeoutError: On entering, after `timeout`. It says what the replica was waiting for.
-        GroupClosedError: On entering, if it still waits 5 s after the program has caught SIGTERM or SIGINT.
+        GroupClosedError: On entering, if it still waits when the program catches SIGTERM or SIGINT.
         FormatError: On entering, if the stored or received state is damaged, of another version, or no replica's.
             All other errors are those of `causalcast.open`.
     """
@@ -97,6 +97,9 @@ class Replica(SharedMap):
     but `clone` and `close` raises `EvictedError`: open the replica again to get the group's values.
     """
 
+    _grace_s = 0.0
+    """How long entering goes on after SIGTERM."""
+
     def __init__(self, host: GroupHost, timeout: float | None = None) -> None:
         super().__init__(cast("Document", NotEntered()), ())
         self._host = host
@@ -106,7 +109,7 @@ class Replica(SharedMap):
         return f"<Replica {self.group.name!r}>"
 
     async def __aenter__(self) -> Self:
-        async with entering(self.group.name, self._timeout, self._waiting):
+        async with entering(self.group.name, self._timeout, self._grace_s, self._waiting):
             await self._host.start()
             self._document = self._host.document
             try:

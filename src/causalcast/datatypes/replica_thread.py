@@ -20,7 +20,7 @@ from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from causalcast.datatypes.errors import BatchError
-from causalcast.datatypes.termination import GRACE_S, on_termination, told_to_stop
+from causalcast.datatypes.termination import on_termination, told_to_stop
 from causalcast.datatypes.workers import Worker
 from causalcast.model import EvictedError, GroupClosedError, NoRoomError
 from causalcast.printable import logger_named
@@ -230,7 +230,7 @@ class ReplicaThread:
             end, signals = time.monotonic() + self._timeout, list[float]()
             with on_termination(lambda: signals.append(time.monotonic())):
                 while not wait([run.opened], POLL_S).done:
-                    if signals and time.monotonic() >= signals[0] + GRACE_S:
+                    if signals and time.monotonic() >= signals[0] + self._replica._grace_s:
                         raise told_to_stop(repr(self._replica))
                     if time.monotonic() >= end:
                         raise self._too_late(run)

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from types import FrameType
 
 GRACE_S: Final = 5.0
-"""A wait goes on for so long after the signal. Servers take an error at the start of a worker for a reason to end all
-workers, and they signal workers that are only starting at each reload."""
+"""A worker's wait goes on for so long after the signal. Servers take an error at the start of a worker for a reason to
+end all workers, and they signal workers that are only starting at each reload."""
 
 _waiting: list[Callable[[], object]] = []
 
@@ -61,8 +61,8 @@ def told_to_stop(name: str) -> GroupClosedError:
 
 
 @asynccontextmanager
-async def entering(name: str, seconds: float | None, waiting: Callable[[], str]) -> AsyncIterator[None]:
-    """End the block with `TimeoutError` after `seconds`, or with `GroupClosedError` some time after a signal.
+async def entering(name: str, seconds: float | None, grace: float, waiting: Callable[[], str]) -> AsyncIterator[None]:
+    """End the block with `TimeoutError` after `seconds`, or with `GroupClosedError` `grace` seconds after a signal.
 
     `waiting` says what the member `name` waits for.
     """
@@ -82,7 +82,7 @@ async def entering(name: str, seconds: float | None, waiting: Callable[[], str])
     timer = None if seconds is None else loop.call_later(seconds, time_is_up)
     try:
         async with asyncio.timeout(None) as limit:
-            with on_termination(lambda: loop.call_soon_threadsafe(loop.call_later, GRACE_S, end, told_to_stop(name))):
+            with on_termination(lambda: loop.call_soon_threadsafe(loop.call_later, grace, end, told_to_stop(name))):
                 yield
     except TimeoutError:
         if error is None:

@@ -12,7 +12,7 @@ from causalcast.datatypes.errors import TokenError
 from causalcast.datatypes.machine import ATTEMPT_PAUSE_S, POLL_S, Caretaker, Machine
 from causalcast.datatypes.options import check_options
 from causalcast.datatypes.replica import NotEntered, Replica
-from causalcast.datatypes.termination import entering
+from causalcast.datatypes.termination import GRACE_S, entering
 from causalcast.model import CausalcastError, Dot, EvictedError, GroupClosedError, NoRoomError, Roster
 from causalcast.printable import logger_named
 from causalcast.runtime import JoinError, JournalError
@@ -62,6 +62,7 @@ def worker(  # noqa: PLR0913 - all but the first by name
         history: As for `open`, and so are `observe`, `compare_every` and `options`.
 
     Raises:
+        GroupClosedError: On entering, if it still waits 5 s after the program has caught SIGTERM or SIGINT.
         JournalError: On entering, if the folder is another machine's. All other errors are those of `open`.
     """
     check_options(history, observe, compare_every, timeout, options)
@@ -96,6 +97,8 @@ class Worker(Replica):
     without edits that names every top-level value.
     """
 
+    _grace_s = GRACE_S
+
     def __init__(self, machine: Machine, observe: Callable[[Event], object] | None, timeout: float | None) -> None:
         super().__init__(cast("GroupHost", NotEntered()), timeout)
         self._document = cast("Document", _CurrentDocument(self))
@@ -120,7 +123,7 @@ class Worker(Replica):
         self._caretaker = Caretaker(self._machine, slot, self._open_host)
         self._tasks = [asyncio.create_task(self._caretaker.run())]
         try:
-            async with entering(f"the worker in {slot.journal.parent}", self._timeout, self._waiting):
+            async with entering(f"the worker in {slot.journal.parent}", self._timeout, self._grace_s, self._waiting):
                 await self._open(slot)
                 self._tasks.append(asyncio.create_task(self._reopen(slot)))
                 if token:
