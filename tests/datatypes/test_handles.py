@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import operator
+import sys
 from collections.abc import MutableSequence, MutableSet
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -14,6 +15,7 @@ import pytest
 
 from causalcast.datatypes import CopyError, InvalidValueError
 from causalcast.datatypes.batch import VERSION_AT
+from causalcast.testing import Cluster
 from tests.datatypes.network import Network
 from tests.datatypes.test_replica import on_a_loop, replica
 from tests.datatypes.test_values import agreed
@@ -43,7 +45,7 @@ def m():
         'm["dict"].update(a=1)',
         'm["set"].add(2)',
         'm.get("cart")["tea"] = 5',
-        'm.get("new", []).append(1)',
+        'm.get("ca" + str("rt"), default={})["tea"] = 5',
         'm.setdefault("new", []).append(1)',
         'm.value["new"] = 1',
         'm.register("dict").value["list"].sort()',
@@ -78,6 +80,12 @@ def test_a_write_to_a_copy_that_nobody_keeps_raises(m, statement):
         '(m["dict"] | other)["a"] = 1',
         'dict(m).pop("cart")',
         'm["dict"].copy().clear()',
+        'm.get("new", other["list"]).append(1); assert other["list"] == [1]',
+        'from operator import attrgetter as of; max([m.map("cart")], key=of("value")).update({})',
+        'from functools import cache; cache(m.get)("cart")["tea"] = 5',
+        'from functools import cache; cache(m.__getitem__)("cart")["tea"] = 5',
+        'import collections, functools; collections.defaultdict(functools.partial(m.get, "cart"))[0]["tea"] = 5',
+        'list(map(m.get, ["cart"])).pop()',
         'assert m["dict"] != other != m["cart"]',
     ],
 )
@@ -86,6 +94,51 @@ def test_other_uses_of_a_copy_are_left_alone(m, statement):
     exec(f"def use(m, other):\n    {statement}", scope)
     scope["use"](m, {"a": {}, "list": []})
     assert m.value == before
+
+
+@pytest.mark.parametrize("blocking", [False, True])
+def test_copies_from_presence_and_expiring_maps_are_guarded_too(blocking):
+    with Cluster(seed=1) as cluster:
+        cluster.replica("a")
+        member = cluster.blocking("a") if blocking else cluster["a"]
+        online, sessions, own = member.presence(), member.expiring("sessions"), []
+        online["ada"] = {}
+        sessions.set("ada", {}, seconds=60)
+        for each in (online, sessions):
+            for copy in ('each["ada"]', 'each.get("ada")', "each.value"):
+                with pytest.raises(CopyError):
+                    exec(f'{copy}["tea"] = 5', {"each": each})
+            each.get("bob", own).append(1)
+        with pytest.raises(CopyError):
+            online.setdefault("bob", []).append(1)
+        assert (own, online.setdefault("bob", 1), online.value) == ([1, 1], 1, {"ada": {}, "bob": 1})
+
+
+@pytest.mark.parametrize("install", [sys.settrace, sys.setprofile])
+def test_a_debugger_changes_nothing_about_copies(m, install):
+    def hook(*_):
+        return hook
+
+    def use():
+        cart = m["cart"]
+        cart["tea"] = 5
+        with pytest.raises(CopyError):
+            m["cart"]["tea"] = 5
+
+    before = sys.gettrace() if install is sys.settrace else sys.getprofile()
+    install(hook)
+    try:
+        use()
+    finally:
+        install(before)
+
+
+def test_a_read_in_rewritten_code_is_an_ordinary_one(m):
+    def read():
+        return m["dict"]
+
+    read.__code__ = read.__code__.replace(co_consts=(*read.__code__.co_consts, []))  # now it has no hash
+    assert read() == {"list": [2, 1]}
 
 
 def test_a_pop_from_a_copy_gives_its_result_and_warns(m):

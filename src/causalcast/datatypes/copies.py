@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 
 REMEMBERED_PLACES = 4096
 
+_IS_KNOWN_PYTHON = sys.implementation.name == "cpython" and sys.version_info < (3, 15)
+"""Any version may give an instruction another meaning. Add one once `test_handles.py` passes there."""
+_ATTRIBUTE = ("LOAD_METHOD", "LOAD_ATTR")
 _CHANGING = frozenset(
     {"add", "append", "clear", "discard", "extend", "insert", "remove", "reverse", "sort", "update"}
     | {"difference_update", "intersection_update", "symmetric_difference_update"}
@@ -29,14 +32,19 @@ _KEY_PARTS = {"STORE_SUBSCR": 1, "DELETE_SUBSCR": 1, "STORE_SLICE": 2}
 """Instructions that change a container, and how many entries lie above it on the stack."""
 
 
-def check_use(value: object, advice: str, *, subscript: bool = False) -> None:
+def check_use(value: object, advice: str, reader: str = "value") -> None:
     """Raise `CopyError` if the caller's caller is about to change `value` and drop it.
 
-    A method such as `pop`, whose result may be what the program wants, gets a warning instead.
+    `reader` is the name of the property or method that calls this. A method such as `pop`, whose result may be what the
+    program wants, gets a warning instead.
     """
-    if type(value) in (dict, list, set):
-        frame = sys._getframe(2)
-        if use := _next_use(frame.f_code, frame.f_lasti, subscript):
+    if type(value) in (dict, list, set) and _IS_KNOWN_PYTHON:
+        try:
+            frame = sys._getframe(2)
+            use = _next_use(frame.f_code, frame.f_lasti, reader)
+        except Exception:  # there is no caller, or a tool has rewritten its code
+            return
+        if use:
             message = f"this changes a copy, not the replicated value; {advice}"
             if use == "write":
                 raise CopyError(message)
@@ -44,27 +52,50 @@ def check_use(value: object, advice: str, *, subscript: bool = False) -> None:
 
 
 @lru_cache(REMEMBERED_PLACES)
-def _next_use(code: CodeType, offset: int, subscript: bool) -> Literal["write", "both"] | None:
+def _next_use(code: CodeType, offset: int, reader: str) -> Literal["write", "both"] | None:
     """Follow the result of the instruction at `offset` on the stack, through further subscripts, to its use."""
+    instructions = [each for each in dis.get_instructions(code) if each.opname != "EXTENDED_ARG"]
+    done = [each for each in instructions if each.offset <= offset]
+    if not _reads(done, reader):
+        return None
     above = 0
-    called = False
-    for each in dis.get_instructions(code):
+    for each in instructions[len(done) :]:
         name = each.opname
-        if each.offset <= offset:
-            called = "CALL" in name
-        elif subscript and called:  # by a built-in such as `dict`, whose result is what follows
-            return None
-        elif name in ("LOAD_METHOD", "LOAD_ATTR") and not above:
+        if name in _ATTRIBUTE and not above:
             return "write" if each.argval in _CHANGING else "both" if each.argval in _CHANGING_AND_READING else None
-        elif above == _KEY_PARTS.get(name) or (name == "COPY" and above and each.arg == above + 1):  # the latter: +=
+        if above == _KEY_PARTS.get(name) or (name == "COPY" and above and each.arg == above + 1):  # the latter: +=
             return "write"
-        elif above == 1 and (name == "BINARY_SUBSCR" or (name == "BINARY_OP" and each.argrepr == "[]")):
+        if above == 1 and _is_subscript(each):
             above = 0
-        elif name != "EXTENDED_ARG":
+        else:
             above += dis.stack_effect(each.opcode, each.arg)
             if above <= 0 or not _may_make_a_key(name):
                 return None
     return None
+
+
+def _reads(done: list[dis.Instruction], reader: str) -> bool:
+    """Whether the last of `done` calls `reader` itself. What a built-in such as `max` returns is not the copy."""
+    last = done[-1]
+    if reader == "__getitem__":
+        return _is_subscript(last) or last.opname == "BINARY_SLICE"
+    if reader == "value":
+        return last.opname == "LOAD_ATTR" and last.argval == reader
+    if last.opname not in ("CALL", "CALL_KW"):
+        return False
+    earlier, effect = reversed(done), 0
+    for each in earlier:  # back to the first argument; a call leaves one entry for the two that name its function
+        effect += dis.stack_effect(each.opcode, each.arg)
+        if not _may_make_a_key(each.opname):
+            return False
+        if effect >= -1 and each is not last:
+            break
+    function = next(each for each in earlier if each.opname != "PUSH_NULL")
+    return function.opname in _ATTRIBUTE and function.argval == reader
+
+
+def _is_subscript(each: dis.Instruction) -> bool:
+    return each.opname == "BINARY_SUBSCR" or (each.opname == "BINARY_OP" and each.argrepr == "[]")
 
 
 def _may_make_a_key(name: str) -> bool:

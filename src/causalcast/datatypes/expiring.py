@@ -23,6 +23,8 @@ SWEEP_S: Final = 1.0
 SWEPT_AT_ONCE: Final = 200
 """Expired entries that one batch removes."""
 
+_ADVICE: Final = "set() the whole value"
+
 
 class ExpiringMap(Mapping[str, Any]):
     """A map whose entries each have a deadline. `Replica.expiring` returns it.
@@ -45,12 +47,13 @@ class ExpiringMap(Mapping[str, Any]):
     def value(self) -> dict[str, Any]:
         """A copy of the entries that have not expired, sorted by name."""
         values = self._values
-        return {name: values[name] for name in self}
+        check_use(entries := {name: values[name] for name in self}, _ADVICE)
+        return entries
 
     def __getitem__(self, name: str) -> Any:
         if self.deadline(name) is None:
             raise KeyError(name)
-        check_use(value := self._values[name], "set() the whole value", subscript=True)
+        check_use(value := self._values[name], _ADVICE, "__getitem__")
         return value
 
     def __iter__(self) -> Iterator[str]:
@@ -64,6 +67,12 @@ class ExpiringMap(Mapping[str, Any]):
         if self.deadline(name) is None:
             raise KeyError(name)
         self.discard(name)
+
+    def get(self, name: str, default: Any = None) -> Any:
+        """Return a copy of the value of a name, or `default`."""
+        if (value := super().get(name, default)) is not default:
+            check_use(value, _ADVICE, "get")
+        return value
 
     def deadline(self, name: str) -> float | None:
         """Return when an entry expires, in seconds since 1970, or `None` if there is no such entry."""

@@ -39,6 +39,7 @@ PACE_S: Final = 0.02
 LOOK_S: Final = 0.25
 """How often the links are looked at while any presence depends on them."""
 
+_ADVICE: Final = "assign the whole value"
 _OWN: Final = ""
 """Stands for this process, whose identity changes when a worker opens again."""
 
@@ -263,10 +264,11 @@ class Presence(MutableMapping[str, Any]):
     @property
     def value(self) -> dict[str, Any]:
         """A copy of all values, sorted by name."""
-        return {name: self[name] for name in self}
+        check_use(values := {name: self[name] for name in self}, _ADVICE)
+        return values
 
     def __getitem__(self, name: str) -> Any:
-        check_use(value := unpack(max(self._names()[name].values())[1]), "assign the whole value", subscript=True)
+        check_use(value := unpack(max(self._names()[name].values())[1]), _ADVICE, "__getitem__")
         return value
 
     def __iter__(self) -> Iterator[str]:
@@ -283,6 +285,19 @@ class Presence(MutableMapping[str, Any]):
         if _OWN not in self._names().get(name, ()):
             raise KeyError(name)
         self._table.announcer.put((self._room, name), None)
+
+    def get(self, name: str, default: Any = None) -> Any:
+        """Return a copy of the value of a name, or `default`."""
+        if (value := super().get(name, default)) is not default:
+            check_use(value, _ADVICE, "get")
+        return value
+
+    def setdefault(self, name: str, default: Any = None) -> Any:
+        """Return a copy of the value of a name, which is first assigned `default` if it has none."""
+        check_use(value := self.get(name, default), _ADVICE, "setdefault")
+        if name not in self:
+            self[name] = default
+        return value
 
     def discard(self, name: str) -> None:
         """Remove this process's value of a name, if it has one."""

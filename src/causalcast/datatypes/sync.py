@@ -101,9 +101,11 @@ def _forwarded(name: str, original: Any) -> Any:
     @wraps(original.fget if is_property else original, updated=())
     def method(self: Any, *arguments: Any, **named: Any) -> Any:
         function = partial(getattr, self._inner, name) if is_property else getattr(self._inner, name)
+        for default in (*arguments, *named.values()) if name == "setdefault" else ():
+            check_use(default, _ADVICE, name)  # before it is assigned
         result = _carried(self._runner, function, arguments, named)
-        if name in _COPYING:
-            check_use(result, _ADVICE, subscript=name == "__getitem__")
+        if name in _COPYING and not (name == "get" and any(result is each for each in (*arguments, *named.values()))):
+            check_use(result, _ADVICE, name)
         return self if name in _IN_PLACE else result
 
     return property(method) if is_property else method

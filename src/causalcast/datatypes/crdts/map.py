@@ -160,7 +160,7 @@ class SharedMap(Shared[Map]):
     def __getitem__(self, name: str) -> Any:
         if (value := self._read(name, _MISSING)) is _MISSING:
             raise KeyError(name)
-        check_use(value, _ADVICE, subscript=True)
+        check_use(value, _ADVICE, "__getitem__")
         return value
 
     def __setitem__(self, name: str, value: object) -> None:
@@ -180,12 +180,13 @@ class SharedMap(Shared[Map]):
 
     def get(self, name: str, default: Any = None) -> Any:
         """The plain value of a name, or `default`."""
-        check_use(value := self._read(name, default), _ADVICE)
+        if (value := self._read(name, default)) is not default:  # which is the caller's own
+            check_use(value, _ADVICE, "get")
         return value
 
     def setdefault(self, name: str, default: object = None) -> Any:
         """The plain value of a name, which is first assigned `default` if it has none."""
-        check_use(self._read(name, default), _ADVICE)
+        check_use(self._read(name, default), _ADVICE, "setdefault")
         if name not in self:
             self[name] = default
         return self[name]

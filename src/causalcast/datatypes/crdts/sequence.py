@@ -493,7 +493,7 @@ class SharedRuns(Shared[Sequence]):
         if isinstance(index, slice) and index.step not in (None, 1):
             return state.read()[index]
         found = state.joined(run.content[low:high] for run, low, high in state.parts(*bounds(state, index)))
-        check_use(found := found if isinstance(index, slice) else found[0], _ADVICE, subscript=True)
+        check_use(found := found if isinstance(index, slice) else found[0], _ADVICE, "__getitem__")
         return found
 
     def __delitem__(self, index: int | slice) -> None:
