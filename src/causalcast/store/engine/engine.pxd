@@ -20,7 +20,7 @@ cdef class Engine:
     cdef public double paused_until
     cdef double _slow
     cdef long long _room
-    cdef bint _guarded, _notes_use
+    cdef bint _guarded, _notes_use, _counts_use
     @cython.locals(entry=Command)
     cpdef Command command(self, list args)
     cdef bint _is_clear(self) except -1
