@@ -24,6 +24,8 @@ UNITS: Final = (
     *("sort", "keyspace", "scan", "expire", "multi", "pubsub", "quit", "scripting"),
 )
 UNIT_LIMIT_S: Final = 900
+MAX_BASE_PORT: Final = 55_000
+"""The suite also binds the port that lies 10,000 above its own."""
 
 
 def skipped(file: str) -> list[str]:
@@ -54,10 +56,11 @@ def run(source: Path, unit: str) -> Counter[str]:
         log.open("w") as output,
     ):
         site = cluster.add("judged", "--durability", "none", "--set", "script-time-limit=10000")
+        base_port = next(port for port in iter(free_port, None) if port <= MAX_BASE_PORT)
         line = ["tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(site.port), "--durable"]
         # needs:repl also leaves out the tests that would point a server at another address.
         line += ["--single", f"unit/{unit}", "--tags", "-slow -needs:debug -needs:repl", "--ignore-encoding"]
-        line += ["--ignore-digest", "--baseport", str(free_port()), "--timeout", str(UNIT_LIMIT_S)]
+        line += ["--ignore-digest", "--baseport", str(base_port), "--timeout", str(UNIT_LIMIT_S)]
         line += [word for name in skipped("redis_suite.skip") for word in ("--skiptest", name)]
         done = subprocess.run(
             line, cwd=source, stdout=output, stderr=output, check=False, env=os.environ | {"TERM": "dumb"}

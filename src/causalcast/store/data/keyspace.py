@@ -68,7 +68,9 @@ class Keyspace:
         letters = [name_of(number, b"") for number in range(TRANSFERS + 1)]
         self.values = {letter: Shards() for letter in letters}
         """By the database's letter."""
-        self._shards = {letter: values.dicts for letter, values in self.values.items()}
+        self._shards: dict[str, list[dict[Name, Any]]] = {
+            letter: values.dicts for letter, values in self.values.items()
+        }
         self.deadlines: dict[str, dict[Name, int]] = {letter: {} for letter in letters}
         self.timers: list[tuple[int, Name]] = []
         """A heap with an entry for each deadline, no later than it. Stale entries are left to the reader."""
