@@ -44,6 +44,6 @@ UNORDERED = {b"keys", b"smembers", b"sinter", b"sunion", b"sdiff", b"hkeys", b"h
 RELAY = b"return redis.pcall(unpack(ARGV))"
 
 
-def draw(rng, template):
+def draw(rng, template, values=VALUES):
     chosen = [rng.choice(w.lstrip("?").split("|")) for w in template.split() if w[0] != "?" or rng.random() < 0.4]
-    return [rng.choice(VALUES.get(word, [word])).encode("latin-1") for word in chosen]
+    return [rng.choice(values.get(word, [word])).encode("latin-1") for word in chosen]

@@ -21,6 +21,15 @@ from tests.store.world import RUNS, World
 
 ROOT = Path(__file__).parents[2]
 needs_both = pytest.mark.skipif(not compiled.in_use(), reason="the core is not compiled: make compile")
+LIMITS = [str(number) for number in (2**62, 2**63 - 1, 2**63, -(2**62), -(2**63))]
+EDGES = {
+    "V": [*LIMITS, "ab" * 20, "ba" * 40, "c" * 255, "d" * 256, "e" * 4096],
+    "F": [*LIMITS, "1e308", "5e-324"],
+    "D": ["*", "*", "*", f"{2**63}-{2**63}", f"{2**64 - 1}-*"],
+    **dict.fromkeys("INT", LIMITS),
+}
+"""Values at which integers of C or the fields of a packed row end, and IDs that the clock gives."""
+VALUES = {letter: [*usual, *EDGES.get(letter, ())] for letter, usual in drawn.VALUES.items()}
 
 
 def transcript(seed):
@@ -31,7 +40,7 @@ def transcript(seed):
     for _ in range(6):
         writers = rng.sample(world.nodes, rng.choice((1, 1, 3)))
         for _ in range(25):
-            node, args = rng.choice(writers), drawn.draw(rng, rng.choice(templates.split(";")))
+            node, args = rng.choice(writers), drawn.draw(rng, rng.choice(templates.split(";")), VALUES)
             if rng.random() < 0.1:
                 args = [b"eval", drawn.RELAY, b"0", *args]
             yield args, encode(node("", *args), node.client.resp3)
@@ -56,6 +65,14 @@ def test_both_builds_give_the_same_replies_messages_and_rows():
     assert (fast[0], plain[0], len(fast)) == ("True", "False", len(plain))
     for ours, theirs in zip(fast[1:], plain[1:], strict=True):
         assert ours == theirs
+
+
+def test_numbers_that_handlers_compute_may_pass_64_bits():
+    world = World()
+    (node,) = world.nodes
+    assert node("xadd s * f v") == b"%d-0" % world.now
+    node("mset a", b"ab" * 100, b"b", b"ba" * 100)
+    assert node("lcs a b len") == 199
 
 
 def test_damaged_requests_and_rows_do_no_harm_and_primitives_equal_their_twins():
