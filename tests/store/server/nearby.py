@@ -62,7 +62,7 @@ class Nearby:
     def engine(self, name):
         return self.servers[name].site.engine
 
-    async def start(self, name):
+    async def start(self, name, restore=None):
         """Start a site, or start it again from its journal."""
         if name not in self.ports:
             self.ports[name], self._listens[name] = free_port(), free_port()
@@ -78,7 +78,8 @@ class Nearby:
             durability="interval",
         )
         (config := Config()).update({"compare-interval": "0", **self.settings})
-        server = Server(open_group, config, Users(), self.homes, self.folder / f"{name}.lost", journaled=True)
+        lost = self.folder / f"{name}.lost"
+        server = Server(open_group, config, Users(), self.homes, lost, journaled=True, restore=restore)
         self.servers[name], self._tasks[name] = server, asyncio.create_task(server.serve(HOST, self.ports[name], None))
         await clock.until(lambda: server.ready)
 

@@ -7,7 +7,10 @@ import random
 import shutil
 import time
 
+from causalcast.runtime.limits import JOIN_S
+from causalcast.store.engine.client import Client
 from causalcast.store.server import site
+from causalcast.store.table import find
 from tests import clock
 from tests.store.data.test_convergence import GROUPS, draw
 from tests.store.server.nearby import run
@@ -161,6 +164,29 @@ def test_a_home_that_is_restored_from_a_backup_gives_way_and_votes_again(tmp_pat
         await clock.until(lambda: not sites.engine("paris").homes.placement.awaits_horizon)
         await sites.kill("london")
         await counting.end()
+
+
+def test_sites_that_start_during_a_restore_wait_for_it_and_grant_none_of_its_locks(tmp_path):
+    class SlowRestore:
+        def begin(self):
+            pass
+
+        async def fill(self, filled):
+            await asyncio.sleep(1.5 * JOIN_S)
+            client, args = Client(filled.engine, filled.engine.users.default), [b"set", b"h", b"restored"]
+            filled.engine.call(client, find(args), args)
+            filled.flush()
+
+    async def scenario(sites):
+        founding = asyncio.create_task(sites.start("paris", SlowRestore()))
+        await asyncio.sleep(1)
+        for name in NAMES[1:]:
+            await sites.start(name)
+        tokyo = await sites.dial("tokyo")
+        assert await tokyo.pipeline("set h mine nx", "get h", "del h", "set h mine nx") == [None, "restored", 1, "OK"]
+        await founding
+
+    run(tmp_path, scenario, (), [(b"h*", ALL)])
 
 
 def test_commands_give_the_same_replies_and_data_with_entries_as_without(tmp_path):
