@@ -109,6 +109,8 @@ def test_copies_from_presence_and_expiring_maps_are_guarded_too(blocking):
                 with pytest.raises(CopyError):
                     exec(f'{copy}["tea"] = 5', {"each": each})
             each.get("bob", own).append(1)
+        with pytest.raises(TypeError, match="needs a lifetime"):
+            sessions["bob"] = 1
         with pytest.raises(CopyError):
             online.setdefault("bob", []).append(1)
         assert (own, online.setdefault("bob", 1), online.value) == ([1, 1], 1, {"ada": {}, "bob": 1})

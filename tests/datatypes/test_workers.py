@@ -280,6 +280,15 @@ def test_a_wait_for_a_missing_machine_ends_at_its_limit_and_at_sigterm(cluster, 
         cluster.run(datatypes.worker(tmp_path / "a", machine="z", listen="a:7400").__aenter__())
 
 
+def test_a_worker_warns_if_its_journal_is_gone(cluster, start, tmp_path, caplog) -> None:
+    for _ in range(2):
+        together(cluster, [start("a")[0].close()])
+    assert "is gone" not in caplog.text
+    (tmp_path / "a/0/journal").unlink()
+    start("a")
+    assert "a/0/journal is gone" in caplog.text
+
+
 def test_every_option_of_a_group_is_typed_or_refused() -> None:
     named = set(inspect.signature(datatypes.open).parameters)
     assert set(inspect.signature(causalcast.open).parameters) <= named | OWN_OPTIONS | {*GroupOptions.__annotations__}

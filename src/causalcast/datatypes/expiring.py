@@ -7,7 +7,7 @@ or neither. No new type is needed, and earlier releases keep the entries as they
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Never
 
 from causalcast.datatypes.copies import check_use
 from causalcast.datatypes.values import checked_number, checked_text, refusal
@@ -55,6 +55,9 @@ class ExpiringMap(Mapping[str, Any]):
             raise KeyError(name)
         check_use(value := self._values[name], _ADVICE, "__getitem__")
         return value
+
+    def __setitem__(self, name: str, value: Never) -> None:
+        raise TypeError(f"the entry {name!r:.80} needs a lifetime; call set(name, value, seconds=...)")
 
     def __iter__(self) -> Iterator[str]:
         now = self._now()

@@ -79,6 +79,10 @@ class Machine:
         made: Callable[[GroupHost], object] | None = None,
     ) -> GroupHost:
         """Enter the group as the member of `slot`. `made` gets each host that is tried. Raises as entering does."""
+        if slot.identities and not slot.journal.exists():
+            _log.warning(
+                "the journal %s is gone; its slot has only the data that other members still have", slot.journal
+            )
         attempts = 1
         while True:
             machine = self.slots.machine(self._name, f"{socket.gethostname()[:64]}-{self._listen.port}")
