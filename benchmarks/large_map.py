@@ -1,7 +1,7 @@
 """The longest step of the event loop while a map of a million entries is filled, stored and opened again.
 
-Steps are in CPU time of the loop's thread. Full collections of garbage are given apart: most of their time goes to the
-objects of the imported modules.
+Steps are in CPU time of the loop's thread. They include collections of garbage, and the longest full one is given
+too. After the first case the imported modules are frozen, since a pass over them takes longer than one over the data.
 """
 
 from __future__ import annotations
@@ -26,20 +26,19 @@ class Steps:
     """The longest step and the longest full collection since the last `case`."""
 
     def __init__(self) -> None:
-        self.step = self.collection = self._collecting = self._began = 0.0
+        self.step = self.collection = self._began = 0.0
         self._run = asyncio.Handle._run
 
     def run(self, handle: asyncio.Handle) -> None:
-        began = time.thread_time() - self._collecting
+        began = time.thread_time()
         self._run(handle)
-        self.step = max(self.step, time.thread_time() - self._collecting - began)
+        self.step = max(self.step, time.thread_time() - began)
 
     def collect(self, phase: str, details: dict[str, Any]) -> None:
         if phase == "start":
             self._began = time.thread_time()
         elif details["generation"] == 2:
-            took = time.thread_time() - self._began
-            self._collecting, self.collection = self._collecting + took, max(self.collection, took)
+            self.collection = max(self.collection, time.thread_time() - self._began)
 
     async def case(self, name: str) -> Case:
         await asyncio.sleep(REST_S)
@@ -49,15 +48,19 @@ class Steps:
 
 
 async def measure(entries: int, journal: Path, steps: Steps) -> list[Case]:
+    gc.collect()
+    cases = [await steps.case("only the imported modules, before gc.freeze()")]
+    gc.freeze()
     async with datatypes.open("paris", listen="127.0.0.1:0", journal=journal) as replica:
-        gc.collect()
-        cases = [await steps.case("empty")]
         for first in range(0, entries, BATCH):
             replica.map("carts").update({f"user {n}": n for n in range(first, min(entries, first + BATCH))})
             await replica.wait_for_room()
+        gc.collect()
         cases.append(await steps.case(f"{entries:,} entries written, {BATCH} a batch"))
     async with datatypes.open("paris", listen="127.0.0.1:0", journal=journal) as again:
         assert len(again.map("carts")) == entries
+        await asyncio.sleep(0)
+        gc.collect()
         return [*cases, await steps.case("closed and opened again")]
 
 
