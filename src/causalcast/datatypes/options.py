@@ -18,7 +18,9 @@ if TYPE_CHECKING:
 
 _F = TypeVar("_F", bound="Callable[..., object]")
 
-OWN_OPTIONS: Final = frozenset({"apply", "load", "flush", "give_state", "take_state", "redeliver", "send_only"})
+OWN_OPTIONS: Final = frozenset(
+    {"apply", "load", "flush", "give_state", "take_state", "redeliver", "send_only", "preparing"}
+)
 """The arguments of `causalcast.open` that a replica gives itself, or cannot work with."""
 
 
