@@ -76,6 +76,7 @@ def _library(source: Path, cache: Path) -> Path:
     types = _types(source)
     # A decorated function, as each handler is, can get its types only from its annotations.
     directives = f"{DIRECTIVES},annotation_typing={source.parent.name == 'commands'}"
+    directives += f",overflowcheck={source.suffix == '.py'}"  # Python's integers never wrap
     code = cache / f"{_digest(source.read_bytes(), types, directives.encode(), version_of('cython').encode())}.c"
     if not code.exists():
         draft = cache / f"{source.parent.name}.{source.stem}.c"

@@ -105,6 +105,22 @@ def test_a_wheel_built_from_the_source_distribution_is_complete(clone, tmp_path)
     assert json.loads(installed("lab", "compare", "--all", "--json"))["summary"]["met"] > 0
 
 
+@pytest.mark.skipif(not compiled.in_use(), reason="the core is not compiled: make compile")
+def test_a_wheel_has_the_compiled_core_where_there_is_a_compiler(clone, tmp_path):
+    for name in ("src", "scripts"):
+        shutil.copytree(ROOT / name, clone / name, ignore=shutil.ignore_patterns("__pycache__", "_compiled", "results"))
+    for types in (clone / "src").rglob("*.pxd"):
+        if types.stem != "primitives":  # all would take minutes
+            types.unlink()
+    call(clone, sys.executable, "-m", "hatchling", "build", "-d", tmp_path, "-t", "wheel", CFLAGS="-O0")
+    (wheel,) = tmp_path.glob("*.whl")
+    shutil.unpack_archive(wheel, tmp_path / "site", "zip")
+    program = "from causalcast.store import primitives; print(primitives.COMPILED, primitives.__file__)"
+    said = call(tmp_path, sys.executable, "-c", program, PYTHONPATH=str(tmp_path / "site"))
+    assert said.startswith(f"True {tmp_path / 'site'}")
+    assert not wheel.name.endswith("none-any.whl")
+
+
 def test_the_command_and_the_package_name_one_version(tmp_path):
     said = call(tmp_path, sys.executable, "-m", "causalcast", "--version")
     assert said == f"causalcast {causalcast.__version__} (store core: {compiled.core()})\n"
