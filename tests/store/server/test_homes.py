@@ -7,8 +7,11 @@ import random
 import shutil
 import time
 
+import pytest
+
 from causalcast.runtime.limits import JOIN_S
 from causalcast.store.engine.client import Client
+from causalcast.store.engine.transfers import MAX_SENT_AT_ONCE
 from causalcast.store.server import site
 from causalcast.store.table import find
 from tests import clock
@@ -187,6 +190,21 @@ def test_sites_that_start_during_a_restore_wait_for_it_and_grant_none_of_its_loc
         await founding
 
     run(tmp_path, scenario, (), [(b"h*", ALL)])
+
+
+@pytest.mark.parametrize("home", [ALL, "paris"])
+def test_a_large_key_is_renamed_and_copied_at_its_home(tmp_path, home):
+    async def scenario(sites):
+        lines, count = [await sites.dial(name) for name in NAMES], MAX_SENT_AT_ONCE + 1
+        assert await lines[0](f"rpush h0 {' '.join(map(str, range(count)))}") == count
+        for at, line in enumerate(lines):
+            assert await line.pipeline(f"rename h{at} h{at + 1}", f"copy h{at + 1} hc replace") == ["OK", 1]
+        for line in lines:
+            await line.until("exists h0 h1 h2", 0)
+            await line.until("causal digest", await lines[-1]("causal digest"))
+            assert await line.pipeline("lrange h3 0 -1", "llen hc") == [list(map(str, range(count))), count]
+
+    run(tmp_path, scenario, NAMES, [(b"h*", home)])
 
 
 def test_commands_give_the_same_replies_and_data_with_entries_as_without(tmp_path):

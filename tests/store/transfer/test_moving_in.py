@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import random
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,9 +12,9 @@ import pytest
 import redis
 
 from causalcast.cli.app import _run
-from causalcast.store.errors import StoreError
+from causalcast.store.errors import ReplyError, StoreError
 from causalcast.store.transfer import following
-from causalcast.store.transfer.copying import Target
+from causalcast.store.transfer.copying import Target, copy
 from causalcast.store.transfer.report import Report
 from causalcast.store.transfer.servers import slot_of
 from causalcast.store.transfer.sources import Running, Selection
@@ -68,6 +69,28 @@ def behind(site, port):
     raw(port).set("{hot}clock", 1, px=50)
     until(lambda: not raw(port).exists("{hot}clock"))
     site.client.client_unpause()
+
+
+def test_a_copy_repeats_a_batch_that_a_moving_home_has_cut_off_or_refused(site, source, monkeypatch):
+    fill(source, random.Random(1), 10)
+    report, faults = Report(print), ["refused", "cut off"]
+    target = Target(site.url, report)
+    run = target.server.run
+
+    def faulty(requests, database=None):
+        if not faults or [b"MULTI"] not in requests:
+            return run(requests, database)
+        if faults.pop() == "refused":
+            return [ReplyError("LOADING nothing was written")] * len(requests)
+        run(requests[: len(requests) // 2], database)
+        target.server.socket.shutdown(socket.SHUT_RDWR)
+        return run(requests, database)
+
+    monkeypatch.setattr(target.server, "run", faulty)
+    running = Running(f"redis://127.0.0.1:{source}", Selection(), report)
+    with contextlib.closing(running), contextlib.closing(target.server):
+        copy(running, target, report)
+    assert (faults, len(report.problems), contents(site.port)) == ([], 0, contents(source))
 
 
 def test_following_gives_an_equal_copy_under_writes_lag_and_a_broken_link(site, source):

@@ -14,7 +14,7 @@ from causalcast.store.rdb import writing
 from causalcast.store.rdb.model import Entry, Library, crc64
 from causalcast.store.transfer.files import publish
 from causalcast.store.transfer.replication import receive_snapshot
-from causalcast.store.transfer.servers import Server, printable
+from causalcast.store.transfer.servers import LinkLostError, Server, printable
 from causalcast.store.transfer.sources import RdbFile, Running
 from causalcast.store.transfer.writes import atomically, commands, difference, loss, refusal
 
@@ -22,13 +22,15 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
-    from causalcast.store.resp import Arguments
+    from causalcast.store.resp import Arguments, Reply
     from causalcast.store.transfer.report import Report
     from causalcast.store.transfer.servers import Found
     from causalcast.store.transfer.sources import Selection, Source
 
 INEXACT_MS: Final = 2000
 """Deadlines count as equal within this where a server tells only the time that is left."""
+WRITE_ATTEMPTS: Final = 4
+"""For one batch, to which a site answers with -LOADING or a closed connection while a home is slow or moves."""
 
 
 class Target:
@@ -77,13 +79,25 @@ class Target:
                 requests[key] = [[b"DEL", key]]
             elif writable and isinstance(found, Entry):
                 requests[key] = atomically(commands(found, has_pxat=self.server.has_exact_deadlines))
-        replies = iter(self.server.run(list(chain.from_iterable(requests.values())), self.database(database)))
+        replies = iter(self._insist(list(chain.from_iterable(requests.values())), self.database(database)))
         count = len(requests)
         for key, request in requests.items():
             if error := refusal(list(islice(replies, len(request)))):
                 self._report.note((database, key), f"is not copied, or not whole: {error}")
                 count -= 1
         return count
+
+    def _insist(self, requests: list[Arguments], database: int) -> list[Reply]:
+        """Return the replies to requests that replace whole keys, and can therefore be repeated."""
+        for _ in range(WRITE_ATTEMPTS - 1):
+            try:
+                replies = self.server.run(requests, database)
+            except LinkLostError:
+                self.server.connect()
+                continue
+            if not any(isinstance(each, ReplyError) and str(each).startswith("LOADING") for each in replies):
+                return replies
+        return self.server.run(requests, database)
 
     def compare(self, database: int, batch: dict[bytes, Found], *, exact: bool = True) -> Iterator[tuple[bytes, str]]:
         """Yield each key with how it differs here from what the source had."""
