@@ -143,7 +143,7 @@ def test_a_reader_that_stops_does_not_keep_the_node_from_ending() -> None:
         (["a b", "--listen", ":0"], ["'a b' cannot name a process"]),
         (["a", "--listen", ":0", "--stack", "tbc"], ["no stack is called 'tbc'", "tcb, cbcast, unordered"]),
         (["a", "--listen", "host.invalid:1"], ["cannot open a on host.invalid:1"]),
-        (["a", "--listen", ":0", "--trace", "/proc/nowhere"], ["/proc/nowhere"]),
+        (["a", "--listen", "127.0.0.1:0", "--trace", "/proc/nowhere"], ["/proc/nowhere"]),
     ],
 )
 def test_what_cannot_work_is_one_line_and_status_2(arguments: list[str], words: list[str]) -> None:

@@ -323,6 +323,26 @@ async def evict_while_away(fleet, service):
     await fleet.equal()
 
 
+def test_a_copy_of_an_evicted_member_that_has_said_goodbye_learns_of_the_eviction(tmp_path, limits):
+    limits(LET_GO_S=3600)
+
+    async def main():
+        async with Fleet(tmp_path, "ab") as fleet:
+            a, b = fleet.all
+            await evict_while_away(fleet, b)
+            files = b.backup()
+            await fleet.start(b)
+            await until(lambda: b.serves and b.group.identity != "b")
+            await fleet.stop(b)
+            b.restore(files)
+            await fleet.start(b)
+            await until(lambda: b.serves and b.group.identity != "b")
+            assert "a" in b.group.members
+            assert await fleet.equal() == a.keys == {"precious"}
+
+    run(main())
+
+
 @pytest.mark.parametrize("stops", [None, min, max])
 def test_of_a_clone_and_its_original_that_join_at_once_one_remains(tmp_path, monkeypatch, stops):
     async def main():
