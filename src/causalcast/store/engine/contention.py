@@ -48,10 +48,10 @@ class Contention:
 
     def note_command(self, db: Database, entry: Command, args: Arguments) -> None:
         """Note a command that `Command.contends`."""
+        if len(self._own) >= MAX_NOTED_KEYS or (entry.runs_scripts and not b"".join(args[3:4]).startswith(SCRIPTED)):
+            return
         keys = entry.keys(args)
-        if entry.runs_scripts:
-            keys = keys[:1] if keys and keys[0].startswith(SCRIPTED) else []
-        for key in keys[:1] if entry.name.endswith(("move", "lpush")) else keys:
+        for key in keys[:1] if entry.runs_scripts or entry.name.endswith(("move", "lpush")) else keys:
             self.note(db, key)
 
     def note(self, db: Database, key: bytes) -> None:

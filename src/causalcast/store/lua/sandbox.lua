@@ -189,6 +189,8 @@ local function locate(problem)
 end
 
 local running = false
+-- Garbage is collected between two scripts once the memory has grown by this factor.
+local GROWTH, collect_at_kb = 1.125, 0
 
 local function check_script()
   if running and debug.getinfo(2, "f").func ~= running then check_time() end
@@ -201,7 +203,10 @@ local function run(body, keys, arguments)
   local ok, result = xpcall(function() return body(keys, arguments) end, locate)
   debug.sethook()
   globals.KEYS, globals.ARGV = nil, nil
-  if collectgarbage("count") > collect_above_kb then collectgarbage("collect") end
+  if collectgarbage("count") > collect_at_kb then
+    collectgarbage("collect")
+    collect_at_kb = math.min(collectgarbage("count") * GROWTH, collect_above_kb)
+  end
   return ok, result, where
 end
 
