@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 SHAPE_COUNT: Final = 100_000
 LONG_COUNT: Final = 1_000_000
-"""Of the elements of one key. With fewer, the 30 MB that a journal leaves allocated would be most of the figure."""
+"""Of the elements of one key. With fewer, what a journal leaves allocated would be nearly all of the figure."""
 _LONG_SHAPES: Final = ("long-list", "stream")
 MANY_KEYS: Final = 1_000_000
 LARGE_KEY: Final = 300_000
