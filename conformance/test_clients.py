@@ -21,7 +21,7 @@ from django.core.cache import caches
 from dramatiq.brokers.redis import RedisBroker
 from redis.sentinel import Sentinel
 
-from causalcast.store.engine.library_homes import PATTERNS
+from causalcast.store.engine.homes.library_homes import PATTERNS
 from conformance.programs import Program
 from demo import store_tasks
 from harness.store_sites import Cluster, until

@@ -10,11 +10,11 @@ import textwrap
 import pytest
 
 from causalcast.datatypes.comparing.comparison import Comparison
-from causalcast.store.engine.homes import Homes
-from causalcast.store.engine.placement import Placement
-from causalcast.store.engine.serving import Serving
-from causalcast.store.engine.staging import Staging
-from causalcast.store.engine.terms import Terms
+from causalcast.store.engine.homes.placement import Placement
+from causalcast.store.engine.homes.routing import Homes
+from causalcast.store.engine.homes.serving import Serving
+from causalcast.store.engine.homes.staging import Staging
+from causalcast.store.engine.homes.terms import Terms
 from harness.linearizability import Call, is_linearizable
 from tests.store.engine.homes_world import SCENARIOS, ViolationError, run
 from tests.store.world import RUNS

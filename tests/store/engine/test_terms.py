@@ -14,7 +14,7 @@ from causalcast.protocols.dissemination import Direct
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
 from causalcast.store.data.operations import Entry, LogId, Position, Term
-from causalcast.store.engine.terms import NO_ENTRY, Log, Terms
+from causalcast.store.engine.homes.terms import NO_ENTRY, Log, Terms
 from tests.store.engine.test_homes_schedules import RULES, take_out
 from tests.store.world import RUNS
 

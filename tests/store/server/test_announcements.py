@@ -9,8 +9,9 @@ import pytest
 from redis.asyncio import Sentinel
 
 from causalcast.store.data.operations import Echo, unpack
-from causalcast.store.engine import announcements, contention
-from causalcast.store.engine.library_homes import PATTERNS, advice
+from causalcast.store.engine import announcements
+from causalcast.store.engine.homes import contention
+from causalcast.store.engine.homes.library_homes import PATTERNS, advice
 from causalcast.store.patterns import matcher
 from harness.processes import ROOT
 from tests import clock

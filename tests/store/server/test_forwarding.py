@@ -10,8 +10,8 @@ import time
 
 import pytest
 
-from causalcast.store.engine import serving
-from causalcast.store.engine.serving import Serving
+from causalcast.store.engine.homes import serving
+from causalcast.store.engine.homes.serving import Serving
 from tests import clock
 from tests.store.server.nearby import ROUND_TRIP_S, run
 

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.store.data.operations import Forward, key_of
 from causalcast.store.engine.client import Wait
-from causalcast.store.engine.handover import move, present, until
-from causalcast.store.engine.placement import TABLE_FORMAT, check_home, is_staged
+from causalcast.store.engine.homes.handover import move, present, until
+from causalcast.store.engine.homes.placement import TABLE_FORMAT, check_home, is_staged
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError, shown, wrong_arity
 from causalcast.store.patterns import matcher
 from causalcast.store.resp import Encoded
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from causalcast.store.data.database import Database
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.terms import Terms
+    from causalcast.store.engine.homes.terms import Terms
     from causalcast.store.resp import Arguments, Reply
 
 CHANGE_S: Final = 30.0

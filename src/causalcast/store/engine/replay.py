@@ -20,7 +20,7 @@ from causalcast.store.data.keyspace import LIBRARIES
 from causalcast.store.data.operations import NEVER, LostId, Name
 from causalcast.store.data.values import Value
 from causalcast.store.engine.client import Client, Wait
-from causalcast.store.engine.forwarding import request_for, send_alone
+from causalcast.store.engine.homes.forwarding import request_for, send_alone
 from causalcast.store.errors import AbortError, ReplyError, shown
 from causalcast.store.numbers import integer, natural
 from causalcast.store.resp import Arguments, Reply, quoted

@@ -20,7 +20,7 @@ import msgspec
 
 from causalcast import member_name
 from causalcast.store.data.operations import LogId, Table, Term
-from causalcast.store.engine.terms import Log, Terms, sites_of
+from causalcast.store.engine.homes.terms import Log, Terms, sites_of
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.patterns import matcher
 

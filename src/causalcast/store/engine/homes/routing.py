@@ -19,11 +19,11 @@ import msgspec
 
 from causalcast import Tag, member_name
 from causalcast.store.data.operations import LACKS_SCRIPT, Answer, Forward, Have, LogId, Probe, Table, Vote
-from causalcast.store.engine.forwarding import RETURN_POLL_S, forward
-from causalcast.store.engine.placement import CHANGING, Placement, is_staged
-from causalcast.store.engine.serving import Serving, is_replay
-from causalcast.store.engine.staging import Request, Staging
-from causalcast.store.engine.terms import Terms, sites_of
+from causalcast.store.engine.homes.forwarding import RETURN_POLL_S, forward
+from causalcast.store.engine.homes.placement import CHANGING, Placement, is_staged
+from causalcast.store.engine.homes.serving import Serving, is_replay
+from causalcast.store.engine.homes.staging import Request, Staging
+from causalcast.store.engine.homes.terms import Terms, sites_of
 from causalcast.store.errors import (
     ElsewhereError,
     NotRunError,

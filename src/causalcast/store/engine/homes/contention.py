@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast import member_name
 from causalcast.store.data.operations import Name, key_of
-from causalcast.store.engine.library_homes import SCRIPTED, advice
+from causalcast.store.engine.homes.library_homes import SCRIPTED, advice
 from causalcast.store.resp import quoted
 
 if TYPE_CHECKING:

@@ -42,8 +42,8 @@ if TYPE_CHECKING:
 
     from causalcast.store.data.operations import Entry
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.placement import Placement
-    from causalcast.store.engine.terms import Terms
+    from causalcast.store.engine.homes.placement import Placement
+    from causalcast.store.engine.homes.terms import Terms
 
 logger = logging.getLogger("causalcast")
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.terms import Terms
+    from causalcast.store.engine.homes.terms import Terms
 
 logger = logging.getLogger("causalcast")
 

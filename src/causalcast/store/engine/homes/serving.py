@@ -15,8 +15,8 @@ import msgspec
 from causalcast.store.data.operations import LACKS_SCRIPT, Answer, Forward, LogId, Name, Term
 from causalcast.store.engine.acl import User
 from causalcast.store.engine.client import Block, Client
-from causalcast.store.engine.forwarding import MAX_RUN_BYTES
-from causalcast.store.engine.staging import Inbox, Request, Staging
+from causalcast.store.engine.homes.forwarding import MAX_RUN_BYTES
+from causalcast.store.engine.homes.staging import Inbox, Request, Staging
 from causalcast.store.errors import (
     AbortError,
     OverrunError,
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.placement import Placement
-    from causalcast.store.engine.terms import Terms
+    from causalcast.store.engine.homes.placement import Placement
+    from causalcast.store.engine.homes.terms import Terms
 
 logger = logging.getLogger("causalcast")
 
