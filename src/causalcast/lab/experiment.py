@@ -108,6 +108,13 @@ class Plot(_Part, frozen=True):
     log_y: bool = False
     kind: Literal["line", "cdf"] = "line"
     x_label: str = ""
+    y_label: str = ""
+    legend: dict[str, str | dict[str, str]] = {}
+    """Parameter to a text for each of its values, or to one text in which `{}` stands for the value."""
+    legend_title: str = ""
+    legend_at: Literal["best", "upper left", "upper right", "lower left", "lower right", "outside", "none"] = "best"
+    math: bool = False
+    """Whether labels and legend have mathematics between dollar signs."""
 
     @property
     def statistics(self) -> tuple[str, ...]:
@@ -253,9 +260,10 @@ def _mistakes(experiment: Experiment) -> Iterator[str]:
             yield f"{where}: a cdf shows the whole distribution; leave out x and statistic"
         if plot.kind == "line" and not plot.x:
             yield f"{where}: x is missing; name a parameter"
-        for parameter in filter(None, (plot.x, *plot.series, *plot.where)):
+        for parameter in filter(None, (plot.x, *plot.series, *plot.where, *plot.legend)):
             if parameter not in experiment.names:
                 yield f"{where}: no parameter is called {parameter!r}"
+        yield from _legend_mistakes(experiment, plot, where)
         yield from _statistic_mistakes(where, plot.statistic)
     seen: set[str] = set()
     for answer in experiment.answers:
@@ -263,6 +271,19 @@ def _mistakes(experiment: Experiment) -> Iterator[str]:
             yield f"answers: {answer.id} is answered twice"
         seen.add(answer.id)
         yield from _answer_mistakes(experiment, answer)
+
+
+def _legend_mistakes(experiment: Experiment, plot: Plot, where: str) -> Iterator[str]:
+    fixed = {name: (value,) for name, value in experiment.parameters.items()}
+    for name, texts in plot.legend.items():
+        values = [str(each) for group in (fixed, experiment.grid, *experiment.together) for each in group.get(name, ())]
+        if isinstance(texts, str):
+            if "{}" not in texts:
+                yield f"{where}: legend.{name} is the same for all values; write {{}} where the value belongs"
+        elif unknown := texts.keys() - values:
+            yield f"{where}: legend.{name}: {min(unknown)!r} is none of its values, {', '.join(values)}"
+        elif len({texts.get(value, value) for value in values}) < len(set(values)):
+            yield f"{where}: legend.{name} gives two values the same text"
 
 
 def _grid_mistakes(experiment: Experiment) -> Iterator[str]:

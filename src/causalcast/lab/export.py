@@ -132,8 +132,14 @@ def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> 
     columns = [{point.x: latex.estimate(point.y, point.half) for point in line} for line in lines.values()]
     xs = dict.fromkeys(x for column in columns for x in column) if plot.x else (0.5, 0.9, 0.99, 1.0)
     rows = [[latex.text(x), *(column.get(x, "--") for column in columns)] for x in xs]
-    heads = [(plot.x and plot.x_label) or across, *(label or plot.label or plot.metric for label in lines)]
-    yield "tex", latex.tabular(f"{plot.title}: {plot.label or plot.metric}. {made}", heads, rows).encode()
+    heads = [
+        (plot.x and plot.x_label) or across,
+        *(label or plot.y_label or plot.label or plot.metric for label in lines),
+    ]
+    yield (
+        "tex",
+        latex.tabular(f"{plot.title}: {plot.label or plot.metric}. {made}", heads, rows, math=plot.math).encode(),
+    )
 
 
 def _tables(

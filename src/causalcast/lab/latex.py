@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -17,9 +18,10 @@ _ESCAPES: Final = str.maketrans(
 )
 
 
-def text(value: object) -> str:
-    """`value` as text that LaTeX prints as it is."""
-    return str(value).translate(_ESCAPES)
+def text(value: object, *, math: bool = False) -> str:
+    """`value` as text that LaTeX prints as it is, except with `math` what stands between dollar signs."""
+    parts = re.split(r"((?<!\\)\$.+?(?<!\\)\$)", str(value)) if math else [str(value)]
+    return "".join(part if index % 2 else part.translate(_ESCAPES) for index, part in enumerate(parts))
 
 
 def estimate(mean: float, half: float) -> str:
@@ -30,13 +32,15 @@ def estimate(mean: float, half: float) -> str:
     return f"${mean:.{places}f} \\pm {half:.{places}f}$" if half else f"${mean:.{places}f}$"
 
 
-def tabular(comment: str, heads: Sequence[str], rows: Iterable[Sequence[str]], left: int = 1) -> str:
-    """The table, with its first `left` columns flush left. `heads` are plain text, `rows` are LaTeX."""
+def tabular(
+    comment: str, heads: Sequence[str], rows: Iterable[Sequence[str]], left: int = 1, *, math: bool = False
+) -> str:
+    """The table, with its first `left` columns flush left. `heads` go through `text`, `rows` are LaTeX."""
     lines = [
         f"% {' '.join(comment.split())}",
         f"\\begin{{tabular}}{{{'l' * left}{'r' * (len(heads) - left)}}}",
         "\\toprule",
-        " & ".join(map(text, heads)) + " \\\\",
+        " & ".join(text(head, math=math) for head in heads) + " \\\\",
         "\\midrule",
         *(" & ".join(row) + " \\\\" for row in rows),
         "\\bottomrule",

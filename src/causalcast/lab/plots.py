@@ -8,6 +8,7 @@ import itertools
 import statistics
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.estimate import NotMeasuredError, interval, matches, values_of
 from causalcast.lab.experiment import QUANTILES, expected_of, tolerance_of
 from causalcast.lab.tolerance import needs_expected
@@ -18,8 +19,8 @@ if TYPE_CHECKING:
     from causalcast.lab.experiment import Experiment, Plot, Scalar
     from causalcast.lab.summary import Cell, Summary
 
-_STYLE: Final[Any] = {"svg.hashsalt": "causalcast", "pdf.fonttype": 42, "text.parse_math": False}
-"""Files repeat to the byte, a PDF has no Type 3 font, which publishers refuse, and users' text stays text."""
+_STYLE: Final[Any] = {"svg.hashsalt": "causalcast", "pdf.fonttype": 42}
+"""Files repeat to the byte, and a PDF has no Type 3 font, which publishers refuse."""
 _COLOURS: Final = ("#0072B2", "#D55E00", "#009E73", "#CC79A7", "#E69F00", "#56B4E9", "#000000")
 """Okabe and Ito's, which the colour-blind tell apart. Markers and dashes differ too, for print in grey."""
 _COLUMN_INCHES: Final = (3.4, 2.4)
@@ -78,7 +79,7 @@ def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:
             if scaled and x is not None:
                 low, high = interval(scaled) or (0.0, 0.0)
                 point = Point(x, statistics.fmean(scaled), (high - low) / 2, len(scaled))
-                lines.setdefault(_label(series, cell.parameters), []).append(point)
+                lines.setdefault(_label(plot, series, cell.parameters), []).append(point)
     if any(isinstance(point.x, str | bool) for points in lines.values() for point in points):
         return {label: [point._replace(x=str(point.x)) for point in points] for label, points in lines.items()}
     return {label: sorted(points) for label, points in lines.items()}
@@ -122,11 +123,13 @@ def _compatible(one: dict[str, Any], other: dict[str, Any]) -> bool:
     return True
 
 
-def _label(series: Sequence[str], parameters: dict[str, Scalar]) -> str:
-    return ", ".join(
-        str(parameters[name]) if isinstance(parameters[name], str) else f"{name.replace('_', ' ')} {parameters[name]}"
-        for name in series
-    )
+def _label(plot: Plot, series: Sequence[str], parameters: dict[str, Scalar]) -> str:
+    def part(name: str, value: Scalar) -> str:
+        texts = plot.legend.get(name, {})
+        usual = value if isinstance(value, str) else f"{name.replace('_', ' ')} {value}"
+        return texts.replace("{}", str(value)) if isinstance(texts, str) else texts.get(str(value), usual)
+
+    return ", ".join(part(name, parameters[name]) for name in series)
 
 
 def image(
@@ -137,9 +140,10 @@ def image(
     from matplotlib.figure import Figure  # noqa: PLC0415
 
     labels = [*lines, *dict.fromkeys(label for _, _, label in marks)]
-    inside = paper and len(labels) <= _MOST_INSIDE
-    with mpl.rc_context(_STYLE | {"svg.fonttype": "path" if paper else "none", "font.size": 8 if paper else 10}):
-        figure = Figure(figsize=_COLUMN_INCHES if inside else (7.2, 4.2), layout="constrained")
+    inside = paper and len(labels) <= _MOST_INSIDE if plot.legend_at == "best" else plot.legend_at != "outside"
+    style = {"svg.fonttype": "path" if paper else "none", "font.size": 8 if paper else 10, "text.parse_math": plot.math}
+    with mpl.rc_context(_STYLE | style):
+        figure = Figure(figsize=_COLUMN_INCHES if paper and inside else (7.2, 4.2), layout="constrained")
         axes = figure.add_subplot()
         handles = _draw_lines(axes, plot, lines)
         named = any(isinstance(points[0].x, str) for points in lines.values())
@@ -148,11 +152,17 @@ def image(
             colour = "black" if len(labels) == len(lines) + 1 else None
             handles += axes.plot(xs, ys, "*", markersize=11, fillstyle="none", markeredgewidth=0.7, color=colour)
         _draw_axes(axes, plot, sorted({point.x for points in lines.values() for point in points}))
-        if any(labels):
-            place: dict[str, Any] = {} if inside else {"loc": "center left", "bbox_to_anchor": (1.0, 0.5)}
-            axes.legend(handles, [label or "measured" for label in labels], fontsize="small", **place)
+        if any(labels) and plot.legend_at != "none":
+            place: Any = {"loc": plot.legend_at} if inside else {"loc": "center left", "bbox_to_anchor": (1.0, 0.5)}
+            texts = [label or "measured" for label in labels]
+            axes.legend(handles, texts, fontsize="small", title=plot.legend_title or None, **place)
         content = io.BytesIO()
-        figure.savefig(content, format=form, metadata={"Date" if form == "svg" else "CreationDate": None})
+        try:
+            figure.savefig(content, format=form, metadata={"Date" if form == "svg" else "CreationDate": None})
+        except ValueError as error:  # Mathematics is parsed as it is drawn.
+            raise ResultsUnusableError(
+                f"figure {plot.figure} cannot be drawn: {' '.join(str(error).split())}"
+            ) from None
     return content.getvalue()
 
 
@@ -176,7 +186,7 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str]) -> None:
 
     metric, cdf = plot.label or plot.metric, plot.kind == "cdf"
     axes.set_xlabel(plot.x_label or (metric if cdf else plot.x.replace("_", " ")))
-    axes.set_ylabel("cumulative share" if cdf else metric)
+    axes.set_ylabel(plot.y_label or ("cumulative share" if cdf else metric))
     axes.grid(visible=True, alpha=0.3)
     log_x = plot.log_x and not isinstance(xs[0], str)
     for axis, scale, wanted in ((axes.xaxis, axes.set_xscale, log_x), (axes.yaxis, axes.set_yscale, plot.log_y)):
