@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from causalcast.extras import MissingExtraError
 from causalcast.model import (
     ApplyError,
+    CallError,
     CausalcastError,
     Delivered,
     Dot,
@@ -81,6 +82,7 @@ else:
 
 __all__ = [
     "ApplyError",
+    "CallError",
     "CausalcastError",
     "Delivered",
     "Dot",

@@ -3,6 +3,7 @@
 from causalcast.model.dot import Dot, ProcessId, RawDot
 from causalcast.model.errors import (
     ApplyError,
+    CallError,
     CausalcastError,
     EvictedError,
     GroupClosedError,
@@ -35,6 +36,7 @@ from causalcast.model.vector import VersionVector
 
 __all__ = [
     "ApplyError",
+    "CallError",
     "CausalcastError",
     "Delivered",
     "Dot",

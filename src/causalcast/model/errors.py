@@ -33,6 +33,14 @@ class NoRoomError(CausalcastError, RuntimeError):
     """A bound is reached, and nothing was done; the text says which member or call would make room."""
 
 
+class CallError(CausalcastError, ConnectionError):
+    """A call has no reply. Unless `delivered` is false, the handler may have run."""
+
+    def __init__(self, text: str, *, delivered: bool = True) -> None:
+        super().__init__(text)
+        self.delivered = delivered
+
+
 class ApplyError(CausalcastError, RuntimeError):
     """A callback of the application raised the `__cause__` of this. The member has stopped as if it was killed."""
 

@@ -1,0 +1,145 @@
+"""This module carries calls: a request from one member to one other, and its reply.
+
+A call has no dot, is in no journal and no backlog, and reaches nobody else. So it is in no order with messages, and it
+is lost with its connection. All calls to one member share a *line*: an RPC that stays open. A line is used only while
+the link to that member is up, so whoever is barred from the one cannot use the other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+import msgspec
+
+from causalcast.model import CallError
+from causalcast.runtime.links.rpc import Line
+from causalcast.runtime.transport.frames import LinkError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.links.dynamic_mesh import DynamicMesh
+    from causalcast.runtime.links.rpc import Rpc
+
+    Handler: TypeAlias = Callable[[ProcessId, bytes], Awaitable[bytes]]
+
+
+class _Part(msgspec.Struct, array_like=True, gc=False):
+    """A request or its reply. Without a body, the caller has given up, or the callee has refused."""
+
+    number: int
+    body: bytes | None = None
+
+
+_PART: Final = msgspec.msgpack.Decoder(_Part)
+
+
+class _Outgoing:
+    """A line at the end that calls."""
+
+    def __init__(self) -> None:
+        self.rpc: Rpc | None = None
+        """There is one while the line is open."""
+        self.tried = asyncio.Event()
+        self.reason = "the line was closed"
+        self.replies: dict[int, asyncio.Future[bytes | None]] = {}
+
+
+class Calls:
+    """The lines of one member, in both directions."""
+
+    def __init__(self, mesh: DynamicMesh) -> None:
+        self.handler: Handler | None = None
+        self._mesh = mesh
+        self._lines: dict[ProcessId, _Outgoing] = {}
+        self._numbers = itertools.count(1)
+
+    async def call(self, member: ProcessId, request: bytes) -> bytes:
+        """See `Group.call`."""
+        if not self._mesh.is_connected(member):
+            raise CallError(f"there is no link to {member}", delivered=False)
+        if (line := self._lines.get(member)) is None:
+            line = self._lines[member] = _Outgoing()
+            self._mesh.spawn(self._keep(member, line)).add_done_callback(lambda _: self._close(member, line))
+        await line.tried.wait()
+        if (rpc := line.rpc) is None or rpc.error is not None:
+            raise CallError(f"{member} cannot be called: {line.reason}", delivered=False)
+        reply = line.replies[number := next(self._numbers)] = asyncio.get_running_loop().create_future()
+        rpc.send(_Part(number, request))
+        try:
+            body = await reply
+        finally:
+            if line.replies.pop(number, None) is not None and rpc.error is None:
+                rpc.send(_Part(number))
+        if body is None:
+            raise CallError(f"{member} takes no calls now", delivered=False)
+        return body
+
+    async def _keep(self, member: ProcessId, line: _Outgoing) -> None:
+        if (address := self._mesh.address_of(member)) is None:
+            return
+        try:
+            async with self._mesh.rpc(address, Line()) as rpc:
+                await rpc.read(_PART)
+                if rpc.peer != member or not self._is_linked(rpc):
+                    raise LinkError(f"{rpc.peer} listens in its place")
+                line.rpc = rpc
+                line.tried.set()
+                while True:
+                    part = await self._read(rpc)
+                    if (reply := line.replies.pop(part.number, None)) is not None and not reply.done():
+                        reply.set_result(part.body)
+        except LinkError as error:
+            line.reason = error.reason
+
+    def _close(self, member: ProcessId, line: _Outgoing) -> None:
+        del self._lines[member]
+        line.rpc = None
+        line.tried.set()
+        while line.replies:
+            if not (reply := line.replies.popitem()[1]).done():
+                reply.set_exception(CallError(f"{member} has not replied: {line.reason}", delivered=True))
+
+    async def _read(self, rpc: Rpc) -> _Part:
+        part = await rpc.read(_PART)
+        if not rpc.inbox:
+            self._mesh.update_reading()
+        return part
+
+    def _is_linked(self, rpc: Rpc) -> bool:
+        """Whether the other end is the process at the other end of a link that is up."""
+        mesh = self._mesh
+        return (
+            mesh.is_connected(rpc.peer)
+            and mesh.links[rpc.peer].incarnation == rpc.hello.incarnation
+            and rpc.hello.roster == mesh.me.roster
+        )
+
+    async def serve(self, rpc: Rpc) -> None:
+        """Answer the calls on a line until it ends, which raises `LinkError`."""
+        if not self._is_linked(rpc):
+            raise LinkError(f"{self._mesh.me.name} has no link to {rpc.peer}")
+        running: dict[int, asyncio.Task[None]] = {}
+
+        async def answer(handler: Handler, number: int, request: bytes) -> None:
+            rpc.send(_Part(number, await handler(rpc.peer, request)))
+            running.pop(number, None)
+
+        rpc.keep_open()
+        rpc.send(_Part(0))
+        try:
+            while True:
+                part = await self._read(rpc)
+                if part.body is None:
+                    if part.number in running:
+                        running.pop(part.number).cancel()
+                elif self.handler is None or not self._is_linked(rpc):
+                    rpc.send(_Part(part.number))
+                else:
+                    running[part.number] = self._mesh.spawn(answer(self.handler, part.number, part.body))
+        finally:
+            for task in running.values():
+                task.cancel()

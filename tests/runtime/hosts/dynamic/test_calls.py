@@ -1,0 +1,69 @@
+"""Calls from one member to one other."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+import pytest
+
+import causalcast
+from causalcast import CallError
+from tests import clock
+
+
+@contextlib.asynccontextmanager
+async def pair(folder):
+    async with (
+        causalcast.open("a", listen="127.0.0.1:0", journal=folder / "a") as a,
+        causalcast.open("b", listen="127.0.0.1:0", join=[a.address], journal=folder / "b") as b,
+    ):
+        await clock.until(lambda: all(link.connected for each in (a, b) for link in each.links()))
+        yield a, b
+
+
+def test_each_call_gets_its_own_reply_and_no_journal_has_either(tmp_path):
+    async def reverse(caller, request):
+        await asyncio.sleep(len(request) % 7)
+        return caller.encode() + request[::-1]
+
+    async def main():
+        async with pair(tmp_path) as (a, b):
+            with pytest.raises(CallError) as refused:
+                await a.call("b", b"nobody answers yet")
+            assert not refused.value.delivered
+            b.answer_calls(reverse)
+            requests = [b"marker" * n for n in (*range(100), 500_000)]
+            assert await asyncio.gather(*(a.call("b", x) for x in requests)) == [b"a" + x[::-1] for x in requests]
+
+    clock.run(main())
+    assert not any(word in path.read_bytes() for path in tmp_path.iterdir() for word in (b"marker", b"rekram"))
+
+
+def test_a_handler_ends_with_its_call_and_a_call_with_its_callee(tmp_path):
+    running = set()
+
+    async def hang(_caller, request):
+        running.add(request)
+        try:
+            await asyncio.Event().wait()
+        finally:
+            running.remove(request)
+
+    async def main():
+        async with pair(tmp_path) as (a, b):
+            b.answer_calls(hang)
+            first, second = (asyncio.create_task(a.call("b", request)) for request in (b"1", b"2"))
+            await clock.until(lambda: running == {b"1", b"2"})
+            first.cancel()
+            await clock.until(lambda: running == {b"2"})
+            await b.close()
+            with pytest.raises(CallError) as lost:
+                await second
+            assert lost.value.delivered
+            for member in ("b", "nobody"):
+                with pytest.raises(CallError) as refused:
+                    await a.call(member, b"3")
+                assert not refused.value.delivered
+
+    clock.run(main())
