@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from causalcast.protocols import STACKS
 from causalcast.protocols.dissemination.cptcast import MISSING_TIMER as CPTCAST_MISSING
 from causalcast.protocols.dissemination.plumtree import MISSING_TIMER as PLUMTREE_MISSING
+from causalcast.protocols.dissemination.pruning import PRUNING_TIMER
 from causalcast.protocols.dissemination.safelinks import LINK_TIMER
 from causalcast.protocols.membership.overlay import Overlay
 from causalcast.protocols.ordering.path import Path
@@ -42,11 +43,11 @@ class Answer(WireMessage, frozen=True, array_like=True, gc=False, tag=192):
 
 
 class Timeless:
-    """A port whose clock stands still, but for so many settings of the links' timers."""
+    """A port whose clock stands still, but for so many settings of the links' timers and of that of pruning."""
 
-    def __init__(self, port: Port, link_timers: int) -> None:
+    def __init__(self, port: Port, link_timers: int, periods: int) -> None:
         self.port = port
-        self.left = link_timers
+        self.left = {LINK_TIMER: link_timers, PRUNING_TIMER: periods}
 
     @property
     def name(self) -> ProcessId:
@@ -84,8 +85,8 @@ class Timeless:
         word = timer[0] if isinstance(timer, tuple) else timer
         if word in (PLUMTREE_MISSING, CPTCAST_MISSING):
             self.port.set_timer(delay_ns, timer)
-        elif word == LINK_TIMER and self.left:
-            self.left -= 1
+        elif self.left.get(word):
+            self.left[word] -= 1
             self.port.set_timer(delay_ns, timer)
 
     def cancel_timer(self, timer: Timer) -> None:
@@ -182,6 +183,7 @@ def drawn(
     routes: dict[tuple[str, str], tuple[str, ...]] | None = None,
     *,
     link_timers: int = 0,
+    periods: int = 0,
     lazy: Edges = (),
     dissemination: Callable[..., Any] | None = None,
 ) -> Stack:
@@ -191,7 +193,7 @@ def drawn(
     types = layer.func.wire_types if isinstance(layer, partial) else layer.wire_types
 
     def timeless(port: Port, membership: Overlay) -> Any:
-        return layer(Timeless(port, link_timers), membership)
+        return layer(Timeless(port, link_timers, periods), membership)
 
     return replace(
         entry,

@@ -178,8 +178,7 @@ class AClosedLinkLeavesItsBuffer(PC):
 class AGraftIsForgotten(Plumtree):
     """USERS 18: the GRAFT is lost and never repeated, nor another announcer asked."""
 
-    def timer(self, timer: Any) -> None:
-        name = timer[1]
+    def _ask_for(self, name: Any) -> None:
         if name in self._missing:
             self._missing[name].clear()
-        super().timer(timer)
+        super()._ask_for(name)

@@ -11,6 +11,9 @@ arrives on a link is in order, however the payloads came. A payload that came tw
 
 Departures from the print:
 
+* Only duplicates of the leading message prune (see `pruning`), and only its first copy puts a link back into the tree.
+  The other side of such a link may have been told to announce meanwhile, so what is announced over a link of the tree
+  is asked for at once. With `printed=True` every message does both, and several senders never let the tree settle.
 * IHAVE is two messages, `Announce` and `Ack`: whoever gets an announcement of what it has must always say so, for it
   may have said nothing of that message on this link before (it was delivered before the link was safe), and the
   announcer's queue would wait for ever.
@@ -19,17 +22,20 @@ Departures from the print:
   known messages.
 * checkWaiting removes the entry with the identifier it is about, not the head, and a queue that runs empty has no type.
 * A GRAFT for what does not wait any more sends nothing: it was sent, or is known to be there.
-* A lazy link passes one message a round trip, so at a higher rate its queue would grow without bound. Beyond `BACKLOG`
-  the queue is sent as payloads.
+* A lazy link passes one message a round trip, so at a higher rate its queue would grow without bound. Unless `printed`,
+  an announcement also says what has come behind it, so that both sides acknowledge what both hold. Beyond `BACKLOG` the
+  queue is sent as payloads.
 * The announcement timer may find nobody left to ask; a link whose announcement goes unanswered for two periods of
   `STUCK_NS` is given up for another neighbour.
 """
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
 
 from causalcast.protocols.dissemination.prc import PRC, Ack
+from causalcast.protocols.dissemination.pruning import PRUNING_TIMER, Pruning
 from causalcast.protocols.ordering.path import PathMessage
 from causalcast.protocols.port import WireMessage
 
@@ -53,6 +59,9 @@ STUCK_NS: Final = 30_000_000_000
 BACKLOG: Final = 1024
 """With more messages behind an announcement that is answered, a lazy link sends them all."""
 
+ORIGINS_SAID: Final = 128
+"""An announcement gives at most so many counts, which fit the smallest frame."""
+
 Queue: TypeAlias = "dict[MessageId | WireMessage, WireMessage]"
 """What waits on a link, in order: messages by their names, control messages by themselves."""
 
@@ -60,11 +69,13 @@ MISSING_TIMER: Final = "cptcast.missing"
 STUCK_TIMER: Final = "cptcast.stuck"
 
 
-class Announce(WireMessage, frozen=True, array_like=True, gc=False, tag=133):
+class Announce(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=133):
     """That message is here, and this link waits until you have it or ask for it."""
 
     origin: str
     counter: int
+    counts: tuple[tuple[str, int], ...] = ()
+    """All up to these is here too. That is no announcement of it, and older releases pass over it."""
 
 
 class Graft(WireMessage, frozen=True, array_like=True, gc=False, tag=134):
@@ -81,17 +92,22 @@ class Prune(WireMessage, frozen=True, array_like=True, gc=False, tag=135):
 class CPTCast(PRC):
     """Link memory over a tree."""
 
-    __slots__ = ("_grafted", "_lazy", "_missing", "_stuck", "_waiting")
+    __slots__ = ("_grafted", "_lazy", "_missing", "_pruning", "_stuck", "_unsaid", "_waiting")
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (*PRC.wire_types, Announce, Graft, Prune)
-    timers: ClassVar[tuple[str, ...]] = (*PRC.timers, MISSING_TIMER, STUCK_TIMER)
+    timers: ClassVar[tuple[str, ...]] = (*PRC.timers, MISSING_TIMER, STUCK_TIMER, PRUNING_TIMER)
 
-    def __init__(self, port: Port, membership: Overlay, retention: Retention | None = None) -> None:
+    def __init__(
+        self, port: Port, membership: Overlay, retention: Retention | None = None, *, printed: bool = False
+    ) -> None:
         super().__init__(port, membership, retention)
+        self._pruning = None if printed else Pruning(port)
         self._lazy: dict[ProcessId, None] = {}
         """Neighbours to whom messages are announced."""
         self._waiting: dict[ProcessId, Queue] = {}
         """For each link that is held up, the message that was announced and what waits behind it."""
+        self._unsaid: dict[ProcessId, dict[ProcessId, int]] = {}
+        """For such a link, the counts of what has joined its queue since its last announcement."""
         self._missing: dict[MessageId, list[ProcessId]] = {}
         """What was announced and is not here, with those announcers who were not asked for it yet."""
         self._grafted: dict[MessageId, list[ProcessId]] = {}
@@ -117,6 +133,8 @@ class CPTCast(PRC):
                 continue
             if peer in self._waiting:
                 self._waiting[peer][name] = message
+                if self._pruning is not None:
+                    self._unsaid.setdefault(peer, {})[message.origin] = message.counter
             elif peer in self._lazy:
                 self._hold(peer, {name: message})
             else:
@@ -139,7 +157,9 @@ class CPTCast(PRC):
         head = _head(queue)
         assert isinstance(head, PathMessage)
         self._waiting[peer] = queue
-        self._port.send((peer,), Announce(head.origin, head.counter))
+        unsaid = self._unsaid.pop(peer, None)
+        counts = tuple(islice(unsaid.items(), ORIGINS_SAID)) if unsaid and len(queue) > 1 else ()
+        self._port.send((peer,), Announce(head.origin, head.counter, counts))
         if self._stuck is None:
             self._watch()
 
@@ -149,12 +169,13 @@ class CPTCast(PRC):
         if peer not in self._lazy or len(queue) > BACKLOG:
             for message in queue.values():
                 self._port.send((peer,), message)
-            return
+            queue.clear()
         while queue:
             if type(head := _head(queue)) is PathMessage:
                 self._hold(peer, queue)
                 return
             self._port.send((peer,), queue.pop(head))
+        self._unsaid.pop(peer, None)
 
     def _has(self, sender: ProcessId, name: MessageId) -> None:
         """`sender` has that message: it need not wait on the link there any more (checkWaiting)."""
@@ -166,6 +187,12 @@ class CPTCast(PRC):
         else:
             self._port.send((sender,), Ack(*name))
 
+    def _has_all(self, sender: ProcessId, counts: dict[ProcessId, int]) -> None:
+        """`sender` has all up to these counts. What was announced to it still gets an answer of its own."""
+        for name in list(islice(self._waiting.get(sender, ()), 1, None)):
+            if isinstance(name, tuple) and name[1] <= counts.get(name[0], 0):
+                self._has(sender, name)
+
     # ------------------------------------------------------------------ incoming
 
     def _arrived(self, sender: ProcessId, message: PathMessage) -> None:
@@ -174,13 +201,14 @@ class CPTCast(PRC):
             super()._arrived(sender, message)
 
     def _again(self, sender: ProcessId, name: MessageId) -> None:
-        if sender in self._safe and sender not in self._lazy:
+        prunes = sender not in self._lazy if self._pruning is None else name == self._pruning.leader
+        if prunes and sender in self._safe:
             self._lazy[sender] = None
             self._port.send((sender,), Prune())
 
     def _expect(self, name: MessageId, sender: ProcessId | None) -> None:
         super()._expect(name, sender)
-        if sender is not None:
+        if (self._pruning is None or self._pruning.leads(name)) and sender is not None:
             self._lazy.pop(sender, None)
         for peer in self._missing.get(name, ()):
             self._came(peer, name)
@@ -192,6 +220,8 @@ class CPTCast(PRC):
             super().receive(sender, message)
         elif type(message) is Announce:
             if sender in self._in:
+                if message.counts:
+                    self._has_all(sender, dict(message.counts))
                 self._announced(sender, (message.origin, message.counter))
         elif type(message) is Graft:
             self._wanted(sender, (message.origin, message.counter))
@@ -217,7 +247,10 @@ class CPTCast(PRC):
                 self._port.send((sender,), Ack(*name))
             return
         announcers = self._missing.get(name)
-        if announcers is None:
+        if self._pruning is not None and self.is_eager(sender) and name not in self._grafted:
+            self._missing[name] = [sender, *(peer for peer in announcers or () if peer != sender)]
+            self._ask_for(name)
+        elif announcers is None:
             self._missing[name] = [sender]
             self._port.set_timer(FIRST_WAIT_NS, (MISSING_TIMER, name))
         elif sender not in announcers:
@@ -237,6 +270,7 @@ class CPTCast(PRC):
     def _forget(self, peer: ProcessId) -> None:
         super()._forget(peer)
         self._waiting.pop(peer, None)
+        self._unsaid.pop(peer, None)
         self._lazy.pop(peer, None)
 
     def _forget_incoming(self, peer: ProcessId) -> None:
@@ -255,9 +289,11 @@ class CPTCast(PRC):
         return super()._opened(peer)
 
     def timer(self, timer: Timer) -> None:
-        """A missing message, a link held up, or one of PRC's."""
+        """A missing message, a link held up, the end of a period, or one of PRC's."""
         if timer == STUCK_TIMER:
             self._unstick()
+        elif timer == PRUNING_TIMER and self._pruning is not None:
+            self._pruning.age()
         elif isinstance(timer, tuple) and timer[0] == MISSING_TIMER:
             self._ask_for(timer[1])
         else:
@@ -302,6 +338,7 @@ class CPTCast(PRC):
             **super().tables(),
             "lazy": len(self._lazy),
             "waiting": sum(map(len, self._waiting.values())),
+            "unsaid": len(self._unsaid),
             "missing": len(self._missing),
             "grafted": len(self._grafted),
         }

@@ -7,7 +7,8 @@ answer a GRAFT with, and who announced what is missing.
 
 Departures from the paper: a new neighbour is told of the messages of the last minutes, so what was lost with a link or
 with a process that crashed is found again (anti-entropy between neighbours); announcements are sent at once, and the
-backlog of a new neighbour in parts that no frame limit minds.
+backlog of a new neighbour in parts that no frame limit minds. Unless `printed`, the tree is shaped by the leading
+message alone (see `pruning`), and what is announced over a link of the tree is asked for at once.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.model import ProtocolViolationError
 from causalcast.protocols.dissemination.identity import identity
+from causalcast.protocols.dissemination.pruning import PRUNING_TIMER, Pruning
 from causalcast.protocols.dissemination.retention import DEFAULT_RETENTION, Kept, Retention
 from causalcast.protocols.dissemination.seen import Seen
 from causalcast.protocols.layers import Dissemination
@@ -60,13 +62,16 @@ class Prune(WireMessage, frozen=True, array_like=True, gc=False, tag=113):
 class Plumtree(Dissemination):
     """One process's part of the tree."""
 
-    __slots__ = ("_eager", "_kept", "_lazy", "_missing", "_periods", "_port", "_retention", "_seen")
+    __slots__ = ("_eager", "_kept", "_lazy", "_missing", "_periods", "_port", "_pruning", "_retention", "_seen")
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (IHave, Graft, Prune)
-    timers: ClassVar[tuple[str, ...]] = (MISSING_TIMER, KEEP_TIMER)
+    timers: ClassVar[tuple[str, ...]] = (MISSING_TIMER, KEEP_TIMER, PRUNING_TIMER)
 
-    def __init__(self, port: Port, membership: Membership, retention: Retention = DEFAULT_RETENTION) -> None:
+    def __init__(
+        self, port: Port, membership: Membership, retention: Retention = DEFAULT_RETENTION, *, printed: bool = False
+    ) -> None:
         self._port = port
+        self._pruning = None if printed else Pruning(port)
         self._retention = retention
         self._eager: dict[ProcessId, None] = dict.fromkeys(membership.neighbours)
         self._lazy: dict[ProcessId, None] = {}
@@ -78,7 +83,9 @@ class Plumtree(Dissemination):
         """So many have begun since there was something to remember; 0 while there is nothing."""
 
     def broadcast(self, message: BroadcastMessage) -> None:
-        self._pass_on(identity(message), message, None)
+        name = identity(message)
+        self._leads(name)
+        self._pass_on(name, message, None)
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """A message, or what neighbours say about messages."""
@@ -100,15 +107,19 @@ class Plumtree(Dissemination):
     def _gossip(self, sender: ProcessId, message: BroadcastMessage) -> None:
         name = identity(message)
         if name in self._seen:
-            if sender in self._eager:
+            if sender in self._eager if self._pruning is None else name == self._pruning.leader:
                 self._leave_tree(sender)
                 self._port.send((sender,), Prune())
             return
-        self._join_tree(sender)
+        if self._leads(name):
+            self._join_tree(sender)
         self.upward(message)
         if self._missing.pop(name, None) is not None:
             self._port.cancel_timer((MISSING_TIMER, name))
         self._pass_on(name, message, sender)
+
+    def _leads(self, name: MessageId) -> bool:
+        return self._pruning is None or self._pruning.leads(name)
 
     def _pass_on(self, name: MessageId, message: BroadcastMessage, sender: ProcessId | None) -> None:
         self._remember(name, message)
@@ -124,7 +135,11 @@ class Plumtree(Dissemination):
             if name in self._seen:
                 continue
             announcers = self._missing.get(name)
-            if announcers is None:
+            if self._pruning is not None and sender in self._eager and len(messages) == 1:
+                # Not for the backlog of a new neighbour: several offer the same, and most of it is on its way.
+                self._missing[name] = [sender, *(peer for peer in announcers or () if peer != sender)]
+                self._ask_for(name)
+            elif announcers is None:
                 self._missing[name] = [sender]
                 self._port.set_timer(FIRST_WAIT_NS, (MISSING_TIMER, name))
             elif sender not in announcers:
@@ -133,9 +148,13 @@ class Plumtree(Dissemination):
     def timer(self, timer: Timer) -> None:
         if timer == KEEP_TIMER:
             self._age()
-            return
-        assert isinstance(timer, tuple)
-        name = timer[1]
+        elif timer == PRUNING_TIMER and self._pruning is not None:
+            self._pruning.age()
+        else:
+            assert isinstance(timer, tuple)
+            self._ask_for(timer[1])
+
+    def _ask_for(self, name: MessageId) -> None:
         announcers = self._missing.get(name)
         if announcers is None:
             return
@@ -146,7 +165,7 @@ class Plumtree(Dissemination):
         peer = announcers.pop(0)
         self._join_tree(peer)
         self._port.send((peer,), Graft(*name))
-        self._port.set_timer(NEXT_WAIT_NS if announcers else FIRST_WAIT_NS, timer)
+        self._port.set_timer(NEXT_WAIT_NS if announcers else FIRST_WAIT_NS, (MISSING_TIMER, name))
 
     def neighbour_up(self, peer: ProcessId) -> None:
         """It begins in the tree, and hears of what it may have missed."""

@@ -1,9 +1,10 @@
 """HyParView: a small active view of mutual neighbours, and a larger passive view to replace them from.
 
 Source: Dias 2020, sections 2.2.1 and 4.2.1, after Leitao, Pereira and Rodrigues, "HyParView: a membership protocol
-for reliable gossip-based broadcast" (DSN 2007). Active view log10(n) + 1, passive view 6 times that; JOIN walks at
-random for 6 steps and leaves its name in a passive view after 3; NEIGHBOR with high priority from who has no neighbour
-left; SHUFFLE of 3 active and 4 passive names. Per process: both views, and as many lost peers as passive ones.
+for reliable gossip-based broadcast" (DSN 2007). Active view log10(n) + 1, passive view 6 times that, for n = 10,000,
+since no member knows n; JOIN walks at random for 6 steps and leaves its name in a passive view after 3; NEIGHBOR with
+high priority from who has no neighbour left; SHUFFLE of 3 active and 4 passive names. Per process: both views, and as
+many lost peers as passive ones.
 
 Departures from the paper, each for an overlay that stays or becomes one:
 
@@ -116,9 +117,9 @@ class HyParView(Overlay):
         active: int = 0,
         passive: int = 0,
     ) -> None:
-        """`active` and `passive` are the sizes of the views; 0 leaves one to the size of the group."""
+        """`active` and `passive` are the sizes of the views; 0 leaves them at 5 and 30, whatever the roster says."""
         super().__init__(port, roster.group)
-        self.of = parameters or HyParViewParameters.of(len(roster) if len(roster) > 1 else DEFAULT_SIZE)
+        self.of = parameters or HyParViewParameters.of(DEFAULT_SIZE)
         if active or passive:
             self.of = replace(self.of, active=active or self.of.active, passive=passive or self.of.passive)
             if self.of.active < 2 or self.of.passive < 1:
