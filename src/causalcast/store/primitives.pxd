@@ -18,6 +18,7 @@ cpdef double clock() noexcept
 cpdef bytes pack_score(double value)
 cpdef double score(bytes data, Py_ssize_t start) except? -1
 cpdef bytes part(bytes data, Py_ssize_t start, Py_ssize_t stop)
+cpdef bytes joined(bytes first, bytes second)
 cpdef u64 number(bytes data, Py_ssize_t start, Py_ssize_t stop) except? 1
 cpdef int compare(bytes data, Py_ssize_t start, Py_ssize_t stop, bytes other) except -2
 cpdef long long short_integer(bytes text) except? -1

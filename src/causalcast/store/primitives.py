@@ -6,10 +6,14 @@ of the store that uses pointers. A range is `start` to `stop` as in a slice: wha
 
 from __future__ import annotations
 
+import operator
 import re
 import struct
 import time
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 COMPILED: Final[bool] = False
 """Whether the store's core runs compiled."""
@@ -22,6 +26,7 @@ _SIZES: Final = {b"$%d" % size: size for size in range(4096)}
 
 clock: Final = time.perf_counter
 big_endian: Final = int.to_bytes
+joined: Final[Callable[[bytes, bytes], bytes]] = operator.add
 pack_score: Final = _SCORE.pack
 
 

@@ -152,6 +152,14 @@ cpdef bytes part(bytes data, Py_ssize_t start, Py_ssize_t stop):
     return PyBytes_FromStringAndSize(<const char*>_start(data) + start, size)
 
 
+cpdef bytes joined(bytes first, bytes second):
+    cdef Py_ssize_t before = len(first), size = len(second)
+    both = PyBytes_FromStringAndSize(NULL, before + size)
+    memcpy(PyBytes_AS_STRING(both), _start(first), before)
+    memcpy(PyBytes_AS_STRING(both) + before, _start(second), size)
+    return both
+
+
 cpdef u64 number(bytes data, Py_ssize_t start, Py_ssize_t stop) except? 1:
     cdef Py_ssize_t at, size = _cut(data, &start, stop)
     cdef u64 value = 0
@@ -189,10 +197,10 @@ cpdef bytes with_digits(bytes data, value):
     if overflow:
         return data + b"%d" % value
     cdef Py_ssize_t before = len(data), size = _decimal(text + MAX_DIGITS, small)
-    joined = PyBytes_FromStringAndSize(NULL, before + size)
-    memcpy(PyBytes_AS_STRING(joined), _start(data), before)
-    memcpy(PyBytes_AS_STRING(joined) + before, text + MAX_DIGITS - size, size)
-    return joined
+    both = PyBytes_FromStringAndSize(NULL, before + size)
+    memcpy(PyBytes_AS_STRING(both), _start(data), before)
+    memcpy(PyBytes_AS_STRING(both) + before, text + MAX_DIGITS - size, size)
+    return both
 
 
 cpdef str prefixed(str letter, bytes key):

@@ -7,6 +7,7 @@ cdef class Command:
     cdef public Py_ssize_t arity
     cdef public object run
     cdef public bint reads, writes, replicates, denyoom, runs_scripts, contends, local, one_key
+    cdef public bint no_multi, noscript, needs_backlog
     cpdef list keys(self, list arguments)
 
 cpdef Command find(list arguments)

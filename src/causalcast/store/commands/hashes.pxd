@@ -1,3 +1,4 @@
+from causalcast.store.commands.common cimport pairs
 from causalcast.store.data.database cimport Database
 from causalcast.store.engine.client cimport Client
 from causalcast.store.numbers cimport integer

@@ -1,7 +1,7 @@
 cimport cython
 
 from causalcast.store.data cimport rows
-from causalcast.store.primitives cimport number, part, short_integer, u64
+from causalcast.store.primitives cimport joined, number, part, short_integer, u64
 
 cdef u64 NEVER
 cdef long long NO_INTEGER, HORIZON_LAG, _HALF
@@ -18,7 +18,7 @@ cdef class Counter:
     @cython.locals(twin=Counter)
     cpdef Counter copy(self)
     cpdef bint takes(self, long long amount) except -1
-    @cython.locals(stamp=bytes, series=bytes)
+    @cython.locals(stamp=bytes, series=bytes, label=bytes)
     cpdef add(self, long long amount, context)
     cpdef bint is_seen(self, context) except -1
     cpdef expire(self, u64 deadline, context)
@@ -26,4 +26,4 @@ cdef class Counter:
     cdef _turn_to(self, context, bytes series)
 
 @cython.locals(value="long long")
-cpdef Counter counter_for(write, bytes row, context)
+cpdef Counter counter_for(str name, bytes lease, at, bytes row, context)

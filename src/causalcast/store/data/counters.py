@@ -15,11 +15,11 @@ from causalcast.datatypes.timeline import HORIZON_LAG, LABEL_MARK
 from causalcast.store.data import rows
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import WHOLE, String
-from causalcast.store.primitives import NO_INTEGER, number, part, short_integer
+from causalcast.store.primitives import NO_INTEGER, joined, number, part, short_integer
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context, Stamp
-    from causalcast.store.data.operations import Name, Write
+    from causalcast.store.data.operations import Name
 
 _KIND: Final = String.kind
 _HALF: Final = 2**62
@@ -62,7 +62,8 @@ class Counter:
 
     def copy(self) -> Counter:
         """An independent counter with the same state."""
-        twin = Counter(self.name, self.value, self.stated, self.deadline)
+        twin = Counter.__new__(Counter)
+        twin.name, twin.value, twin.stated, twin.deadline = self.name, self.value, self.stated, self.deadline
         twin.lease, twin.header = self.lease, self.header
         twin.series, twin.last, twin.head = self.series, self.last, self.head
         twin.count, twin.total, twin.first, twin.names = self.count, self.total, self.first, self.names
@@ -85,8 +86,8 @@ class Counter:
             self.concurrent = ()
         stamp, series = context.stamp, context.series
         if self.lease:
-            label = LABEL_MARK + self.lease
-            stamp, series = stamp + label, series + label
+            label = joined(LABEL_MARK, self.lease)
+            stamp, series = joined(stamp, label), joined(series, label)
         if series != self.series:
             self._turn_to(context, series)
         self.last = self.head = stamp
@@ -142,13 +143,13 @@ class Counter:
         )
 
 
-def counter_for(write: Write, row: bytes | None, context: Context) -> Counter | None:
+def counter_for(name: Name, lease: bytes, at: int | None, row: bytes | None, context: Context) -> Counter | None:
     """The counter for an addition that creates a key, or that finds a compact row with a settled integer."""
     if row is None:
-        return Counter(write.name, 0, context.stamp, NEVER) if write.deadline == NEVER and not write.lease else None
+        return Counter(name, 0, context.stamp, NEVER) if at == NEVER and not lease else None
     stamp, value = rows.compact_stamp(row), short_integer(part(row, row[0], len(row)))
-    if write.deadline is not None or value == NO_INTEGER or (stamp and not rows.is_settled(stamp, context.epoch)):
+    if at is not None or value == NO_INTEGER or (stamp and not rows.is_settled(stamp, context.epoch)):
         return None
-    if write.lease != (stamp if row[1] else b""):
+    if lease != (stamp if row[1] else b""):
         return None
-    return Counter(write.name, value, write.lease, rows.compact_deadline(row))
+    return Counter(name, value, lease, rows.compact_deadline(row))

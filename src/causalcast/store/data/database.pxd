@@ -1,11 +1,11 @@
 cimport cython
 
-from causalcast.store.data cimport packed
+from causalcast.store.data cimport packed, rows
 from causalcast.store.data.keyspace cimport Keyspace
 from causalcast.store.data.replica cimport Replica
-from causalcast.store.primitives cimport part, prefixed
+from causalcast.store.primitives cimport part, prefixed, u64
 
-cdef Py_ssize_t SHARDS, _MAX_REMEMBERED_BYTES
+cdef Py_ssize_t _LAST_SHARD, _MAX_REMEMBERED_BYTES
 
 @cython.final
 cdef class Database:
@@ -18,18 +18,20 @@ cdef class Database:
     cdef Keyspace _keyspace
     cdef list _shards
     cdef bytes _key
-    cdef str _name
+    cdef str _name, _kind_letter
+    cdef object _kind
     cpdef notify(self, str category, str event, bytes key)
     cpdef notify_removal(self, str category, str event, bytes key)
     cpdef str name(self, bytes key)
     cpdef bint live(self, str name) except -1
-    @cython.locals(shard=dict, row=bytes)
+    @cython.locals(shard=dict, row=bytes, at=u64)
     cdef _live(self, str name)
     cdef _find(self, bytes key)
     @cython.locals(row=bytes)
     cdef _collection(self, bytes key, kind)
     @cython.locals(row=bytes)
     cpdef get(self, bytes key)
+    cdef str _letter_of(self, kind)
     cpdef bytes string(self, bytes key)
     cpdef read(self, bytes key, kind)
     cpdef Py_ssize_t length(self, bytes key, kind) except -1
@@ -40,5 +42,5 @@ cdef class Database:
     @cython.locals(mark=Py_ssize_t)
     cpdef update(self, bytes key, kind, dict changes, bint noticed=*)
     cpdef add(self, bytes key, kind, bytes field, amount)
-    @cython.locals(name=str)
-    cdef _edit(self, bytes key, write)
+    @cython.locals(name=str, lease=bytes)
+    cdef _edit(self, bytes key, kind, dict changes, tuple add, tuple patch)

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
-from causalcast.store.data import packed
-from causalcast.store.data.operations import NEVER, Flush, Name, Put, Write, name_of
+from causalcast.store.data import packed, rows
+from causalcast.store.data.operations import NEVER, Flush, Name, Write, name_of
 from causalcast.store.data.shards import SHARDS
 from causalcast.store.data.values import KINDS, WHOLE, List, Stream, String, Value
 from causalcast.store.errors import WRONG_TYPE, ReplyError, TooLargeError
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 V = TypeVar("V", bound=Value)
 _EMPTY: Final[dict[type[Value], Any]] = {kind: kind() for kind in KINDS.values()}
 _MAX_REMEMBERED_BYTES: Final = 1024
+_LAST_SHARD: Final = SHARDS - 1
 
 
 class Database:
@@ -40,6 +41,8 @@ class Database:
         self.expired = 0
         self._notify = notify
         self._key, self._name = b"", self.letter
+        self._kind: type[Value] = String
+        self._kind_letter = String.kind
 
     def _follow_flush(self) -> None:
         self.deadlines = self._keyspace.deadlines[self.letter]
@@ -71,7 +74,7 @@ class Database:
 
     def _live(self, name: Name) -> Any:
         """The row or `Value` of a key that has not expired."""
-        shard = self._shards[hash(name) % SHARDS]
+        shard = self._shards[hash(name) & _LAST_SHARD]
         found = shard.get(name)
         if found is None:
             return None
@@ -79,6 +82,8 @@ class Database:
             row = found
             if not row[1]:
                 return row
+            at = rows.compact_deadline(row) if row[0] else packed.deadline(row)
+            return None if at < self.replica.now else row
         deadline = self.deadlines.get(name)
         return None if deadline is not None and deadline < self.replica.now else found
 
@@ -101,11 +106,16 @@ class Database:
         found = self._find(key)
         if type(found) is bytes:
             row = found
-            if not row[0] and packed.kind_of(row) == kind.kind:
+            if not row[0] and packed.is_of(row, self._letter_of(kind)):
                 return row
         elif found is None or type(found) is kind:
             return found
         raise ReplyError(WRONG_TYPE)
+
+    def _letter_of(self, kind: type[Value]) -> str:
+        if kind is not self._kind:  # a command asks several times
+            self._kind, self._kind_letter = kind, kind.kind
+        return self._kind_letter
 
     def get(self, key: bytes) -> bytes | Value | None:
         """The value of a key; a string is `bytes`. A small collection is copied."""
@@ -188,11 +198,10 @@ class Database:
     def put(self, key: bytes, value: bytes, deadline: int = NEVER) -> None:
         """Replace a key by a string."""
         name = self.name(key)
-        if self.notifying or self._keyspace.find(name) is not None:
+        if self.notifying or not self._keyspace.is_one_row(name):
             self.replace(key, String, {WHOLE: value}, deadline)
         else:
-            put = Put(name, value, deadline)
-            self._keyspace.put(put, self.replica.emit(put))
+            self.replica.put(name, value, deadline)
 
     def replace(self, key: bytes, kind: type[Value], items: dict[bytes, Any], deadline: int = NEVER) -> None:
         """Replace a key by these fields."""
@@ -221,13 +230,13 @@ class Database:
     def delete(self, key: bytes) -> bool:
         """Remove a key; returns whether there was one."""
         name = self.name(key)
-        if name not in self._shards[hash(name) % SHARDS]:
+        if name not in self.values:
             return False
         live = self.live(name)
-        if self._keyspace.find(name) is not None:
-            self.replica.write(Write(name, ends=True))
+        if self._keyspace.is_one_row(name):
+            self.replica.put(name, None, NEVER)
         else:
-            self._keyspace.put(Put(name), self.replica.emit(Put(name)))
+            self.replica.write(Write(name, ends=True))
         return live
 
     def remove_expired(self, key: bytes) -> None:
@@ -251,9 +260,7 @@ class Database:
         assert kind is not None
         state = self._keyspace.keys.get(name)
         named = name in self.deadlines and (state is None or state.covered or deadline == NEVER)
-        self.replica.write(
-            Write(name, kind.kind, deadline=deadline, lease=self._keyspace.lease(name) if named else b"")
-        )
+        self.replica.edit(name, kind.kind, None, None, self._keyspace.lease(name) if named else b"", deadline)
 
     def update(self, key: bytes, kind: type[Value], changes: dict[bytes, Any], noticed: bool = True) -> None:
         """Assign fields, or remove those given as `None`; the deadline stays.
@@ -263,7 +270,7 @@ class Database:
         if changes:
             touched = self._keyspace.touched
             mark = len(touched)
-            self._edit(key, Write(self.name(key), kind.kind, changes))
+            self._edit(key, kind, changes, None, None)
             if not noticed and len(touched) > mark:
                 del touched[mark:]
 
@@ -274,21 +281,24 @@ class Database:
         if found is not None and type(found) is not bytes and found.patches(field):
             self.patch(key, kind, field, amount)
         else:
-            self._edit(key, Write(name, kind.kind, None, (field, amount)))
+            self._edit(key, kind, None, (field, amount), None)
 
     def patch(self, key: bytes, kind: type[Value], field: bytes, patch: Any) -> None:
         """Edit a field by one of the patches of its cell."""
-        self._edit(key, Write(self.name(key), kind.kind, patch=(field, patch)))
+        self._edit(key, kind, None, None, (field, patch))
 
-    def _edit(self, key: bytes, write: Write) -> None:
-        name = self.name(key)
-        if name in self.deadlines:
-            if self.deadlines[name] < self.replica.now:
+    def _edit(self, key: bytes, kind: type[Value], changes: dict[bytes, Any] | None, add: Any, patch: Any) -> None:
+        name, lease, at = self.name(key), b"", None
+        found = self._live(name)
+        if found is None:
+            at = NEVER
+            if name in self.deadlines:
                 self.remove_expired(key)
-            else:
-                write.lease = self._keyspace.lease(name)
-        if name not in self._shards[hash(name) % SHARDS]:
-            write.deadline = NEVER
-        self.replica.write(write)
-        if self.notifying and write.deadline:
+        elif (type(found) is not bytes or found[1]) and name in self.deadlines:
+            lease = self._keyspace.lease(name)
+        if patch is None:
+            self.replica.edit(name, self._letter_of(kind), changes, add, lease, at)
+        else:
+            self.replica.write(Write(name, kind.kind, patch=patch, lease=lease, deadline=at))
+        if self.notifying and found is None:
             self.notify("n", "new", key)

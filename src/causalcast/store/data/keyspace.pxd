@@ -3,10 +3,10 @@ cimport cython
 from causalcast.store.data cimport packed, rows
 from causalcast.store.data.counters cimport Counter, counter_for
 from causalcast.store.data.packed cimport Packer
-from causalcast.store.primitives cimport u64, with_digits
+from causalcast.store.primitives cimport joined, u64, with_digits
 
 cdef u64 NEVER
-cdef Py_ssize_t SHARDS
+cdef Py_ssize_t _LAST_SHARD
 cdef long long HORIZON_LAG, _STRING_OVERHEAD, _COUNTER_OVERHEAD
 cdef str _STRING
 
@@ -25,22 +25,29 @@ cdef class Keyspace:
     cdef public object storage, conflicts, large
     cdef dict _shards, _written
     cdef Packer _packer
-    cdef bytes _header, _header_stamp
+    cdef object _context, _reverter
+    cdef bint _missed
+    cdef long long _epoch
+    cdef bytes _header, _stamp
     cdef u64 _header_deadline
     cdef Py_ssize_t _timer_limit
     @cython.locals(shards=list)
     cpdef dict shard(self, str name)
-    @cython.locals(name=str, old=object, value=bytes, deadline=u64, shard=dict)
-    cpdef put(self, put, context)
+    @cython.locals(old=object, shard=dict)
+    cpdef put(self, str name, bytes value, u64 deadline, context)
+    cpdef bint is_one_row(self, str name) except -1
+    cdef _enter(self, context)
     @cython.locals(name=str)
     cpdef write(self, write, context)
-    @cython.locals(kind=str, ends=bint, shard=dict, old=bytes, base=bytes, row=bytes, counter=Counter)
+    @cython.locals(kind=str, shard=dict, old=bytes, row=bytes)
     cdef bint _write_short(self, str name, write, context) except -1
-    cdef bytes _created(self, write, context)
-    @cython.locals(lease=bytes, stamp=bytes)
-    cdef bytes _edited(self, bytes old, str kind, write, context)
+    @cython.locals(shard=dict, old=bytes, base=bytes, row=bytes, counter=Counter)
+    cpdef bint edit(self, str name, str kind, dict changes, tuple add, bytes lease, at, context) except -1
+    cdef bytes _created(self, str kind, dict changes, u64 at, bytes stamp)
+    @cython.locals(stamp=bytes)
+    cdef bytes _edited(self, bytes old, str kind, dict changes, bytes lease, at)
     @cython.locals(row=bytes, created=bint, fits=bint)
-    cdef bint _write_counter(self, Counter counter, write, dict shard, bytes old, context) except -1
+    cdef bint _write_counter(self, Counter counter, tuple add, at, dict shard, bytes old) except -1
     cdef _write_row(self, str name, dict shard, bytes old, bytes row, bint noticed)
     @cython.locals(had=u64, at=u64)
     cdef _place(self, str name, dict shard, bytes old, bytes row)

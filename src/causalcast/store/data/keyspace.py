@@ -19,12 +19,12 @@ from causalcast.store.data.counters import Counter, counter_for
 from causalcast.store.data.disposal import drained
 from causalcast.store.data.key import Deadline, Key
 from causalcast.store.data.large import MAX_REMOVED_AT_ONCE, LargeKeys
-from causalcast.store.data.operations import NEVER, Flush, Name, Put, Write, name_of
+from causalcast.store.data.operations import NEVER, Flush, Name, Write, name_of
 from causalcast.store.data.packed import Packer
 from causalcast.store.data.shards import SHARDS, Shards
 from causalcast.store.data.storage import Storage
 from causalcast.store.data.values import WHOLE, String, Value
-from causalcast.store.primitives import with_digits
+from causalcast.store.primitives import joined, with_digits
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -43,6 +43,7 @@ KEY_OVERHEAD: Final = 800
 COUNTER_OVERHEAD: Final = 500
 """Beside those of its compact row."""
 _STRING_OVERHEAD, _COUNTER_OVERHEAD = STRING_OVERHEAD, COUNTER_OVERHEAD  # as integers of C
+_LAST_SHARD: Final = SHARDS - 1
 _SPARE_TIMERS: Final = 1024
 _STRING: Final = String.kind
 
@@ -94,7 +95,9 @@ class Keyspace:
         self._written, self._recording = self.storage.written, True
         self.large = LargeKeys(self, self._key, self._show)
         self._packer = Packer()
-        self._header = self._header_stamp = b""
+        self._context: Any = None
+        self._missed, self._stamp, self._epoch, self._header = False, b"", 0, b""
+        self._reverter = self._revert  # binding it for each write would cost as much as the `partial`
         self._header_deadline = NEVER
         self.hide()
         self._load(horizon)
@@ -144,31 +147,40 @@ class Keyspace:
     def shard(self, name: Name) -> dict[Name, Any]:
         """The dict in which a name belongs."""
         shards = self._shards[name[0]]
-        return shards[hash(name) % SHARDS]
+        return shards[hash(name) & _LAST_SHARD]
 
-    def put(self, put: Put, context: Context) -> None:
-        """Apply a SET or DEL. Unless there is a conflict, this only replaces a row."""
-        name, value, deadline = put.name, put.value, put.deadline
-        shard = self._shards[name[0]][hash(name) % SHARDS]
+    def put(self, name: Name, value: bytes | None, deadline: int, context: Context) -> None:
+        """Apply a SET, or a DEL if there is no value. Unless there is a conflict, this only replaces a row."""
+        if context is not self._context:
+            self._enter(context)
+        shard = self._shards[name[0]][hash(name) & _LAST_SHARD]
         old = shard.get(name)
         if old is None and self.emptied:
             old = self.emptied.get(name)
-        if name not in self.keys and name not in self.counters and (not context.missed or _has_seen(context, old)):
-            if context.stamp is not self._header_stamp or deadline != self._header_deadline:
-                self._header_stamp, self._header_deadline = context.stamp, deadline
-                self._header = rows.compact_header(context.stamp, deadline)
-            self._write_row(name, shard, old, None if value is None else self._header + value, True)
+        if self.is_one_row(name) and (not self._missed or _has_seen(context, old)):
+            if not self._header or deadline != self._header_deadline:
+                self._header, self._header_deadline = rows.compact_header(self._stamp, deadline), deadline
+            self._write_row(name, shard, old, None if value is None else joined(self._header, value), True)
         elif value is None:
             self.write(Write(name, ends=True), context)
         else:
-            self.write(Write(name, String.kind, {WHOLE: value}, deadline=put.deadline, ends=True), context)
+            self.write(Write(name, String.kind, {WHOLE: value}, deadline=deadline, ends=True), context)
+
+    def is_one_row(self, name: Name) -> bool:
+        """Whether a name has neither a `Key` nor a counter."""
+        return not ((self.keys and name in self.keys) or (self.counters and name in self.counters))
+
+    def _enter(self, context: Context) -> None:
+        """Take from a batch what each of its writes needs."""
+        self._context, self._missed, self._header = context, bool(context.missed), b""
+        self._stamp, self._epoch = context.stamp, context.epoch
 
     def write(self, write: Write, context: Context) -> None:
         """Apply any change to a key."""
         name = write.name
         key = self.keys.get(name)
         if key is None:
-            if self.short_forms and not write.revives and self._write_short(name, write, context):
+            if self.short_forms and not (write.revives or write.patch) and self._write_short(name, write, context):
                 return
             key = self.expand(name)
         elif self.short_forms and write.assign and self._assign(key, write, write.assign, context):
@@ -190,63 +202,95 @@ class Keyspace:
 
     def _write_short(self, name: Name, write: Write, context: Context) -> bool:
         """Apply a write to a key that is absent or in a short form, if the result has one; returns whether it did."""
-        kind, ends = write.kind, write.ends
-        shard = self._shards[name[0]][hash(name) % SHARDS]
-        old = shard.get(name)
-        counter = self.counters.get(name)
-        if counter is not None:
-            return kind == _STRING and self._write_counter(counter, write, shard, old, context)
-        if old is None and self.emptied:
-            old = self.emptied.get(name)
-        if context.missed and not _has_seen(context, old):
+        kind, changes, at = write.kind, write.assign, write.deadline
+        if not write.ends:
+            return self.edit(name, kind, changes, write.add, write.lease, at, context)
+        shard = self._shards[name[0]][hash(name) & _LAST_SHARD]
+        old = shard.get(name) or self.emptied.get(name)
+        if name in self.counters or write.add is not None or (context.missed and not _has_seen(context, old)):
             return False
-        # A write that ends a key, or that finds an emptied one without a lease, owes nothing to what was there.
-        base = None if ends or (old is not None and not old[1] and not _is_shown(old)) else old
         row = None
-        if write.add is not None:
-            counter = counter_for(write, base, context) if kind == _STRING and (base is None or base[0]) else None
-            return counter is not None and self._write_counter(counter, write, shard, old, context)
         if kind:
-            row = self._created(write, context) if base is None else self._edited(base, kind, write, context)
-        if row is None and (kind or not ends):
-            return False
-        self._write_row(name, shard, old, row, not (ends and write.expired))
+            if not changes or at is None or write.lease:
+                return False
+            row = self._created(kind, changes, at, context.stamp)
+            if row is None:
+                return False
+        self._write_row(name, shard, old, row, not write.expired)
         return True
 
-    def _created(self, write: Write, context: Context) -> bytes | None:
+    def edit(
+        self,
+        name: Name,
+        kind: str,
+        changes: dict[bytes, Any] | None,
+        add: tuple[bytes, int] | None,
+        lease: bytes,
+        at: int | None,
+        context: Context,
+    ) -> bool:
+        """As `_write_short`, for the fields of a `Write` that does not end its key. The name must have no `Key`."""
+        if not self.short_forms:
+            return False
+        if context is not self._context:
+            self._enter(context)
+        shard = self._shards[name[0]][hash(name) & _LAST_SHARD]
+        old = shard.get(name)
+        counter = self.counters.get(name) if old is not None and old[0] else None
+        if counter is not None:
+            if kind != _STRING or changes or lease != counter.lease:
+                return False
+            return self._write_counter(counter, add, at, shard, old)
+        if old is None and self.emptied:
+            old = self.emptied.get(name)
+        if self._missed and not _has_seen(context, old):
+            return False
+        # A write that finds an emptied key without a lease owes nothing to what was there.
+        base = None if old is not None and not old[1] and not _is_shown(old) else old
+        if add is not None:
+            if kind == _STRING and (base is None or base[0]):
+                counter = counter_for(name, lease, at, base, context)
+            return counter is not None and self._write_counter(counter, add, at, shard, old)
+        row = None
+        if base is not None:
+            row = self._edited(base, kind, changes, lease, at)
+        elif changes and at == NEVER and not lease and kind != _STRING:
+            row = self._created(kind, changes, NEVER, self._stamp)
+        if row is None:
+            return False
+        self._write_row(name, shard, old, row, True)
+        return True
+
+    def _created(self, kind: str, changes: dict[bytes, Any], at: int, stamp: bytes) -> bytes | None:
         """The row of a write that finds nothing."""
-        changes: dict[bytes, Any] | None = write.assign
-        at, stamp = write.deadline, context.stamp
-        if not changes or at is None or write.lease or not (write.ends or at == NEVER):
-            return None
-        if write.kind == _STRING:
-            return rows.compact_header(stamp, at) + changes[WHOLE] if write.ends else None
-        row = self._packer.empty(write.kind, stamp, at, b"" if at == NEVER else stamp)
+        if kind == _STRING:
+            return joined(rows.compact_header(stamp, at), changes[WHOLE])
+        row = self._packer.empty(kind, stamp, at, b"" if at == NEVER else stamp)
         return None if row is None else self._packer.assigned(row, changes, stamp, 0)
 
-    def _edited(self, old: bytes, kind: str, write: Write, context: Context) -> bytes | None:
+    def _edited(
+        self, old: bytes, kind: str, changes: dict[bytes, Any] | None, lease: bytes, at: int | None
+    ) -> bytes | None:
         """A row after a write that has seen it."""
-        lease = write.lease
-        if old[0] or not packed.length(old) or packed.kind_of(old) != kind or lease != packed.lease(old):
+        if old[0] or not packed.length(old) or not packed.is_of(old, kind) or lease != packed.lease(old):
             return None
-        changes, at = write.assign, write.deadline
-        stamp = context.stamp + LABEL_MARK + lease if lease else context.stamp
+        stamp = joined(joined(self._stamp, LABEL_MARK), lease) if lease else self._stamp
         if changes:
-            return self._packer.assigned(old, changes, stamp, context.epoch - HORIZON_LAG) if at is None else None
-        return None if at is None or at == NEVER or write.patch else self._packer.expiring(old, at, stamp)
+            return self._packer.assigned(old, changes, stamp, self._epoch - HORIZON_LAG) if at is None else None
+        return None if at is None or at == NEVER else self._packer.expiring(old, at, stamp)
 
     def _write_counter(
-        self, counter: Counter, write: Write, shard: dict[Name, Any], old: bytes | None, context: Context
+        self, counter: Counter, add: tuple[bytes, int] | None, at: int | None, shard: dict[Name, Any], old: bytes | None
     ) -> bool:
-        name, at, add = counter.name, write.deadline, write.add
+        name, context = counter.name, self._context
         if add is None:
-            fits = at is not None and at != NEVER and not (write.assign or write.patch) and counter.is_seen(context)
+            fits = at is not None and at != NEVER and counter.is_seen(context)
         else:
             fits = counter.takes(add[1]) and (at is None or not counter.count)
-        if not fits or write.ends or write.lease != counter.lease:
+        if not fits:
             return False
         if self.undo is not None:
-            self.undo.append(partial(self._revert, name, old, counter.copy() if counter.count else None))
+            self.undo.append(partial(self._reverter, name, old, counter.copy() if counter.count else None))
         created = not counter.count
         if add is not None:
             counter.add(add[1], context)
@@ -264,7 +308,7 @@ class Keyspace:
             self._keep_counter(counter)
         if self._recording or self._written:
             self.storage.changed_counters.add(counter)
-        if name in self.interest:
+        if self.interest and name in self.interest:
             self.touched.append(name)
         return True
 
@@ -274,15 +318,15 @@ class Keyspace:
         if old is None and row is None:
             return
         if self.undo is not None:
-            self.undo.append(partial(self._revert, name, old, None))
-        if old is not None and row is not None and old[0] and row[0] and not (old[1] or row[1]):
+            self.undo.append(partial(self._reverter, name, old, None))
+        if old is not None and row is not None and not (old[1] or row[1]) and _is_shown(old) and _is_shown(row):
             shard[name] = row  # the commonest write
             self.size += len(row) - len(old)
         else:
             self._place(name, shard, old, row)
         if self._recording or self._written:  # a joiner may come, and must get no outdated row
             self._written[name] = row
-        if noticed and name in self.interest and (_is_shown(old) or _is_shown(row)):
+        if noticed and self.interest and name in self.interest and (_is_shown(old) or _is_shown(row)):
             self.touched.append(name)
 
     def _place(self, name: Name, shard: dict[Name, Any], old: bytes | None, row: bytes | None) -> None:
@@ -367,7 +411,7 @@ class Keyspace:
             if self.find(name):
                 self.write(Write(name, ends=True, observed=flush.observed.get(name)), context)
             else:
-                self.put(Put(name), context)
+                self.put(name, None, NEVER, context)
         if many:
             self.large.flush(letter, [name for name in names if name in self.keys], STRING_OVERHEAD)
 
@@ -537,7 +581,8 @@ class Keyspace:
         if deadline == NEVER:
             deadlines.pop(name, None)
             return
-        if deadline < deadlines.get(name, NEVER):
+        had = deadlines.get(name)
+        if had is None or deadline < had:
             heapq.heappush(self.timers, (deadline, name))
         deadlines[name] = deadline
         if len(self.timers) > self._timer_limit:

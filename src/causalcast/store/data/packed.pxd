@@ -7,6 +7,7 @@ cdef Py_ssize_t _MAX_COUNTED, _KIND, _COUNT, _STAMPED, _DEADLINE, _LEASE, EPOCH_
 cdef Py_ssize_t _SORTED_SET, _LIST, _STREAM
 
 cpdef str kind_of(bytes row)
+cpdef bint is_of(bytes row, str kind) except -1
 cpdef Py_ssize_t length(bytes row) except -1
 cpdef u64 deadline(bytes row) except? 1
 cpdef bytes lease(bytes row)

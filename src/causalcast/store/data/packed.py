@@ -39,6 +39,11 @@ def kind_of(row: bytes) -> str:
     return chr(row[_KIND])
 
 
+def is_of(row: bytes, kind: str) -> bool:
+    """Return whether a row has the type with this letter."""
+    return len(kind) == 1 and row[_KIND] == ord(kind[0])
+
+
 def length(row: bytes) -> int:
     """Return the number of elements."""
     return row[_COUNT]

@@ -2,8 +2,10 @@ cimport cython
 
 from causalcast.store.data.keyspace cimport Keyspace
 from causalcast.store.data.places cimport Places
+from causalcast.store.primitives cimport u64
 
-cdef object _encode_into
+cdef object _encode_into, _PUT, _WRITE
+cdef u64 NEVER
 cdef str _STRING
 cdef frozenset _WRITES
 
@@ -15,10 +17,13 @@ cdef class Replica:
     cdef public long long now
     cdef public bytearray batch
     cdef public object context, replayed
-    cdef public Py_ssize_t _count, _batch_limit
+    cdef public Py_ssize_t _count, _remarks, _batch_limit
     cpdef begin(self)
-    @cython.locals(size=Py_ssize_t)
     cpdef emit(self, operation)
+    @cython.locals(size=Py_ssize_t)
+    cdef _append(self, operation)
+    cpdef put(self, str name, bytes value, u64 deadline)
+    cpdef edit(self, str name, str kind, dict changes, tuple add, bytes lease, at)
     @cython.locals(name=str)
     cpdef write(self, write)
     cpdef dict placed(self, bytes left, bytes right, list elements)
@@ -27,4 +32,6 @@ cdef class Replica:
 cdef class Atomic:
     cdef Replica _replica
     cdef list _outer, _undo
-    cdef Py_ssize_t _steps, _size, _count
+    cdef Py_ssize_t _steps, _size, _count, _remarks
+    cpdef enter(self)
+    cpdef leave(self, bint failed)

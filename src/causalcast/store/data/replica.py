@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -13,6 +13,7 @@ from causalcast.store.data.disposal import STEP_ELEMENTS
 from causalcast.store.data.keyspace import Keyspace
 from causalcast.store.data.operations import (
     FORMAT,
+    NEVER,
     NEWEST_FORMAT,
     Entry,
     Flush,
@@ -44,6 +45,7 @@ _HEADER_BYTES: Final = 64
 _REPLAY_BYTES: Final = 800
 """The most that a `LostId` takes in a message."""
 _WRITES: Final = frozenset((Put, Write, Flush, Move, Entry, Publish))
+_PUT, _WRITE = Put.__struct_config__.tag, Write.__struct_config__.tag
 _encode_into: Final = msgspec.msgpack.Encoder().encode_into
 _FORMATS: Final = {(str(a), str(b)) for a in range(1, rows.ROW_FORMAT + 1) for b in range(FORMAT, NEWEST_FORMAT + 1)}
 
@@ -118,6 +120,13 @@ class Replica:
 
     def emit(self, operation: Operation) -> Context:
         """Add an operation to the batch without applying it. Raises `TooLargeError`."""
+        context = self._append(operation)
+        if type(operation) not in _WRITES:
+            self._remarks += 1
+        return context
+
+    def _append(self, operation: object) -> Context:
+        """Encode an operation, or the tuple of its tag and fields, which is cheaper to make."""
         batch = self.batch
         size = len(batch)
         _encode_into(operation, batch, -1)
@@ -125,9 +134,7 @@ class Replica:
             del batch[size:]
             raise TooLargeError(self.value_limit)
         self._count += 1
-        if type(operation) not in _WRITES:
-            self._remarks += 1
-        return self.context or self.begin()
+        return self.begin() if self.context is None else self.context
 
     @property
     def writes(self) -> int:
@@ -151,8 +158,34 @@ class Replica:
         batch, context, apply = self.batch, self.begin(), self.keyspace.put
         for put in puts:
             _encode_into(put, batch, -1)
-            apply(put, context)
+            apply(put.name, put.value, put.deadline, context)
         self._count += len(puts)
+
+    def put(self, name: Name, value: bytes | None, deadline: int) -> None:
+        """As `write`, for a `Put` on a name that `Keyspace.is_one_row`."""
+        context = self._append((_PUT, name, value) if deadline == NEVER else (_PUT, name, value, deadline))
+        self.keyspace.put(name, value, deadline, context)
+
+    def edit(
+        self,
+        name: Name,
+        kind: str,
+        changes: dict[bytes, Any] | None,
+        add: tuple[bytes, int] | None,
+        lease: bytes,
+        at: int | None,
+    ) -> None:
+        """As `write`, for the fields of a `Write` that does not end its key."""
+        keyspace = self.keyspace
+        if not keyspace.is_one_row(name) and (changes or kind != _STRING or name in keyspace.keys):
+            self.write(Write(name, kind, changes, add, None, lease, at))
+            return
+        if lease or at is not None:
+            context = self._append((_WRITE, name, kind, changes, add, None, lease, at))
+        else:
+            context = self._append((_WRITE, name, kind, changes) if add is None else (_WRITE, name, kind, changes, add))
+        if not keyspace.edit(name, kind, changes, add, lease, at, context):
+            keyspace.write(Write(name, kind, changes, add, None, lease, at), context)
 
     def write(self, write: Write) -> None:
         """Apply an own write and add it to the batch. Raises `TooLargeError` before anything changes."""
@@ -229,7 +262,7 @@ class Replica:
         signals: list[Signal] = [batch.note] if batch.note else []
         for operation in batch.operations:
             if type(operation) is Put:
-                keyspace.put(operation, context)
+                keyspace.put(operation.name, operation.value, operation.deadline, context)
             elif type(operation) is Write:
                 if operation.expired and context.missed:
                     self.repairs.append(Repair(self, operation, context))
@@ -282,24 +315,33 @@ class Replica:
 class Atomic:
     """The context manager of `Replica.atomic`."""
 
-    __slots__ = ("_count", "_outer", "_replica", "_size", "_steps", "_undo")
+    __slots__ = ("_count", "_outer", "_remarks", "_replica", "_size", "_steps", "_undo")
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
 
     def __enter__(self) -> None:
+        self.enter()
+
+    def __exit__(self, kind: object, _error: object, _traceback: object) -> None:
+        self.leave(kind is not None)
+
+    def enter(self) -> None:
+        """Begin the block."""
         replica = self._replica
         self._outer = replica.keyspace.undo
         self._undo = replica.keyspace.undo = [] if self._outer is None else self._outer
         self._steps, self._size, self._count = len(self._undo), len(replica.batch), replica._count
+        self._remarks = replica._remarks
 
-    def __exit__(self, kind: object, _error: object, _traceback: object) -> None:
+    def leave(self, failed: bool) -> None:
+        """End the block, and take its writes back if it has failed."""
         replica = self._replica
         try:
-            if kind is not None:
+            if failed:
                 while len(self._undo) > self._steps:
                     self._undo.pop()()
                 del replica.batch[self._size :]
-                replica._count = self._count
+                replica._count, replica._remarks = self._count, self._remarks
         finally:
             replica.keyspace.undo = self._outer

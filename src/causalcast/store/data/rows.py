@@ -27,7 +27,7 @@ from typing import Final
 
 from causalcast.datatypes.timeline import EPOCH_AT, HORIZON_LAG, ORIGIN_AT
 from causalcast.store.data.operations import NEVER, Name
-from causalcast.store.primitives import big_endian, number, part
+from causalcast.store.primitives import big_endian, joined, number, part
 
 ROW_FORMAT: Final = 2
 FORMAT_ROW: Final = "!format"
@@ -49,7 +49,7 @@ def compact_header(stamp: bytes, deadline: int) -> bytes:
     """What precedes the value in a compact row."""
     if deadline == NEVER:
         return b"%c\0%b" % (2 + len(stamp), stamp) if stamp else b"\2\0"
-    return big_endian((10 + len(stamp)) << 8 | 1, 2) + big_endian(deadline, 8) + stamp
+    return joined(joined(big_endian((10 + len(stamp)) << 8 | 1, 2), big_endian(deadline, 8)), stamp)
 
 
 def compact_stamp(row: bytes) -> bytes:

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from causalcast.store.data.values import Value
 
 SHARDS: Final = 256
+"""A power of two, so that a mask can stand for `% SHARDS`."""
 
 
 class Shards:

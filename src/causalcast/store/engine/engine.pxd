@@ -1,12 +1,14 @@
 cimport cython
 
 from causalcast.store.data.database cimport Database
-from causalcast.store.data.replica cimport Replica
+from causalcast.store.data.replica cimport Atomic, Replica
 from causalcast.store.engine.client cimport Client
 from causalcast.store.engine.expiry cimport Eviction
 from causalcast.store.engine.statistics cimport Statistics, Usage
 from causalcast.store.primitives cimport clock
 from causalcast.store.table cimport Command, find
+
+cdef long long _ARGUMENT_OVERHEAD
 
 @cython.final
 cdef class Engine:
@@ -17,15 +19,20 @@ cdef class Engine:
     cdef public object sites, config, pubsub, homes, contention, trials, scripts, waiting, _resting
     cdef public double ended
     cdef dict _simple
+    cdef object _word, _outbox
+    cdef list _due
+    cdef Command _entry
     cdef public double paused_until
     cdef double _slow
-    cdef long long _room
+    cdef long long _room, _query_limit
     cdef bint _guarded, _notes_use, _counts_use
     @cython.locals(entry=Command)
     cpdef Command command(self, list args)
     cdef bint _is_clear(self) except -1
     cpdef str refusal(self)
     cpdef require_writable(self, Command entry=*)
+    @cython.locals(queued=list, step=list, entry=Command, block=_Atomic, replies=list)
+    cpdef run_transaction(self, Client client)
     cpdef end_transaction(self, Client client)
     @cython.locals(entry=Command, full=bint)
     cpdef execute(self, Client client, list args)
@@ -42,5 +49,9 @@ cdef class Engine:
 @cython.final
 cdef class _Atomic:
     cdef Engine _engine
-    cdef object _writes
+    cdef Atomic _writes
     cdef Py_ssize_t _touched, _due, _held
+    @cython.locals(engine=Engine)
+    cpdef enter(self)
+    @cython.locals(engine=Engine)
+    cpdef leave(self, bint failed)

@@ -1,6 +1,7 @@
 cimport cython
 
 from causalcast.store.engine.client cimport Client
+from causalcast.store.primitives cimport clock
 from causalcast.store.table cimport Command
 
 @cython.final
@@ -17,6 +18,7 @@ cdef tuple _request(engine, tuple values)
 cdef class Scripts:
     cdef dict __dict__
     cdef _Run _run
+    cdef Client _scripted
     cdef public object _engine, _lua, _codecs, _enter
     cdef public dict cache, _allowances
     cdef public bint hurried

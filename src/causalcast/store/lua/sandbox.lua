@@ -196,13 +196,24 @@ local function check_script()
   if running and debug.getinfo(2, "f").func ~= running then check_time() end
 end
 
-local function run(body, keys, arguments)
-  aborted, running, where = false, run, "?"
+local body, keys, arguments
+
+local function enter() return body(keys, arguments) end
+
+-- After the script come a count with so many keys and then the arguments, or nil and a table of each.
+local function run(script, count, ...)
+  if count then
+    keys, arguments = {}, {select(count + 1, ...)}
+    if count > 0 then keys = {unpack({...}, 1, count)} end
+  else
+    keys, arguments = ...
+  end
+  aborted, running, where, body = false, run, "?", script
   globals.KEYS, globals.ARGV = keys, arguments
   debug.sethook(check_script, "", instructions_per_check)
-  local ok, result = xpcall(function() return body(keys, arguments) end, locate)
+  local ok, result = xpcall(enter, locate)
   debug.sethook()
-  globals.KEYS, globals.ARGV = nil, nil
+  globals.KEYS, globals.ARGV, body, keys, arguments = nil
   if collectgarbage("count") > collect_at_kb then
     collectgarbage("collect")
     collect_at_kb = math.min(collectgarbage("count") * GROWTH, collect_above_kb)

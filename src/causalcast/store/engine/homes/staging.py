@@ -260,7 +260,7 @@ class Staging:
         context = context_of(content.origin, content.counter, content.clock, content.epoch, {})
         for each in operations:
             if type(each) is Put:
-                keyspace.put(each, context)
+                keyspace.put(each.name, each.value, each.deadline, context)
             elif type(each) is Write:
                 keyspace.write(each, context)
         return operations
