@@ -6,7 +6,7 @@ import decimal
 import functools
 import math
 import re
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from causalcast.store.errors import ReplyError
 from causalcast.store.primitives import NO_INTEGER, short_integer
@@ -14,6 +14,8 @@ from causalcast.store.primitives import NO_INTEGER, short_integer
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+Integer: TypeAlias = int
+"""For a parameter of a handler's helper to which a `.pxd` gives a type of C. Cython would hold it to `int` itself."""
 INT_MIN: Final = -(2**63)
 INT_MAX: Final = 2**63 - 1
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
