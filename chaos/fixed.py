@@ -23,27 +23,37 @@ if TYPE_CHECKING:
 
 POLL_SECONDS: Final = 0.5
 OPEN_SECONDS: Final = 60.0
+CUBES: Final = ("causal-aggregation", "vcube-tree-tcb", "vcube-ps", "vcube-tree")
 TREE: Final = ("r", "r.a", "r.a.a", "r.a.a.a", "r.b", "r.a.b", "r.b.a")
 
 
 async def run_fixed(setting: Setting, count: int, durability: str) -> Report:
     """Everything but the audit, with founding members of the default stack."""
-    return await _run(setting, [f"m{number}" for number in range(count)], durability, tree=False)
+    return await _run(setting, [f"m{number}" for number in range(count)], durability, "tcb-dynamic")
 
 
 async def run_tree(setting: Setting, count: int, durability: str) -> Report:
-    """Everything but the audit, with nodes of `locamu`."""
-    return await _run(setting, TREE[:count], durability, tree=True)
+    """Everything but the audit, with nodes of `locamu`. Halfway, an inner node loses its disk."""
+    return await _run(setting, TREE[:count], durability, "locamu")
 
 
-async def _run(setting: Setting, names: Sequence[str], durability: str, *, tree: bool) -> Report:
-    faults = list(plan(names, setting.seconds, setting.seed, pause=setting.pause))
+async def run_cube(setting: Setting, count: int, durability: str) -> Report:
+    """Everything but the audit, with members of the VCube stack that the seed picks."""
+    stack = CUBES[setting.seed % len(CUBES)]
+    setting.say(f"  the stack is {stack}")
+    return await _run(setting, [f"m{number}" for number in range(count)], durability, stack)
+
+
+async def _run(setting: Setting, names: Sequence[str], durability: str, stack: str) -> Report:
+    tree = stack == "locamu"
+    acts = 2 if tree else 1
+    plans = [list(plan(names, setting.seconds / acts, setting.seed + act, pause=setting.pause)) for act in range(acts)]
     ports = {name: free_port() for name in names}
     async with Network() as network:
         for name, port in ports.items():
             await network.add(name, port)
         members = [
-            Member(name, ports[name], setting.folder, _options(name, network, setting.folder, durability, tree=tree))
+            Member(name, ports[name], setting.folder, _options(name, network, setting.folder, durability, stack))
             for name in names
         ]
         by_name = {member.name: member for member in members}
@@ -54,25 +64,32 @@ async def _run(setting: Setting, names: Sequence[str], durability: str, *, tree:
                     await _opened([member])
                     await member.subscribe("all")
             await _opened(members)
-            striking = (_strike(fault, by_name, network) for fault in faults)
-            await suffer(workload(lambda: members, setting.rate, setting.seed), striking, setting)
+            if stack == "vcube-ps":
+                await asyncio.gather(*(member.subscribe("all") for member in members))
+            await suffer(
+                workload(lambda: members, setting.rate, setting.seed), [_play(plans, by_name, network)], setting
+            )
             await asyncio.gather(*(member.scrape() for member in members))
-            await _complete(members, setting.folder / "trace", setting.heal_seconds, stable=not tree)
+            if tree:
+                await _last_words(members, setting.heal_seconds)
+            else:
+                await _complete(members, setting.folder / "trace", setting.heal_seconds, stable="tcb" in stack)
             for member in members:
                 await member.end()
         finally:
             for member in members:
                 member.destroy()
-    return Report(Counter(fault.kind for fault in faults), len(names), sum(member.lives for member in members))
+    faults = Counter[str](fault.kind for each in plans for fault in each) + Counter({"disk": acts - 1})
+    return Report(faults, len(names), sum(member.lives for member in members))
 
 
-def _options(name: str, network: Network, folder: Path, durability: str, *, tree: bool) -> tuple[str, ...]:
+def _options(name: str, network: Network, folder: Path, durability: str, stack: str) -> tuple[str, ...]:
     journal = ("--journal", str(folder / f"{name}.journal"), "--durability", durability)
-    if tree:
+    if stack == "locamu":
         join = ("--join", f"127.0.0.1:{network.ports[parent(name)]}") if parent(name) else ()
         return ("--stack", "locamu", "--advertise", f"127.0.0.1:{network.ports[name]}", *join, *journal)
     peers = ",".join(f"{peer}=127.0.0.1:{port}" for peer, port in network.ports.items() if peer != name)
-    return ("--peers", peers, *journal)
+    return ("--stack", stack, "--peers", peers, *journal)
 
 
 async def _opened(members: Sequence[Member]) -> None:
@@ -83,6 +100,24 @@ async def _opened(members: Sequence[Member]) -> None:
             raise RunError(f"not all members have opened within {OPEN_SECONDS:.0f} s")
         for member in members:
             member.check()
+        await asyncio.sleep(POLL_SECONDS)
+
+
+async def _play(plans: Sequence[Sequence[Fault]], members: dict[str, Member], network: Network) -> None:
+    for act, faults in enumerate(plans):
+        if act:
+            await asyncio.gather(*(member.scrape() for member in members.values()))
+            await members[TREE[1]].lose_disk()
+            await members[TREE[1]].subscribe("all")
+        await asyncio.gather(*(_strike(fault, members, network) for fault in faults))
+
+
+async def _last_words(members: Sequence[Member], seconds: float) -> None:
+    """Wait until all have a last line of each, and so all before it; raises `RunError` after so many seconds."""
+    deadline, lines = time.monotonic() + seconds, {member: member.say(marked=True) for member in members}
+    while deaf := [each.name for each in members if not each.marks >= {*lines.values()} - {lines[each]}]:
+        if time.monotonic() > deadline:
+            raise RunError(f"the last lines did not reach {', '.join(deaf)}")
         await asyncio.sleep(POLL_SECONDS)
 
 

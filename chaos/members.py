@@ -16,6 +16,7 @@ import msgspec
 from prometheus_client.parser import text_string_to_metric_families
 
 from causalcast.cli.errors import EXIT_EVICTED
+from causalcast.runtime.transport.identity import member_name
 from harness.ports import free_port
 from harness.processes import RunError
 
@@ -59,6 +60,7 @@ class Member:
         self._stopped = 0
         self._down = 0
         self._lines = 0
+        self._identities = 1
 
     async def start(self) -> None:
         """Begin a life, or go on with the last one from the journal."""
@@ -88,7 +90,7 @@ class Member:
     @property
     def opened(self) -> bool:
         """Whether its group is open: whoever joins is a member by then."""
-        return any((self._folder / "trace").glob(f"{self.name}[.+]*jsonl"))
+        return bool(self._traces())
 
     @property
     def orphaned(self) -> bool:
@@ -134,8 +136,20 @@ class Member:
         self._process.stdin.write(f"sub {topic}\n".encode())
         self._command = f"pub {topic} "
         async with asyncio.timeout(LAST_SECONDS):
-            while not rows(self._folder / "trace" / f"{self.name}.jsonl")["subscribe"]:
+            while sum(rows(path)["subscribe"] for path in self._traces()) < self._identities:
+                self.check()
                 await asyncio.sleep(0.1)
+
+    def _traces(self) -> list[Path]:
+        return [path for path in (self._folder / "trace").glob("*.jsonl") if member_name(path.stem) == self.name]
+
+    async def lose_disk(self) -> None:
+        """`kill -9`, and a life without the journal."""
+        await self.kill()
+        for path in self._folder.glob(f"{self.name}.journal*"):
+            path.unlink()
+        self._identities += 1
+        await self.revive()
 
     async def scrape(self) -> None:
         """Probe it and read its metrics. Raises `RunError` if a process that goes on does not answer well."""

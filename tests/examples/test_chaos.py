@@ -66,9 +66,16 @@ def outcome_of(group: str, tmp_path: Path, least: int) -> dict[str, Any]:
 
 @pytest.mark.long
 @pytest.mark.soak
-@pytest.mark.parametrize("group", ["fixed", "tree"])
-def test_the_audit_passes_after_faults_of_every_kind(tmp_path: Path, group: str) -> None:
-    outcome = outcome_of(group, tmp_path, 15)
+def test_the_audit_passes_when_an_inner_node_of_a_tree_is_replaced_amid_faults(tmp_path: Path) -> None:
+    outcome = outcome_of("tree", tmp_path, 15)
+    assert outcome["faults"]["disk"] == 1
+    assert outcome["deliveries"] > 3 * outcome["messages"] > 0
+
+
+@pytest.mark.long
+@pytest.mark.soak
+def test_the_audit_passes_after_faults_of_every_kind(tmp_path: Path) -> None:
+    outcome = outcome_of("fixed", tmp_path, 15)
     assert all(outcome["faults"].values())
     assert (
         outcome["members"]

@@ -274,9 +274,11 @@ def _mistakes(experiment: Experiment) -> Iterator[str]:
 
 
 def _legend_mistakes(experiment: Experiment, plot: Plot, where: str) -> Iterator[str]:
-    fixed = {name: (value,) for name, value in experiment.parameters.items()}
+    known: dict[str, tuple[Scalar, ...]] = {name: (value,) for name, value in experiment.parameters.items()}
+    for group in (experiment.grid, *experiment.together):
+        known |= group
     for name, texts in plot.legend.items():
-        values = [str(each) for group in (fixed, experiment.grid, *experiment.together) for each in group.get(name, ())]
+        values = [str(each) for each in known.get(name, ())]
         if isinstance(texts, str):
             if "{}" not in texts:
                 yield f"{where}: legend.{name} is the same for all values; write {{}} where the value belongs"

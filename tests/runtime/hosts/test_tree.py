@@ -9,6 +9,8 @@ import pytest
 
 import causalcast
 from causalcast.audit import assert_causal
+from causalcast.runtime.limits import RESTING_S
+from causalcast.runtime.transport.frames import HEADER
 from tests import clock
 
 
@@ -31,7 +33,7 @@ class Tree(contextlib.AsyncExitStack):
 @pytest.fixture
 def play(tmp_path):
     async def run(scene):
-        async with asyncio.timeout(120), Tree(tmp_path) as tree:
+        async with asyncio.timeout(600), Tree(tmp_path) as tree:
             await scene(tree)
 
     return lambda scene: clock.run(run(scene))
@@ -79,9 +81,9 @@ def test_the_tree_forgets_a_leaf_that_leaves_and_tells_one_that_was_evicted(play
         await until(lambda: not top.links() and not any(top.status().tables.values()))
         assert list(top.members) == ["r"]
         [absent] = await tree.start("r.b")
-        with pytest.raises(causalcast.EvictedError, match="new name"):
+        with pytest.raises(causalcast.EvictedError, match="remove its journal"):
             await heard(absent, 2)
-        with pytest.raises(causalcast.JournalError, match="new name"):
+        with pytest.raises(causalcast.JournalError, match="remove its journal"):
             await tree.start("r.a")
 
     play(scene)
@@ -145,15 +147,72 @@ def test_a_new_identity_is_recovered_from_a_journal_without_a_snapshot(play, tmp
     assert_causal(tmp_path / "trace", grace=0)
 
 
-def test_neither_a_running_leaf_nor_an_inner_node_is_replaced(play, limits):
+@pytest.mark.parametrize("lost", ["r", "r.a"])
+@pytest.mark.parametrize("end", ["close", "leave"])
+def test_an_inner_node_without_its_disk_is_replaced_and_leaves_join_below_it(play, tmp_path, limits, lost, end):
     async def scene(tree):
-        _, inner, _ = await tree.start("r", "r.a", "r.a.b")
+        await tree.start("r", "r.a", "r.b", "r.a.b", "r.a.b.c", "r.b.c")
+        through = {"join": tree.nodes["r.b"].address} if lost == "r" else {}
+        await tree.nodes[lost].broadcast(b"former")
+        assert await heard(tree.nodes["r.a.b.c"], 1) == await heard(tree.nodes["r.b.c"], 1) == [b"former"]
         limits(JOIN_S=3)
         with pytest.raises(causalcast.JoinError, match="is running"):
-            await tree.start("r.a.b", journal=None)
-        await inner.close()
-        with pytest.raises(causalcast.JoinError, match="cannot be replaced"):
-            await tree.start("r.a", journal=None)
+            await tree.start(lost, journal=None, **through)
+        await getattr(tree.nodes[lost], end)()
+        [new] = await tree.start(lost, journal=tmp_path / "new", **through)
+        assert new.identity != lost
+        assert not new.status().silent
+        [leaf] = await tree.start(f"{lost}.leaf")
+        # The position bears a detour again.
+        await tree.nodes["r.a.b" if lost == "r.a" else "r.a"].close()
+        await tree.nodes["r.a.b.c"].broadcast(b"up")
+        assert await heard(leaf, 1) == await heard(new, 1) == await heard(tree.nodes["r.b.c"], 1) == [b"up"]
+        await new.close()
+        [new] = await tree.start(lost, journal=tmp_path / "new")
+        await new.broadcast(b"down")
+        assert await heard(tree.nodes["r.a.b.c"], 1) == [b"down"]
+
+    play(scene)
+
+
+def test_a_node_that_no_replacement_can_find_says_so(play, caplog):
+    async def scene(tree):
+        _, upper, lower, _ = await tree.start("r", "r.a", "r.a.b", "r.a.b.c")
+        await upper.leave()
+        await lower.leave()
+        await until(lambda: "r.a.b.c: knows no node above it" in caplog.text)
+
+    play(scene)
+
+
+def test_idle_links_rest_and_a_node_without_power_is_found_out_once_it_is_needed(play, tmp_path):
+    async def scene(tree):
+        top, middle, leaf = await tree.start("r", "r.a", "r.a.b", trace=None)
+        await asyncio.sleep(10)
+        before = top._host.mesh.traffic.sent
+        await asyncio.sleep(5 * RESTING_S)
+        assert 0 < top._host.mesh.traffic.sent - before <= 2 * 6 * HEADER.size
+        assert not any(node.status().silent or node.status().connected < 2 for node in tree.nodes.values())
+        middle._host.mesh.isolation = "it has no power"
+        middle._host.may_write = lambda: False
+        await tree.start("r.a", journal=tmp_path / "new", trace=None)
+        await top.broadcast(b"past")
+        assert await heard(leaf, 1) == [b"past"]
+
+    play(scene)
+
+
+def test_a_node_that_does_not_read_is_not_taken_for_silent(play, limits):
+    limits(QUEUED_EVENTS=4)
+
+    async def scene(tree):
+        top, leaf = await tree.start("r", "r.a", journal=None, trace=None)
+        for _ in range(10):
+            await top.broadcast(b"x")
+            await asyncio.sleep(2)
+            assert not top.status().silent
+        assert top.links()[0].unacknowledged
+        await heard(leaf, 10)
 
     play(scene)
 

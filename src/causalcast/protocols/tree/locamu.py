@@ -218,6 +218,9 @@ class LoCaMu(Dissemination):
     def timer(self, timer: Timer) -> None:
         log = self.log
         log.timing = False
+        if self._around.view.contact:
+            # A joiner learns only behind its parent's messages for whom it keeps them.
+            return
         for row in [*log.seen]:
             self._drop(row)
             if row not in log.positions and self._nobody_keeps(row):
@@ -278,11 +281,17 @@ class LoCaMu(Dissemination):
         """Send a new child the kept messages, and return the rows with which it is this node's twin."""
         for position in self._due(child):
             self._port.send((child,), self.log.kept[position])
-        return tuple((*row, counter) for row, counter in self.log.seen.items() if self._carries(child, row[1]))
+        return self.rows_for(child)
+
+    def rows_for(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
+        """The highest number taken in each row that `peer` carries."""
+        return tuple((*row, counter) for row, counter in self.log.seen.items() if self._carries(peer, row[1]))
 
     def inherit(self, rows: Iterable[tuple[str, str, int]]) -> None:
-        """Take over the rows of `hand_down`."""
-        self.log.seen.update({(origin, topic): counter for origin, topic, counter in rows})
+        """Take over the rows of a node that has sent all that it keeps of them."""
+        seen = self.log.seen
+        for origin, topic, counter in rows:
+            seen[origin, topic] = max(counter, seen.get((origin, topic), 0))
 
     def tables(self) -> dict[str, int]:
         told = sum(len(self.log.links[peer].told or ()) for peer in self._live())

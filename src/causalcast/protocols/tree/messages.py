@@ -48,10 +48,18 @@ class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
     rows: tuple[tuple[str, str, int], ...]
 
 
-class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
-    """Children of the sender that are near the receiver. Without any, it greets a node just learnt of."""
+class Children(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=94):
+    """Neighbours of the sender that are near the receiver. Without any, it greets a node just learnt of.
 
-    places: tuple[tuple[str, Place], ...] = ()
+    The later fields serve the replacement of an inner node. Release 9a7142a ignores them.
+    """
+
+    places: tuple[tuple[str, Place], ...]
+    awaited: tuple[tuple[str, Place], ...] = ()
+    """Nodes to keep messages for, and not to speak to yet."""
+    released: str = ""
+    """One of those, which may be spoken to now: the receiver has been sent all that `rows` count."""
+    rows: tuple[tuple[str, str, int], ...] = ()
 
 
 class Gone(WireMessage, frozen=True, array_like=True, gc=False, tag=95):

@@ -92,7 +92,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False):
     once: bool = False
     """Whether the session is for what its dialler sends now and no more; on `tcb-dynamic`, an RPC."""
     rests: bool = False
-    """Whether the sender of a session answers notes, and needs no heartbeats while nothing is sent."""
+    """Whether the sender needs no heartbeats while nothing is sent; on a session, it answers notes."""
     resumes: int = 0
     """If the sender has not reached the addressee since it recovered: the DATA number at which its journal ended."""
     secret: int = UNABLE

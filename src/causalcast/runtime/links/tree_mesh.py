@@ -1,0 +1,141 @@
+"""The links of a node of a tree, which rest while nothing is sent.
+
+Whoever is sent a frame acknowledges it at once, or sends heartbeats while it does not read or the frame is still
+coming. So silence counts only while a frame is unacknowledged, and an idle node has one timer, of `RESTING_S`. A node
+that has not said `rests` in its hello gets heartbeats, and owes them, as members of other stacks do.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, Protocol
+
+from msgspec.structs import replace
+
+from causalcast.runtime.limits import HEARTBEAT_S, RESTING_S, SILENCE_S
+from causalcast.runtime.links.dynamic_mesh import DynamicMesh, DynamicMeshHost
+from causalcast.runtime.links.member_link import MemberLink
+from causalcast.runtime.transport.frames import LinkError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.transport.connection import Connection
+    from causalcast.runtime.transport.frames import Hello
+
+TICK_S: Final = 0.25
+MISSED_BEATS: Final = 2.5
+"""A resting link that was silent for so many times `RESTING_S` is expected to speak."""
+
+
+class TreeMeshHost(DynamicMeshHost, Protocol):
+    """Who decides about joiners and silent nodes."""
+
+    def check_joiner(self, hello: Hello) -> ProcessId | None:
+        """The node whose position the joiner takes, if any. Raises `LinkError` if it cannot join here."""
+
+    def evict(self, name: ProcessId) -> None:
+        """Declare a near node gone for good."""
+
+    def probe(self, peer: ProcessId) -> None:
+        """Have a near node show that it is there."""
+
+    def look(self) -> bool:
+        """Act on silences; returns whether to look again soon."""
+
+
+class RestingLink(MemberLink):
+    """A link that needs no heartbeats."""
+
+    __slots__ = ()
+
+    @property
+    def rests(self) -> bool:
+        """Whether the peer needs none either."""
+        return self.connected and self.hello is not None and self.hello.rests
+
+    def _hello(self) -> Hello:
+        return replace(super()._hello(), rests=True)
+
+
+def _is_calm(link: MemberLink, connection: Connection[MemberLink], now: float) -> bool:
+    """Whether nothing is expected of the peer."""
+    recent = now - connection.spoke < MISSED_BEATS * RESTING_S
+    return isinstance(link, RestingLink) and link.rests and recent and not link.unacknowledged
+
+
+class TreeMesh(DynamicMesh):
+    """A mesh that sleeps while all its links rest, and asks its host about those who call without knowing whom."""
+
+    link_type = RestingLink
+
+    _dynamic_host: TreeMeshHost
+    _asleep = False
+    _last_beat = 0.0
+    _last_resting_beat = 0.0
+
+    def introduced(self, connection: Connection[MemberLink], hello: Hello) -> MemberLink:
+        host = self._dynamic_host
+        joins = not (hello.addressee or hello.once or self.closed_because) and hello.group == self.me.group
+        # Before the address book has the name, which a refused joiner would otherwise have used up.
+        former = host.check_joiner(hello) if joins else None
+        # A caller that seems connected may have come back after a loss of power, which closes no connection.
+        host.probe(hello.sender)
+        link = super().introduced(connection, hello)
+        if former is not None:
+            host.evict(former)
+        return link
+
+    def flush_soon(self) -> None:
+        self.wake()
+        super().flush_soon()
+
+    def received(self, link: MemberLink, bodies: Sequence[bytes]) -> None:
+        if bodies or link.receiving:
+            self.wake()
+        super().received(link, bodies)
+
+    def opened(self, link: MemberLink) -> None:
+        self.wake()
+        super().opened(link)
+
+    def ended(self, connection: Connection[MemberLink], error: LinkError) -> None:
+        self.wake()
+        super().ended(connection, error)
+
+    def wake(self) -> None:
+        """Something happens: look at the links every `TICK_S` again."""
+        if self._asleep and self._ticking is not None and not self._closed:
+            self._ticking.cancel()
+            self._begin_ticking()
+            for connection in self._connections.values():
+                connection.heard = self._last_tick
+
+    def _begin_ticking(self) -> None:
+        self._asleep, self._last_tick = False, self._loop.time()
+        self._ticking = self._loop.call_later(TICK_S, self._tick)
+
+    def _tick(self) -> None:
+        now = self._loop.time()
+        # Whoever was stopped or busy itself has no ground to call others silent.
+        excuses = self._asleep or now - self._last_tick > HEARTBEAT_S
+        beats, resting_beats = now - self._last_beat >= HEARTBEAT_S, now - self._last_resting_beat >= RESTING_S - TICK_S
+        self._asleep, busy = False, False
+        for link, connection in list(self._connections.items()):
+            calm = _is_calm(link, connection, now)
+            if excuses or calm or not connection.reading or not connection.made:
+                connection.heard = now
+            elif now - connection.heard > SILENCE_S:
+                connection.drop(LinkError(f"nothing was heard for {SILENCE_S:g} s"))
+            is_awaited = not calm or not connection.reading or link.receiving
+            busy |= is_awaited
+            if resting_beats or (beats and is_awaited):
+                link.keep_alive()
+                connection.flush()
+        self._last_beat = now if beats else self._last_beat
+        self._last_resting_beat = now if resting_beats else self._last_resting_beat
+        if self._dynamic_host.look() or busy or self._flushing:
+            self._begin_ticking()
+        else:
+            self._asleep = True
+            self._ticking = self._loop.call_at(self._last_resting_beat + RESTING_S, self._tick)
