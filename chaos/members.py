@@ -48,6 +48,8 @@ class Member:
         """The marked lines that it has printed."""
         self.supervised = False
         """An eviction is no error: it is started again."""
+        self.environment: dict[str, str] | None = None
+        """That of its next life, if not this process's: see `harness.releases`."""
         self._command = ""
         self._port = port
         self._http = free_port()
@@ -72,6 +74,7 @@ class Member:
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 stderr=log,
+                env=self.environment,
             )
         self.lives += 1
         assert self._process.stdout is not None

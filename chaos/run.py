@@ -1,4 +1,4 @@
-"""A run: five groups, one after the other; the faults of each, the healing, the audit, and what is printed of them."""
+"""A run: six groups, one after the other; the faults of each, the healing, the audit, and what is printed of them."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from chaos.faults import PAUSE_SECONDS
 from chaos.fixed import run_cube, run_fixed, run_tree
 from chaos.members import Setting, rows
 from chaos.moving import run_moving
+from chaos.overlay import run_overlay
 from chaos.service import run_service
 from harness.processes import RunError
 
@@ -36,13 +37,14 @@ HEAL_SECONDS: Final = 120.0
 """After the faults: until everything must be delivered and stable everywhere."""
 
 Engine: TypeAlias = Literal["spark", "local"]
-Part: TypeAlias = Literal["fixed", "moving", "service", "tree", "cube"]
+Part: TypeAlias = Literal["fixed", "moving", "service", "tree", "cube", "overlay"]
 WHAT: Final[dict[Part, str]] = {
     "fixed": "founding members with journals",
     "moving": "members with journals that come and go",
     "service": "replicas of one configuration, without journals or an operator",
     "tree": "nodes of a tree with journals",
     "cube": "members of a VCube stack with journals",
+    "overlay": "members of an overlay and three more, half of them of the last release",
 }
 
 
@@ -79,8 +81,8 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         str,
         typer.Option(
             help="`fixed`: the same members all the time; `moving`: members that come and go; `both` of these; "
-            "`service`: one configuration and no journals; `tree`: the stack locamu; "
-            "`cube`: the VCube stack that the seed picks; or `all`."
+            "`service`: one configuration and no journals; `tree`: the stack locamu; `overlay`: the stack cptcast, "
+            "during an upgrade; `cube`: the VCube stack that the seed picks; or `all`."
         ),
     ] = "all",
     seed: Annotated[int, typer.Option(help="Decides the faults; the run itself is real and never the same.")] = 1,
@@ -101,7 +103,7 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     ]
     if not parts:
         raise typer.BadParameter(
-            f"{group!r} is none of fixed, moving, both, service, tree, cube and all", param_hint="--group"
+            f"{group!r} is none of fixed, moving, both, service, tree, cube, overlay and all", param_hint="--group"
         )
     console = Console(width=None if sys.stdout.isatty() else PIPE_WIDTH, quiet=json)
     shutil.rmtree(out, ignore_errors=True)
@@ -130,9 +132,14 @@ def main() -> None:
 def _run_part(part: Part, setting: Setting, members: int, durability: str, engine: Engine) -> Outcome:
     folder = setting.folder
     (folder / "trace").mkdir(parents=True)
-    run_group = {"fixed": run_fixed, "moving": run_moving, "service": run_service, "tree": run_tree, "cube": run_cube}[
-        part
-    ]
+    run_group = {
+        "fixed": run_fixed,
+        "moving": run_moving,
+        "service": run_service,
+        "tree": run_tree,
+        "cube": run_cube,
+        "overlay": run_overlay,
+    }[part]
     report = asyncio.run(run_group(setting, members, durability))
     result = run_audit(
         [folder / "trace"],
