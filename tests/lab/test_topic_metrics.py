@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -18,6 +19,7 @@ from causalcast.simulation import (
     Constant,
     Exponential,
     Network,
+    Publications,
     Replies,
     Stream,
     Uniform,
@@ -139,3 +141,28 @@ def test_churn_is_ln_2_over_the_median() -> None:
     assert CALCULATIONS["churn_percent_per_second"](60) == pytest.approx(1.155, abs=1e-3)
     assert CALCULATIONS["churn_percent_per_minute"](60) == pytest.approx(69.3, abs=0.1)
     assert CALCULATIONS["root_load"](4096, 4000, 1.155, 500) == pytest.approx(1.13, abs=0.01)
+
+
+def test_acknowledgements_of_srpt_delay_publications_only_where_trees_share_their_nodes() -> None:
+    def latency(stack: str, topics: int) -> dict[float, int]:
+        workload = Publications(topics, 4, Uniform(0, 40 * MS), preset=True)
+        return counts(measured(["publications"], stack, 32, workload)["publication_latency_ns"])
+
+    assert latency("srpt-s(acknowledge=true)", 1) == latency("srpt-s", 1)
+    assert sum(Counter(latency("srpt-s(acknowledge=true)", 16)).elements()) > sum(
+        Counter(latency("srpt-s", 16)).elements()
+    )
+
+
+@pytest.mark.parametrize("stack", ["srpt-s", "srpt-b-many"])
+def test_srpt_acknowledges_each_copy_in_the_tree_once(stack: str) -> None:
+    def run(name: str) -> Any:
+        simulator = prepare(RunSpec(name, 16, ONE_EACH, ROUGH), 1)
+        simulator.run()
+        return simulator
+
+    plain, acknowledging = run(stack), run(f"{stack}(acknowledge=true)")
+    layers = [host.process.dissemination for host in acknowledging.hosts.values()]
+    assert acknowledging.counters.sends - plain.counters.sends == 16 * (layers[0].nodes - 1)
+    assert acknowledging.counters.deliveries == 16 * 15
+    assert all(layer.tables() == {"queued": 0} for layer in layers)

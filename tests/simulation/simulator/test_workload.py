@@ -89,6 +89,28 @@ def test_replies_follow_what_they_answer(first: int) -> None:
         assert {origin for origin, _ in row.context or ()} >= (opening if first == 1 else set())
 
 
+def test_with_a_phase_the_first_begin_apart_and_any_messages_are_answered() -> None:
+    sink = trace(Replies(3, Constant(0), phase=Uniform(0, 499 * MS)), nodes=16)
+    taken: Counter[str] = Counter()
+    said = {}
+    for row in sink.rows:
+        taken[row.process] += row.event == "deliver"
+        if row.event == "broadcast":
+            assert row.process not in said
+            said[row.process] = (row.time_ns, taken[row.process])
+    assert len(said) == 16
+    early = [time for time, before in said.values() if before < 3]
+    assert len(early) == 3
+    assert len(set(early)) > 1
+
+
+def test_publications_keep_their_interval_from_a_phase_of_their_own() -> None:
+    sink = trace(Publications(1, 2, Constant(500 * MS), phase=Uniform(0, 499 * MS)), nodes=4)
+    times = sorted(row.time_ns or 0 for row in sink.rows if row.event == "broadcast")
+    assert len(set(times)) == 8
+    assert times[4:] == [time + 500 * MS for time in times[:4]]
+
+
 def test_replies_choose_who_begins_by_the_seed() -> None:
     begin = {broadcasts(Replies(), nodes=8, seed=seed)[0][0] for seed in range(10)}
     assert len(begin) > 2

@@ -11,8 +11,11 @@ what its publisher has taken came from there, and links are numbered per topic, 
 and P3 per topic while nobody crashes: the root is what all depends on. A subscription is complete when its SUB comes
 back to where it was asked for: everybody on the way knows it then, and what the root sends later follows it.
 
-Per publication: the hand-over, a copy per subscriber and relay (and per broker), no acknowledgements. The root sends
-log2(n) copies of everything. Per process and topic: the set of subscribers, two counters per link used.
+Per publication: the hand-over, a copy per subscriber and relay (and per broker). The root sends log2(n) copies of
+everything. Per process and topic: the set of subscribers, two counters per link used.
+
+With `acknowledge`, as in the authors' simulator, a node of the tree acknowledges each copy once all its children have.
+Nothing waits for that; it doubles the load on the send queues, which the experiments with many messages measure.
 """
 
 from __future__ import annotations
@@ -58,6 +61,13 @@ class Routed(WireMessage, frozen=True, array_like=True, gc=False, tag=54):
     payload: bytes
 
 
+class RoutedAck(WireMessage, frozen=True, array_like=True, gc=False, tag=69):
+    """The sender and all below it have the copy with this number on the link."""
+
+    topic: str
+    link: int
+
+
 @lru_cache(maxsize=65_536)
 def root_of(topic: str, nodes: int) -> int:
     """The slot of a topic's root: as good as random, the same everywhere."""
@@ -67,7 +77,7 @@ def root_of(topic: str, nodes: int) -> int:
 class TreeTopic:
     """One topic at one process."""
 
-    __slots__ = ("asked", "inbound", "members", "outbound", "own", "published", "queued", "served", "view")
+    __slots__ = ("asked", "inbound", "members", "outbound", "own", "published", "queued", "served", "unacked", "view")
 
     def __init__(self, view: int, members: int, *, subscribed: bool, served: int) -> None:
         self.view = view
@@ -86,16 +96,19 @@ class TreeTopic:
         self.outbound: dict[int, int] = {}
         self.queued: dict[tuple[int, int], Routed] = {}
         """By sender and number: what overtook something on its link."""
+        self.unacked: dict[tuple[int, int], list[int]] = {}
+        """By child and number, shared by the copies of one message: how many are open, the parent, and its number."""
 
 
 class SRPT(Dissemination):
     """The topics of one process; every process is a node of the trees (SRPT-S)."""
 
-    wire_types = (Routed,)
+    wire_types = (Routed, RoutedAck)
 
-    __slots__ = ("_membership", "_port", "_topics", "false_positives", "nodes", "operations", "sent")
+    __slots__ = ("_acknowledges", "_membership", "_port", "_topics", "false_positives", "nodes", "operations", "sent")
 
-    def __init__(self, port: Port, membership: VCube, brokers: int | None = None) -> None:
+    def __init__(self, port: Port, membership: VCube, brokers: int | None = None, *, acknowledge: bool = False) -> None:
+        self._acknowledges = acknowledge
         self._port = port
         self._membership = membership
         self.nodes = len(membership.roster) if brokers is None else max(1, min(brokers, len(membership.roster)))
@@ -216,6 +229,9 @@ class SRPT(Dissemination):
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Raises `ProtocolViolationError`."""
         peer = self._membership.slot_of(sender)
+        if isinstance(message, RoutedAck):
+            self._acknowledged(peer, message)
+            return
         if not isinstance(message, Routed) or message.kind not in {PUB, SUB, UNS}:
             raise ProtocolViolationError(f"{sender!r} sent {message}")
         slot_of(message.origin, self._membership.roster)
@@ -239,10 +255,22 @@ class SRPT(Dissemination):
         elif me == root_of(routed.topic, self.nodes):
             self._down(routed, topic, dimension(self.nodes))
         else:
-            self._down(routed, topic, cluster(me, peer) - 1)
+            self._down(routed, topic, cluster(me, peer) - 1, peer if self._acknowledges else None)
 
-    def _down(self, routed: Routed, topic: TreeTopic, height: int) -> None:
-        """Send on below, and to those it serves."""
+    def _acknowledged(self, child: int, ack: RoutedAck) -> None:
+        topic = self._topics.get(ack.topic)
+        awaited = topic.unacked.pop((child, ack.link), None) if topic is not None else None
+        if awaited is not None:
+            awaited[0] -= 1
+            if not awaited[0]:
+                self._acknowledge(awaited[1], ack.topic, awaited[2])
+
+    def _acknowledge(self, parent: int, name: str, link: int) -> None:
+        self.sent += 1
+        self._port.send((self._membership.roster.names[parent],), RoutedAck(name, link))
+
+    def _down(self, routed: Routed, topic: TreeTopic, height: int, parent: int | None = None) -> None:
+        """Send on below, and to those it serves. `parent` is to get an acknowledgement."""
         membership = self._membership
         me = membership.slot
         origin = membership.roster.slots[routed.origin]
@@ -250,10 +278,16 @@ class SRPT(Dissemination):
         if routed.kind != PUB:
             self._changed(topic, origin, subscribed=routed.kind == SUB)
         present = everyone(self.nodes)
+        awaited = None if parent is None else [0, parent, routed.link]
         for s in range(1, height + 1):
             child = first_child(me, s, present)
             if child is not None and (routed.kind != PUB or topic.view & membership.block(s)):
                 self._send(child, routed, topic)
+                if awaited is not None:
+                    awaited[0] += 1
+                    topic.unacked[child, topic.outbound[child]] = awaited
+        if awaited is not None and not awaited[0]:
+            self._acknowledge(awaited[1], routed.topic, routed.link)
         if routed.kind == PUB:
             self._serve(routed, topic)
         elif serves:
@@ -299,7 +333,7 @@ class SRPT(Dissemination):
 
     def tables(self) -> dict[str, int]:
         """The sizes of what must be empty at rest."""
-        return {"queued": sum(len(topic.queued) for topic in self._topics.values())}
+        return {"queued": sum(len(topic.queued) + len(topic.unacked) for topic in self._topics.values())}
 
     def words(self) -> int:
         """Two words per link used, and the sets."""
@@ -314,8 +348,8 @@ class BrokeredSRPT(SRPT):
 
     __slots__ = ()
 
-    def __init__(self, port: Port, membership: VCube) -> None:
-        super().__init__(port, membership, len(membership.roster) // self.share)
+    def __init__(self, port: Port, membership: VCube, *, acknowledge: bool = False) -> None:
+        super().__init__(port, membership, len(membership.roster) // self.share, acknowledge=acknowledge)
 
 
 class FewBrokersSRPT(BrokeredSRPT):
