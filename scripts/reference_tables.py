@@ -16,6 +16,7 @@ from causalcast.cli.app import app
 from causalcast.cli.lab import RESULTS
 from causalcast.cli.stacks import StackRow, stack_rows
 from causalcast.lab import summary
+from causalcast.lab.claims import claims
 from causalcast.lab.compare import OUTCOMES, compare
 from causalcast.lab.experiment import current_names, load
 from causalcast.lab.metrics import PROBES
@@ -102,14 +103,22 @@ def probes() -> str:
     return table(("Probe and options", "Metric", "Meaning"), rows)
 
 
-def comparison() -> str:
-    """The outcomes of the bundled results, by work."""
+def account() -> Iterator[tuple[str, str]]:
+    """The claims of the works, and the outcomes of the bundled results by work, each with the name of its mark."""
     experiments = {name: load(name) for name in current_names()}
     summaries = {name: found for name in experiments if (found := summary.read(RESULTS[-1], name))}
     compared = compare(experiments, summaries, everything=True)
+    judged = [
+        (each.work.cited_as, each.says, each.where, each.verdict, f"{each.agreeing} of {len(each.rows)}")
+        for each in claims(compared)
+    ]
+    yield "the claims", table(("Work", "Claim", "Where", "Verdict", "Values that agree"), judged)
     counts = Counter((row.document, row.outcome) for row in compared.rows)
     rows = [(work.systems, *(counts[work.number, outcome] for outcome in OUTCOMES)) for work in WORKS]
-    return table(("Systems", *map(str.capitalize, OUTCOMES)), [*rows, ("All", *compared.outcomes.values())])
+    text = table(("Systems", *map(str.capitalize, OUTCOMES)), [*rows, ("All", *compared.outcomes.values())])
+    text += f"\nFor {sum(row.guess for row in compared.rows)} of the values that differ, our reason is a guess.\n"
+    older = "".join(f"- `{name}`: {each.older}\n" for name, each in summaries.items() if each.older)
+    yield "the comparison", text + (older and f"\nThese results were made by an older model:\n\n{older}")
 
 
 def sections() -> Iterator[tuple[str, str, str]]:
@@ -121,7 +130,7 @@ def sections() -> Iterator[tuple[str, str, str]]:
     yield "reference/options.md", "the commands", "\n".join(options(typer.main.get_command(app), "causalcast"))
     yield "reference/limits.md", "the limits", bounds()
     yield "reference/probes.md", "the probes", probes()
-    yield "research/reproduction.md", "the comparison", comparison()
+    yield from (("research/reproduction.md", *each) for each in account())
     yield from performance.sections()
 
 

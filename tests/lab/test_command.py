@@ -70,7 +70,7 @@ def test_run_repeat_and_compare(tmp_path: Path) -> None:
     assert not re.search(r'(src|href)="?https?:', page)
     terminal = invoke("lab", "compare", path, "--results", kept)
     assert terminal.returncode == 0
-    assert "1 agree, 1 differ, 1 not comparable, 0 not tried" in terminal.stdout
+    assert "1 agree, 1 differ, 0 publication's mistake, 1 not comparable, 0 not tried" in terminal.stdout
 
 
 def test_all_reference_values_as_one_object(tmp_path: Path) -> None:

@@ -199,3 +199,35 @@ def test_a_repetition_is_held_against_the_same_cell_and_seed() -> None:
     repetition = repeat(experiment(), kept, found)
     assert repetition.same == 1
     assert [(one.seed, one.was, one.found) for one in repetition.different] == [(2, 6.0, 6.5)]
+
+
+def judged(summary: Summary, answer: Answer) -> Row:
+    return compare({"made": experiment(answer)}, {"made": summary}, everything=False).rows[0]
+
+
+def test_a_reason_is_a_guess_until_it_is_tested_or_the_publication_is_wrong() -> None:
+    summary, failing = results(a_4=[10.0]), (size(tolerance="<9"),)
+    guess = judged(summary, Answer("TCB-07", failing, "Why."))
+    tested = judged(summary, Answer("TCB-07", failing, "Why.", tested="another"))
+    mistake = judged(summary, Answer("TCB-07", failing, "Why.", mistake=True))
+    assert (guess.outcome, guess.account) == ("differ", "A guess, not tested: Why.")
+    assert (tested.outcome, tested.account) == ("differ", "Why. Tested by: another.")
+    assert (mistake.outcome, mistake.verdict, mistake.account) == ("publication's mistake", "explained", "Why.")
+    assert judged(summary, Answer("TCB-07", (size(tolerance="<11"),), "Why.", mistake=True)).outcome == "agree"
+
+
+@pytest.mark.parametrize(
+    ("runs", "tolerance", "published", "verdict"),
+    [(20, "abs 1", 18, "met"), (20, "abs 100", 20, "missed"), (19, "abs 1", 18, "missed"), (19, "abs 100", 20, "met")],
+)
+def test_the_spread_of_enough_runs_replaces_the_tolerance_of_a_value_of_one_run(
+    runs: int, tolerance: str, published: int, verdict: str
+) -> None:
+    answer = Answer("TCB-07", (size(expected=published, tolerance=tolerance),), one_run=True)
+    assert judged(results(a_4=[*map(float, range(runs))]), answer).verdict == verdict
+
+
+def test_a_check_uses_the_seeds_that_all_of_its_cells_have() -> None:
+    summary = results(a_4=[2.0, 4.0, 9.0], b_4=[1.0, 1.0], a_8=[5.0])
+    assert estimate(size(over=Selection(where={"stack": "b"})), summary).each == (2, 4)
+    assert estimate(size(nodes=None, fold="max"), summary).each == (5,)

@@ -332,6 +332,8 @@ def _warn_if_unsound(experiment: str, chosen: Experiment, found: Summary) -> Non
     def warn(text: str) -> None:
         stderr_console().print(Text(f"Warning: {text}"), soft_wrap=True)
 
+    if found.older:
+        warn(f"the results of {experiment} were made by an older model: {found.older}")
     if found.failed:
         warn(f"{found.failed} runs of {experiment} have failed, and the others alone may be biased")
     if found.digest and name_of(experiment) != experiment:
@@ -459,7 +461,7 @@ def _show_figures(experiment: Experiment, found: Summary) -> None:
     line(f"By {found.command}; seeds {seeds}; {found.cpu_seconds:,.0f} CPU s; version {found.version}")
 
 
-_STYLES: Final = {"agree": "green", "differ": "bold red", "not comparable": "yellow", "not tried": "dim"}
+_STYLES: Final = {"agree": "green", "differ": "bold red", "not tried": "dim"}
 
 
 def _show_comparison(comparison: Comparison, out: Path | None) -> None:
@@ -470,13 +472,13 @@ def _show_comparison(comparison: Comparison, out: Path | None) -> None:
     for row in comparison.rows:
         table.add_row(
             *map(Text, (row.id, row.where, row.expected, number(row.measured), span(row.interval), row.tolerance)),
-            Text(row.outcome, style=_STYLES[row.outcome]),
+            Text(row.outcome, style=_STYLES.get(row.outcome, "yellow")),
         )
     console.print(table)
     line = functools.partial(console.print, markup=False, highlight=False, soft_wrap=True)
     for row in comparison.rows:
         if row.verdict in {"missed", "explained"}:
-            line(f"{row.id} ({row.outcome}): {row.reason}")
+            line(f"{row.id} ({row.outcome}): {row.account}")
     line(", ".join(f"{number} {outcome}" for outcome, number in comparison.outcomes.items()))
     if out is not None:
         line(f"Page: {out / 'compare.html'}, table: {out / 'compare.csv'}")

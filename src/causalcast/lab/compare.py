@@ -5,6 +5,8 @@
 - `explained`: one does not, or none can be made, and the answer says why: the cited work contradicts itself, or leaves
   out what decides it.
 - `unanswered`: no experiment answers the row, or its results are not there.
+
+People read the `outcome`, which tells a difference from a mistake of the publication.
 """
 
 from __future__ import annotations
@@ -25,7 +27,10 @@ if TYPE_CHECKING:
 
 Verdict: TypeAlias = Literal["met", "missed", "explained", "unanswered"]
 VERDICTS: Final[tuple[Verdict, ...]] = ("met", "missed", "explained", "unanswered")
-OUTCOMES: Final = ("agree", "differ", "not comparable", "not tried")
+MISTAKE: Final = "publication's mistake"
+OUTCOMES: Final = ("agree", "differ", MISTAKE, "not comparable", "not tried")
+SPREAD_RUNS: Final = 20
+"""Runs from which on their range judges a value of one run. One more run falls within it in 19 of 21 cases or more."""
 NO_ANSWER: Final = "no experiment answers it"
 
 
@@ -41,6 +46,9 @@ class Checked(msgspec.Struct, frozen=True):
     """`None`: it could not be made."""
     off: str = ""
     """By how much it does not hold."""
+    spread: tuple[float, float] | None = None
+    """The least and the greatest of our runs, where they judge in place of the tolerance."""
+    repetitions: int = 0
 
 
 class Row(msgspec.Struct, frozen=True):
@@ -62,15 +70,26 @@ class Row(msgspec.Struct, frozen=True):
     tolerance: str
     checks: tuple[Checked, ...] = ()
     repetitions: int = 0
+    outcome: str = "not tried"
+    """The verdict for people, one of `OUTCOMES`: a difference that has an explanation is still a difference."""
+    guess: bool = False
+    """Whether nothing has tested the reason for a difference."""
+    tested: str = ""
+    """What has tested it."""
+    older: str = ""
+    """See `Summary.older`."""
 
     @property
-    def outcome(self) -> str:
-        """The verdict for people, one of `OUTCOMES`: a difference that has an explanation is still a difference."""
-        if self.verdict == "met":
-            return "agree"
-        if self.verdict == "unanswered":
-            return "not tried"
-        return "differ" if self.checks else "not comparable"
+    def decides(self) -> Checked | None:
+        """The first check that does not hold, or else the first."""
+        return min(self.checks, key=lambda check: bool(check.holds), default=None)
+
+    @property
+    def account(self) -> str:
+        """The reason, and how far it can be trusted."""
+        if self.guess:
+            return f"A guess, not tested: {self.reason}"
+        return f"{self.reason} Tested by: {self.tested}." if self.tested else self.reason
 
 
 class Comparison(msgspec.Struct, frozen=True):
@@ -106,7 +125,8 @@ def compare(experiments: Mapping[str, Experiment], summaries: Mapping[str, Summa
 def row(reference: Reference, answer: Answer, name: str, summary: Summary | None) -> Row:
     """The verdict on one reference value."""
     if not answer.checks:
-        return _row(reference, "explained", answer.explained, name)
+        found = _row(reference, "explained", answer.explained, name)
+        return msgspec.structs.replace(found, outcome=MISTAKE if answer.mistake else "not comparable")
     if summary is None:
         return _row(reference, "unanswered", f"no results of it yet: run `causalcast lab run {name}`", name)
     try:
@@ -117,7 +137,14 @@ def row(reference: Reference, answer: Answer, name: str, summary: Summary | None
     decides = failed[0] if failed else checks[0]
     verdict: Verdict = "met" if not failed else "explained" if answer.explained else "missed"
     reason = "" if not failed else answer.explained or "; ".join(check.off for check in failed)
-    return _row(reference, verdict, reason, name, decides, checks, len(summary.seeds))
+    explained = verdict == "explained"
+    return msgspec.structs.replace(
+        _row(reference, verdict, reason, name, decides, checks, decides.repetitions),
+        outcome="agree" if not failed else MISTAKE if answer.mistake else "differ",
+        guess=explained and not (answer.tested or answer.mistake),
+        tested=answer.tested if explained else "",
+        older=summary.older,
+    )
 
 
 def _row(
@@ -150,15 +177,23 @@ def _row(
 def _checked(check: Check, answer: Answer, summary: Summary) -> Checked:
     expected, tolerance = expected_of(check, answer), tolerance_of(check, answer)
     found = estimate(check, summary)
+    says, runs = check.says or _described(check), len(found.each)
+    if answer.one_run and runs >= SPREAD_RUNS and isinstance(expected, int | float) and found.interval is not None:
+        low, high = min(map(float, found.each)), max(map(float, found.each))
+        within = low <= expected <= high
+        off = "" if within else f"{says}: our runs give {low:.4g} to {high:.4g}, not {expected:.4g}"
+        allowed = f"the spread of {runs} runs"
+        return Checked(says, expected, allowed, found.value, found.interval, within, off, (low, high), runs)
     holds = _holds(tolerance, expected, found)
     return Checked(
-        check.says or _described(check),
+        says,
         expected if needs_expected(tolerance) else None,
         tolerance,
         found.value,
         found.interval,
         holds,
-        "" if holds else _off(check.says or _described(check), tolerance, expected, found),
+        "" if holds else _off(says, tolerance, expected, found),
+        repetitions=runs,
     )
 
 

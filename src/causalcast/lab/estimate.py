@@ -42,8 +42,9 @@ def estimate(check: Check, summary: Summary) -> Estimate:
     if not selected:
         raise NotMeasuredError("the results hold no such cell: run the experiment again")
     each = []
-    for place in range(len(summary.seeds)):
-        values = [value for cell in selected if (value := _compared(check, cell, summary, place)) is not None]
+    # Cells may have fewer repetitions: the seeds count that all of them have.
+    for of_seed in zip(*(_compared(check, cell, summary) for cell in selected), strict=False):
+        values = [value for value in of_seed if value is not None]
         if not values:
             raise NotMeasuredError(f"{check.metric} did not occur in the cells chosen")
         each.append(_folded(check, values))
@@ -86,18 +87,26 @@ def matches(parameters: Mapping[str, Scalar], where: Mapping[str, Scalar | tuple
     )
 
 
-def _compared(check: Check, cell: Cell, summary: Summary, place: int) -> float | str | None:
-    value = values_of(cell, check.metric, check.statistic)[place]
-    if isinstance(value, str) or value is None:
-        return value
-    if check.over is None:
-        return value * check.scale
-    other_parameters = cell.parameters | check.over.where
-    other = next((each for each in summary.cells if each.parameters == other_parameters), None)
+def base_of(check: Check, cell: Cell, summary: Summary) -> tuple[Number, ...]:
+    """For each seed, the value that `check` sets that of `cell` against. Raises `NotMeasuredError`."""
+    assert check.over is not None
+    parameters = cell.parameters | check.over.where
+    other = next((each for each in summary.cells if each.parameters == parameters), None)
     if other is None:
         raise NotMeasuredError("the results lack a cell to compare with: run the experiment again")
-    metric, statistic = check.over.metric or check.metric, check.over.statistic or check.statistic
-    base = values_of(other, metric, statistic)[place]
+    return values_of(other, check.over.metric or check.metric, check.over.statistic or check.statistic)
+
+
+def _compared(check: Check, cell: Cell, summary: Summary) -> list[Number]:
+    values = values_of(cell, check.metric, check.statistic)
+    if check.over is None or not any(isinstance(value, int | float) for value in values):
+        return [value * check.scale if isinstance(value, int | float) else value for value in values]
+    return [_related(check, *pair) for pair in zip(values, base_of(check, cell, summary), strict=False)]
+
+
+def _related(check: Check, value: Number, base: Number) -> Number:
+    if isinstance(value, str) or value is None:
+        return value
     if base is None or isinstance(base, str):
         return None
     if check.relation == "difference":

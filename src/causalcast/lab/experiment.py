@@ -16,6 +16,7 @@ import msgspec
 
 from causalcast.lab.aliases import current_name, first_name
 from causalcast.lab.errors import ExperimentInvalidError, UnknownExperimentError
+from causalcast.lab.estimate import matches
 from causalcast.lab.histogram import InvalidStatisticError, check_statistic
 from causalcast.lab.references import Reference, references
 from causalcast.lab.tolerance import InvalidToleranceError, check_tolerance, expected_number
@@ -76,6 +77,12 @@ class Answer(_Part, frozen=True):
     """Why ours may differ: the cited work contradicts itself, or leaves out what decides it."""
     source: str = ""
     """Where a reference value of one's own comes from. Its checks then say what is expected."""
+    tested: str = ""
+    """The experiment, check or test that shows the reason to be true. Without one the reason is called a guess."""
+    mistake: bool = False
+    """Whether the reason shows, from the cited work's own data, that its value is wrong."""
+    one_run: bool = False
+    """Whether the value was published from a single run, so that the spread of ours judges it."""
 
     @property
     def reference(self) -> Reference:
@@ -130,6 +137,13 @@ class Quick(_Part, frozen=True):
     """Parameter to those of its values that are run."""
 
 
+class Fewer(_Part, frozen=True):
+    """Dear cells, which are run with the first so many seeds only."""
+
+    where: dict[str, Scalar | tuple[Scalar, ...]]
+    repetitions: int
+
+
 class Experiment(_Part, frozen=True, dict=True):
     """One file."""
 
@@ -152,6 +166,7 @@ class Experiment(_Part, frozen=True, dict=True):
     values: dict[str, dict[str, Any]] = {}
     """Parameter to what each of its values stands for where `$parameter` is written."""
     repetitions: int = 1
+    fewer: tuple[Fewer, ...] = ()
     traces: bool = False
     """Whether traces are written and audited without being asked for."""
     quick: Quick = Quick()
@@ -162,6 +177,10 @@ class Experiment(_Part, frozen=True, dict=True):
     def names(self) -> frozenset[str]:
         """All parameters."""
         return frozenset((*self.parameters, *self.grid, *(name for group in self.together for name in group)))
+
+    def repetitions_of(self, cell: Mapping[str, Scalar]) -> int | None:
+        """The most seeds that a cell is run with; `None`: all."""
+        return min((each.repetitions for each in self.fewer if matches(cell, each.where)), default=None)
 
     @cached_property
     def statistics(self) -> dict[str, frozenset[str]]:
@@ -252,6 +271,11 @@ def _mistakes(experiment: Experiment) -> Iterator[str]:
         yield f"repetitions: {experiment.repetitions} is less than 1"
     if not 1 <= experiment.quick.repetitions <= experiment.repetitions:
         yield f"quick.repetitions: {experiment.quick.repetitions} is not from 1 to {experiment.repetitions}"
+    for place, fewer in enumerate(experiment.fewer):
+        if fewer.repetitions < 1:
+            yield f"fewer[{place}].repetitions: {fewer.repetitions} is less than 1"
+        for parameter in sorted(fewer.where.keys() - experiment.names):
+            yield f"fewer[{place}]: no parameter is called {parameter!r}"
     yield from _grid_mistakes(experiment)
     yield from _measure_mistakes(experiment)
     for place, plot in enumerate(experiment.plots):
@@ -344,6 +368,8 @@ def _answer_mistakes(experiment: Experiment, answer: Answer) -> Iterator[str]:
         return
     if not answer.checks and not answer.explained:
         yield f"{where}: has neither checks nor an explanation"
+    if (answer.mistake or answer.tested) and not answer.explained:
+        yield f"{where}: `mistake` and `tested` need the reason in `explained`"
     for check in answer.checks:
         selections = [check.where] + ([check.over.where] if check.over is not None else [])
         for parameter in (name for selection in selections for name in selection):

@@ -89,7 +89,7 @@ def export(
     data.
     """
     made = f"causalcast {summary.version}, experiment {summary.digest or summary.experiment}"
-    made = f"Mean and 95 % interval over {len(summary.seeds)} seeds; {made}"
+    made = f"Mean and 95 % interval over {'up to ' * bool(experiment.fewer)}{len(summary.seeds)} seeds; {made}"
     files: dict[str, bytes] = {}
     for place, plot in enumerate(experiment.plots, 1):
         stem = "figure-" + re.sub(r"[^\w-]+", "-", plot.figure).strip("-")
@@ -114,7 +114,7 @@ def export(
 
 
 def _figure(plot: Plot, experiment: Experiment, summary: Summary, made: str) -> Iterator[tuple[str, bytes]]:
-    lines, marks = plots.lines_of(plot, summary), list(plots.marks_of(plot, experiment))
+    lines, marks = plots.lines_of(plot, summary), list(plots.marks_of(plot, experiment, summary))
     if not lines:
         raise ResultsUnusableError(
             f"figure {plot.figure}: the results hold no number for {plot.metric}; run the experiment again if the "
@@ -157,7 +157,7 @@ def _tables(
         for metric, statistics in cell.measured.items():
             for statistic, values in statistics.items():
                 what = (metric, statistic, unit(metric, statistic))
-                for seed, value in zip(summary.seeds, values, strict=True):
+                for seed, value in zip(summary.seeds, values, strict=False):
                     tables["runs"].append(
                         (*where, seed, *what, *((None, value) if isinstance(value, str) else (value, None)))
                     )

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import csv
 import io
+import re
 from importlib.resources import files
+from math import isfinite
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from causalcast.lab.claims import claims
+from causalcast.lab.tolerance import band
 from causalcast.lab.works import WORKS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+
+    from markupsafe import Markup
 
     from causalcast.lab.compare import Checked, Comparison, Row
     from causalcast.lab.experiment import Experiment
@@ -19,8 +25,11 @@ if TYPE_CHECKING:
 
 CSV_COLUMNS: Final = (
     "id", "document", "where", "system", "metric", "expected", "measured", "low", "high", "tolerance", "verdict",
-    "reason", "experiment",
+    "reason", "experiment", "outcome", "guess", "tested", "older",
 )  # fmt: skip
+_NUMBER: Final = re.compile(
+    r"((?:[A-Z]{3}-|[-+~]|[<>]=? ?)?\d+(?:(?:[.,-]|e[-+]|\.\.)\d+)*(?: ?(?:%|u\.t\.|(?:[mu]?s|[kKM]?B|x)\b))?)"
+)
 
 
 class _Section(NamedTuple):
@@ -33,13 +42,24 @@ class _Section(NamedTuple):
     pictures: Sequence[Picture]
 
 
+class _Strip(NamedTuple):
+    """One check on an axis from 0 to 100: what is allowed, what was published, and our mean with its interval."""
+
+    allowed_from: float
+    allowed_to: float
+    published: float | None
+    measured: float
+    low: float
+    high: float
+
+
 def number(value: float | str | None) -> str:
     """A measured value as a person reads it; a dash for none."""
     if value is None:
         return "-"
     if isinstance(value, str):
         return value
-    if float(value).is_integer() and abs(value) < 1e9:
+    if (float(value).is_integer() or abs(value) >= 1000) and abs(value) < 1e9:
         return f"{value:,.0f}"
     return f"{value:,.4g}" if abs(value) >= 1e-3 else f"{value:.3e}"
 
@@ -51,7 +71,33 @@ def span(interval: tuple[float, float] | None) -> str:
 
 def expectation(check: Checked) -> str:
     """What a check wants."""
-    return check.tolerance if check.expected is None else f"{number(check.expected)} ({check.tolerance})"
+    allowed = check.tolerance if check.spread is None else f"{check.tolerance}: {span(check.spread)}"
+    return allowed if check.expected is None else f"{number(check.expected)} ({allowed})"
+
+
+def strip(check: Checked) -> _Strip | None:
+    """The drawing of a check of a number; `None` for a text."""
+    if not isinstance(check.measured, int | float) or isinstance(check.expected, str):
+        return None
+    allowed = check.spread or band(check.tolerance, check.expected)
+    ours = check.interval or (check.measured, check.measured)
+    # The axis begins at 0, so that a small difference looks small.
+    shown = [each for each in (0, *allowed, *ours, check.expected or 0) if isfinite(each)]
+    low, width = min(shown), max(shown) - min(shown) or 1
+
+    def place(value: float) -> float:
+        return round(min(max(5 + 90 * (value - low) / width, 0), 100), 1)
+
+    published = None if check.expected is None else place(check.expected)
+    return _Strip(place(allowed[0]), place(allowed[1]), published, place(check.measured), *map(place, ours))
+
+
+def _unbroken(text: str) -> Markup:
+    """`text` as HTML in which no line ends inside a number, a range, or between a number and its unit."""
+    from markupsafe import Markup  # noqa: PLC0415 - it comes with Jinja, an optional dependency
+
+    whole = Markup('<span class="whole">{}</span>')
+    return Markup().join(whole.format(part) if place % 2 else part for place, part in enumerate(_NUMBER.split(text)))
 
 
 def to_csv(comparison: Comparison) -> str:
@@ -66,13 +112,14 @@ def to_csv(comparison: Comparison) -> str:
                 row.id, row.document, row.where, row.system, row.metric, row.expected,
                 "" if row.measured is None else row.measured,
                 low, high, row.tolerance, row.verdict, row.reason, row.experiment or "",
+                row.outcome, row.guess, row.tested, row.older,
             ]
         )  # fmt: skip
     return text.getvalue()
 
 
 def to_html(comparison: Comparison, experiments: Mapping[str, Experiment], summaries: Mapping[str, Summary]) -> str:
-    """The page: a section for each experiment with its plots and rows, then what nothing answers."""
+    """The page: claims, contents, a section for each experiment with its plots and rows, then what nothing answers."""
     from jinja2 import Environment, PackageLoader, StrictUndefined  # noqa: PLC0415 - an optional dependency
 
     from causalcast.lab.plots import pictures  # noqa: PLC0415 - Matplotlib is one too
@@ -93,8 +140,18 @@ def to_html(comparison: Comparison, experiments: Mapping[str, Experiment], summa
         trim_blocks=True,
         lstrip_blocks=True,
     )
-    environment.filters |= {"number": number, "span": span, "expectation": expectation}
+    environment.filters |= {
+        "number": number,
+        "span": span,
+        "expectation": expectation,
+        "strip": strip,
+        "whole": _unbroken,
+    }
     style = files("causalcast.lab").joinpath("templates/compare.css").read_text(encoding="utf-8")
     return environment.get_template("compare.html").render(
-        comparison=comparison, sections=sections, works={work.number: work.cited_as for work in WORKS}, style=style
+        comparison=comparison,
+        claims=claims(comparison),
+        sections=sections,
+        works={work.number: work.cited_as for work in WORKS},
+        style=style,
     )

@@ -6,17 +6,20 @@ import base64
 import io
 import itertools
 import statistics
+from math import floor, isfinite, log10
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+import msgspec
+
 from causalcast.lab.errors import ResultsUnusableError
-from causalcast.lab.estimate import NotMeasuredError, interval, matches, values_of
+from causalcast.lab.estimate import NotMeasuredError, base_of, estimate, interval, matches, values_of
 from causalcast.lab.experiment import QUANTILES, expected_of, tolerance_of
-from causalcast.lab.tolerance import needs_expected
+from causalcast.lab.tolerance import band, needs_expected
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Collection, Iterator, Sequence
 
-    from causalcast.lab.experiment import Experiment, Plot, Scalar
+    from causalcast.lab.experiment import Answer, Check, Experiment, Plot, Scalar
     from causalcast.lab.summary import Cell, Summary
 
 _STYLE: Final[Any] = {"svg.hashsalt": "causalcast", "pdf.fonttype": 42}
@@ -26,6 +29,13 @@ _COLOURS: Final = ("#0072B2", "#D55E00", "#009E73", "#CC79A7", "#E69F00", "#56B4
 _COLUMN_INCHES: Final = (3.4, 2.4)
 _MOST_INSIDE: Final = 6
 """Entries of a legend that fit inside a figure of one column."""
+_VALUE: Final = "published"
+_BOUND: Final = "published bound"
+_RELATIVE: Final = "published, relative to ours"
+"""Where a point would lie if it stood to our other point as the work says."""
+_MARKERS: Final = {_VALUE: "*", _BOUND: "_", _RELATIVE: "P"}
+_OF_POINTS: Final = (None, "min", "max", "mean", "median")
+"""The folds whose result is in the unit of a point."""
 
 
 class Point(NamedTuple):
@@ -40,6 +50,18 @@ class Point(NamedTuple):
     seeds: int
 
 
+class Mark(NamedTuple):
+    """What a cited work says of a point."""
+
+    x: Scalar
+    y: float
+    label: str
+    line: str
+    """The label of the line that the point is on."""
+    marker: str
+    answer: str
+
+
 class Picture(NamedTuple):
     """A figure as a page takes it."""
 
@@ -49,8 +71,10 @@ class Picture(NamedTuple):
     """The image, as a `data:` address."""
     text: str
     """What the image shows, for whoever does not see it."""
-    marked: bool
-    """Whether it shows what the cited work says."""
+    answers: tuple[str, ...]
+    """The reference values that are drawn in it."""
+    missing: tuple[str, ...]
+    """The lines that have no point, because their runs measured no such value."""
 
 
 def pictures(experiment: Experiment, summary: Summary) -> list[Picture]:
@@ -59,8 +83,17 @@ def pictures(experiment: Experiment, summary: Summary) -> list[Picture]:
     for plot in experiment.plots:
         lines = lines_of(plot, summary)
         if lines:
-            found.append(_picture(plot, lines, list(marks_of(plot, experiment))))
+            found.append(
+                _picture(plot, lines, list(marks_of(plot, experiment, summary)), _missing(plot, summary, lines))
+            )
     return found
+
+
+def _missing(plot: Plot, summary: Summary, lines: Collection[str]) -> tuple[str, ...]:
+    cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where)]
+    series = _series(plot, cells)
+    labels = dict.fromkeys(_label(plot, series, cell.parameters) for cell in cells)
+    return tuple(label for label in labels if label not in lines)
 
 
 def lines_of(plot: Plot, summary: Summary) -> dict[str, list[Point]]:
@@ -98,29 +131,51 @@ def _series(plot: Plot, cells: Sequence[Cell]) -> list[str]:
     return series
 
 
-def marks_of(plot: Plot, experiment: Experiment) -> Iterator[tuple[float, float, str]]:
-    """What the cited work shows: what answers expect of a point that lies in the plot."""
+def marks_of(plot: Plot, experiment: Experiment, summary: Summary) -> Iterator[Mark]:
+    """What the cited work says of the points of a plot: values, bounds, and ratios to other points."""
+    cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where) and plot.x in cell.parameters]
+    series = _series(plot, cells)
     for answer in experiment.answers:
         for check in answer.checks:
-            x = check.where.get(plot.x)
-            same = (check.metric, check.statistic, check.over) == (plot.metric, plot.statistic, None)
-            if not same or isinstance(x, bool | str | tuple) or x is None or not _compatible(check.where, plot.where):
+            if (check.metric, check.statistic) != (plot.metric, plot.statistic) or check.fold not in _OF_POINTS:
                 continue
-            expected, tolerance = expected_of(check, answer), tolerance_of(check, answer)
-            if isinstance(expected, int | float) and (needs_expected(tolerance) or check.expected is not None):
-                yield (
-                    x,
-                    expected * plot.scale / check.scale,
-                    answer.source or f"{answer.reference.system} ({answer.id})",
-                )
+            try:
+                for cell, kind, y in _published(check, answer, cells, summary):
+                    label = answer.source or kind
+                    line = _label(plot, series, cell.parameters)
+                    yield Mark(cell.parameters[plot.x], y * plot.scale, label, line, _MARKERS[kind], answer.id)
+            except NotMeasuredError:
+                continue
 
 
-def _compatible(one: dict[str, Any], other: dict[str, Any]) -> bool:
-    for name in one.keys() & other.keys():
-        first, second = (set(v) if isinstance(v, tuple) else {v} for v in (one[name], other[name]))
-        if not first & second:
-            return False
-    return True
+def _published(check: Check, answer: Answer, cells: list[Cell], summary: Summary) -> Iterator[tuple[Cell, str, float]]:
+    """The cells that `check` speaks of, the kind of its statement, and the value that this gives each."""
+    cells = [cell for cell in cells if matches(cell.parameters, check.where)]
+    expected, tolerance = expected_of(check, answer), tolerance_of(check, answer)
+    if not needs_expected(tolerance):
+        bounds = [each / check.scale for each in band(tolerance, None) if isfinite(each) and check.over is None]
+        yield from ((cell, _BOUND, bound) for cell in cells for bound in bounds)
+        return
+    if not isinstance(expected, int | float) or not cells:
+        return
+    if check.fold in {"min", "max"}:
+        one = msgspec.structs.replace(check, fold=None)
+        ours = [
+            float(estimate(msgspec.structs.replace(one, where={**cell.parameters}), summary).value) for cell in cells
+        ]
+        cells = [cells[ours.index(min(ours) if check.fold == "min" else max(ours))]]
+    for cell in cells:
+        if check.over is None:
+            yield cell, _VALUE, expected / check.scale
+        elif bases := [each for each in base_of(check, cell, summary) if isinstance(each, int | float)]:
+            base = statistics.fmean(bases)
+            value = {
+                "ratio": base * expected / check.scale,
+                "difference": base + expected / check.scale,
+                "percent_more": base * (1 + expected / 100),
+                "percent_less": base * (1 - expected / 100),
+            }
+            yield cell, _RELATIVE, value[check.relation]
 
 
 def _label(plot: Plot, series: Sequence[str], parameters: dict[str, Scalar]) -> str:
@@ -132,26 +187,26 @@ def _label(plot: Plot, series: Sequence[str], parameters: dict[str, Scalar]) -> 
     return ", ".join(part(name, parameters[name]) for name in series)
 
 
-def image(
-    plot: Plot, lines: dict[str, list[Point]], marks: Sequence[tuple[float, float, str]], form: str, *, paper: bool
-) -> bytes:
+def image(plot: Plot, lines: dict[str, list[Point]], marks: Sequence[Mark], form: str, *, paper: bool) -> bytes:
     """The figure as `svg` or `pdf`: for a `paper` as wide as one column, otherwise for a page on a screen."""
     import matplotlib as mpl  # noqa: PLC0415 - an optional dependency, and slow to import
     from matplotlib.figure import Figure  # noqa: PLC0415
 
-    labels = [*lines, *dict.fromkeys(label for _, _, label in marks)]
+    labels = [*lines, *dict.fromkeys(mark.label for mark in marks)]
     inside = paper and len(labels) <= _MOST_INSIDE if plot.legend_at == "best" else plot.legend_at != "outside"
     style = {"svg.fonttype": "path" if paper else "none", "font.size": 8 if paper else 10, "text.parse_math": plot.math}
     with mpl.rc_context(_STYLE | style):
         figure = Figure(figsize=_COLUMN_INCHES if paper and inside else (7.2, 4.2), layout="constrained")
         axes = figure.add_subplot()
         handles = _draw_lines(axes, plot, lines)
-        named = any(isinstance(points[0].x, str) for points in lines.values())
-        for label in labels[len(lines) :]:
-            xs, ys = zip(*((str(x) if named else x, y) for x, y, its in marks if its == label), strict=True)
-            colour = "black" if len(labels) == len(lines) + 1 else None
-            handles += axes.plot(xs, ys, "*", markersize=11, fillstyle="none", markeredgewidth=0.7, color=colour)
-        _draw_axes(axes, plot, sorted({point.x for points in lines.values() for point in points}))
+        handles += _draw_marks(axes, marks, lines)
+        points = [point for line in lines.values() for point in line]
+        _draw_axes(
+            axes,
+            plot,
+            sorted({point.x for point in points}),
+            [point.y for point in points] + [mark.y for mark in marks],
+        )
         if any(labels) and plot.legend_at != "none":
             place: Any = {"loc": plot.legend_at} if inside else {"loc": "center left", "bbox_to_anchor": (1.0, 0.5)}
             texts = [label or "measured" for label in labels]
@@ -181,7 +236,19 @@ def _draw_lines(axes: Any, plot: Plot, lines: dict[str, list[Point]]) -> list[An
     return handles
 
 
-def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str]) -> None:
+def _draw_marks(axes: Any, marks: Sequence[Mark], lines: dict[str, list[Point]]) -> list[Any]:
+    """Each mark in the colour of its line. Returns a black one for each label, for the legend."""
+    named = any(isinstance(points[0].x, str) for points in lines.values())
+    colours = dict(zip(lines, itertools.cycle(_COLOURS), strict=False))
+    look = {"markersize": 11, "fillstyle": "none", "markeredgewidth": 0.9, "linestyle": "none"}
+    for mark in marks:
+        x = str(mark.x) if named else mark.x
+        axes.plot([x], [mark.y], marker=mark.marker, color=colours.get(mark.line, "black"), **look)
+    markers = {mark.label: mark.marker for mark in marks}
+    return [axes.plot([], [], marker=marker, color="black", **look)[0] for marker in markers.values()]
+
+
+def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[float]) -> None:
     from matplotlib.ticker import LogFormatter  # noqa: PLC0415 - see `image`
 
     metric, cdf = plot.label or plot.metric, plot.kind == "cdf"
@@ -189,11 +256,19 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str]) -> None:
     axes.set_ylabel(plot.y_label or ("cumulative share" if cdf else metric))
     axes.grid(visible=True, alpha=0.3)
     log_x = plot.log_x and not isinstance(xs[0], str)
-    for axis, scale, wanted in ((axes.xaxis, axes.set_xscale, log_x), (axes.yaxis, axes.set_yscale, plot.log_y)):
-        if wanted:
+    for axis, scale, wanted, values in (
+        (axes.xaxis, axes.set_xscale, log_x, ys if cdf else xs),
+        (axes.yaxis, axes.set_yscale, plot.log_y, () if cdf else ys),
+    ):
+        if not wanted:
+            continue
+        numbers = [float(value) for value in values]
+        if min(numbers, default=1) > 0:
             scale("log")
-            axis.set_major_formatter("{x:g}")
             axis.set_minor_formatter(LogFormatter())
+        else:  # A logarithmic axis would drop zeros, so it is linear up to the first power of ten in use.
+            scale("symlog", linthresh=10 ** floor(log10(min((abs(each) for each in numbers if each), default=1))))
+        axis.set_major_formatter("{x:,.10g}")
     if log_x and not cdf:
         axes.set_xticks(xs)
         axes.set_xticks([], minor=True)
@@ -201,11 +276,13 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str]) -> None:
         axes.locator_params(axis="x", integer=True)
 
 
-def _picture(plot: Plot, lines: dict[str, list[Point]], marks: list[tuple[float, float, str]]) -> Picture:
+def _picture(plot: Plot, lines: dict[str, list[Point]], marks: list[Mark], missing: tuple[str, ...]) -> Picture:
     uri = "data:image/svg+xml;base64," + base64.b64encode(image(plot, lines, marks, "svg", paper=False)).decode()
     shown = [
         f"{label or 'measured'}: " + ", ".join(f"{point.x} → {point.y:.3g}" for point in line)
         for label, line in lines.items()
     ]
-    shown += [f"published, {label}: {x:g} → {y:.3g}" for x, y, label in marks]
-    return Picture(plot.figure, plot.title, uri, "; ".join(shown), bool(marks))
+    shown += [f"{mark.label}, {mark.line or mark.answer}: {mark.x} → {mark.y:.3g}" for mark in marks]
+    return Picture(
+        plot.figure, plot.title, uri, "; ".join(shown), tuple(dict.fromkeys(each.answer for each in marks)), missing
+    )

@@ -40,7 +40,10 @@ class Machine(msgspec.Struct, frozen=True):
 
 
 class Cell(msgspec.Struct, frozen=True):
-    """The results of one cell of the grid: for each metric and statistic, a value for each seed."""
+    """The results of one cell of the grid: for each metric and statistic, a value for each seed.
+
+    A cell with fewer repetitions has values for the first seeds only.
+    """
 
     parameters: dict[str, Scalar]
     measured: dict[str, dict[str, tuple[Number, ...]]]
@@ -62,6 +65,8 @@ class Summary(msgspec.Struct, frozen=True):
     """See `grid.experiment_digest`; empty in summaries of 0.1.0."""
     failed: int = 0
     """Runs that failed, and are missing from the cells."""
+    older: str = ""
+    """What has changed since, if today's code would give other results."""
 
 
 class Difference(msgspec.Struct, frozen=True):
@@ -124,7 +129,10 @@ def summarize(
                 parameters,
                 {
                     metric: {
-                        statistic: tuple(_number(by_seed.get(seed, {}).get(metric), statistic) for seed in seeds)
+                        statistic: tuple(
+                            _number(by_seed.get(seed, {}).get(metric), statistic)
+                            for seed in seeds[: experiment.repetitions_of(parameters)]
+                        )
                         for statistic in sorted(statistics)
                     }
                     for metric, statistics in sorted(asked.items())
@@ -195,7 +203,7 @@ def repeat(experiment: Experiment, kept: Summary, found: Summary) -> Repetition:
                 continue
             for statistic, values in statistics.items():
                 was = dict(zip(kept.seeds, before.measured.get(metric, {}).get(statistic, ()), strict=False))
-                for seed, value in zip(found.seeds, values, strict=True):
+                for seed, value in zip(found.seeds, values, strict=False):
                     if seed not in was:
                         continue
                     if was[seed] == value:

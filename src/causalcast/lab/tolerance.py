@@ -13,6 +13,7 @@ in [25, 50]              both ends included
 from __future__ import annotations
 
 import re
+from math import inf
 from typing import Final, TypeAlias
 
 _NUMBER: Final = r"(-?\d+(?:\.\d+)?(?:e-?\d+)?)"
@@ -51,6 +52,29 @@ def accepts(tolerance: str, expected: Value | None, measured: Value) -> bool:
     return any(_accepts(part, expected, measured) for part in tolerance.split(" or "))
 
 
+def band(tolerance: str, expected: float | None) -> tuple[float, float]:
+    """The least and the greatest number that `tolerance` accepts, without a bound's slack; open ends are infinite."""
+    parts = [_band(part, expected or 0.0) for part in tolerance.split(" or ")]
+    return min(low for low, _ in parts), max(high for _, high in parts)
+
+
+def _band(tolerance: str, expected: float) -> tuple[float, float]:
+    if bound := _BOUND.fullmatch(tolerance):
+        return (-inf, float(bound[2])) if bound[1].startswith("<") else (float(bound[2]), inf)
+    if between := _BETWEEN.fullmatch(tolerance):
+        return float(between[1]), float(between[2])
+    if factor := _FACTOR.fullmatch(tolerance):
+        return expected / float(factor[1]), expected * float(factor[1])
+    allowed = _allowed(_DISTANCE.fullmatch(tolerance), expected)
+    return expected - allowed, expected + allowed
+
+
+def _allowed(distance: re.Match[str] | None, expected: float) -> float:
+    if distance is None:
+        return 0.0
+    return float(distance[1]) if distance[1] is not None else abs(expected) * float(distance[2]) / 100
+
+
 def check_tolerance(tolerance: str, expected: Value | None) -> None:
     """Raises `InvalidToleranceError` unless `accepts` can use these two."""
     accepts(tolerance, expected, expected if isinstance(expected, str) else 0.0)
@@ -69,10 +93,7 @@ def _accepts(tolerance: str, expected: float | None, measured: float) -> bool:
     if factor is not None:
         most = float(factor[1])
         return expected > 0 and expected / most <= measured <= expected * most
-    allowed = 0.0
-    if distance is not None:
-        allowed = float(distance[1]) if distance[1] is not None else abs(expected) * float(distance[2]) / 100
-    return abs(measured - expected) <= allowed + _LAST_BIT * abs(expected)
+    return abs(measured - expected) <= _allowed(distance, expected) + _LAST_BIT * abs(expected)
 
 
 def _within(bound: re.Match[str], measured: float) -> bool:

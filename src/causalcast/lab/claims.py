@@ -1,0 +1,44 @@
+"""The claims of the cited works, each judged by the reference values that bear on it."""
+
+from __future__ import annotations
+
+import tomllib
+from importlib.resources import files
+from typing import TYPE_CHECKING, NamedTuple
+
+from causalcast.lab.works import WORKS, Work
+
+if TYPE_CHECKING:
+    from causalcast.lab.compare import Comparison, Row
+
+
+class Claim(NamedTuple):
+    """One claim. Its rows alone decide its verdict, which therefore follows the results."""
+
+    work: Work
+    says: str
+    where: str
+    """The figure, table or section of the work."""
+    rows: tuple[Row, ...]
+
+    @property
+    def agreeing(self) -> int:
+        """The number of its rows that agree."""
+        return sum(row.verdict == "met" for row in self.rows)
+
+    @property
+    def verdict(self) -> str:
+        """It `holds` if all rows agree, `does not hold` if none does, and otherwise `holds in part`."""
+        return "holds" if self.agreeing == len(self.rows) else "holds in part" if self.agreeing else "does not hold"
+
+
+def claims(comparison: Comparison) -> list[Claim]:
+    """The claims all of whose rows are checked in `comparison`, in the order of the works."""
+    listed = tomllib.loads(files("causalcast.lab").joinpath("data/claims.toml").read_text(encoding="utf-8"))
+    rows = {row.id: row for row in comparison.rows if row.checks}
+    return [
+        Claim(work, each["says"], each["where"], tuple(rows[name] for name in each["rows"]))
+        for work in WORKS
+        for each in listed[work.key]
+        if rows.keys() >= set(each["rows"])
+    ]
