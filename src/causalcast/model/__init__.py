@@ -9,6 +9,7 @@ from causalcast.model.errors import (
     GroupClosedError,
     IncomparableTagsError,
     InvalidNameError,
+    LastHolderError,
     NoRoomError,
     NotAMemberError,
     PayloadTooLargeError,
@@ -21,14 +22,18 @@ from causalcast.model.errors import (
 )
 from causalcast.model.events import (
     Delivered,
+    Dropped,
     Event,
     Gap,
+    Held,
     Lost,
     MembershipChanged,
     Message,
+    Skipped,
     Stable,
     Subscribed,
     Unsubscribed,
+    Voided,
 )
 from causalcast.model.roster import Roster
 from causalcast.model.tag import Tag
@@ -40,12 +45,15 @@ __all__ = [
     "CausalcastError",
     "Delivered",
     "Dot",
+    "Dropped",
     "Event",
     "EvictedError",
     "Gap",
     "GroupClosedError",
+    "Held",
     "IncomparableTagsError",
     "InvalidNameError",
+    "LastHolderError",
     "Lost",
     "MembershipChanged",
     "Message",
@@ -56,6 +64,7 @@ __all__ = [
     "ProtocolViolationError",
     "RawDot",
     "Roster",
+    "Skipped",
     "SnapshotError",
     "Stable",
     "StateTransferError",
@@ -66,4 +75,5 @@ __all__ = [
     "Unsubscribed",
     "UnsupportedByStackError",
     "VersionVector",
+    "Voided",
 ]

@@ -93,5 +93,9 @@ class TopicError(CausalcastError, ValueError):
     """A topic that cannot be: its name, or one too many."""
 
 
+class LastHolderError(CausalcastError, RuntimeError):
+    """This member cannot drop a topic or leave, because no other member is known to have that data."""
+
+
 class SnapshotError(CausalcastError, ValueError):
     """Bytes that no process of the stack wrote down; nothing can be recovered from them."""

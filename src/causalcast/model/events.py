@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from typing import Literal, TypeAlias
 
 import msgspec
 from msgspec.structs import astuple
@@ -35,6 +35,36 @@ class Stable(msgspec.Struct, frozen=True, gc=False):
     topic: str = ""
     again: bool = False
     """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+
+
+class Skipped(msgspec.Struct, frozen=True, gc=False):
+    """A multicast of another member whose payload is not for this one. It counts in tags like any message."""
+
+    tag: Tag
+    topic: str = ""
+    again: bool = False
+    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+
+
+class Voided(msgspec.Struct, frozen=True, gc=False):
+    """A multicast for this member that no recipient gets: its payload, or that of a cause, was lost in crashes."""
+
+    tag: Tag
+    topic: str = ""
+    again: bool = False
+    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+
+
+class Held(msgspec.Struct, frozen=True, gc=False):
+    """This member holds the topic: its rows have the effects of all earlier messages, and later ones are delivered."""
+
+    topic: str
+
+
+class Dropped(msgspec.Struct, frozen=True, gc=False):
+    """This member holds the topic no longer, and its rows are deleted."""
+
+    topic: str
 
 
 class Gap(msgspec.Struct, frozen=True, gc=False):
@@ -93,13 +123,20 @@ class Lost(msgspec.Struct, frozen=True, eq=False, gc=False):
     """With `redeliver`: it was handed over before, and `Group.done` was not called."""
     stamp: int = 0
     """Tells it from another message that had the same dot; 0 if it was sent by a release without stamps."""
+    to: tuple[ProcessId, ...] | Literal["holders"] | None = None
+    """Of a multicast: whom it was for. Pass it to `Group.send` to send it again."""
 
     def __eq__(self, other: object) -> bool:
         # Without the stamp, which a program cannot know when it writes down the event that it expects.
-        return astuple(self)[:-1] == astuple(other)[:-1] if isinstance(other, Lost) else NotImplemented
+        return self._compared() == other._compared() if isinstance(other, Lost) else NotImplemented
 
     def __hash__(self) -> int:
-        return hash(astuple(self)[:-1])
+        return hash(self._compared())
+
+    def _compared(self) -> tuple[object, ...]:
+        return *astuple(self)[:-2], self.to
 
 
-Event: TypeAlias = Delivered | Stable | MembershipChanged | Subscribed | Unsubscribed | Lost
+Event: TypeAlias = (
+    Delivered | Stable | MembershipChanged | Subscribed | Unsubscribed | Lost | Skipped | Voided | Held | Dropped
+)

@@ -131,6 +131,23 @@ class Cluster:
         blocking._runner = _Runner(self, replica)
         return blocking
 
+    def record(self) -> None:
+        """Keep all bytes that members receive, for `exposed`, and compress none. Call it before any member starts."""
+        if self._members:
+            raise RuntimeError(f"{', '.join(self._members)} may have received something: call record() first of all")
+        self._loop.network.records = []
+
+    def exposed(self, marker: bytes) -> list[str]:
+        """The names of the members that have ever received `marker`, or have it in their files now."""
+        if (records := self._loop.network.records) is None:
+            raise RuntimeError("nothing was recorded: call record() before any member starts")
+        hosts = {host for host, data in records if marker in data}
+        return sorted(
+            name
+            for name, member in self._members.items()
+            if member.host in hosts or any(marker in file.read_bytes() for file in self._place(member).iterdir())
+        )
+
     # ------------------------------------------------------------------ failures
 
     def partition(self, *sides: str | Iterable[str]) -> None:
@@ -159,8 +176,11 @@ class Cluster:
         if group.status().phase != "closed":
             self._loop.network.disconnect(cast("Endpoint[Any]", group._running.mesh))
         # The member is closed in order where nobody sees it, and its next life gets the files as they are now.
-        old, member.life, member.current = self._place(member), member.life + 1, None
+        old, member.life = self._place(member), member.life + 1
         shutil.copytree(old, self._place(member))
+        if group._applier is not None:
+            group._applier.stop()
+        member.current = None
         if isinstance(current, Replica):
             current._host.end(GroupClosedError(f"{name} was killed; use what Cluster.restart returns"))
         self._loop.create_task(current.close(0)).add_done_callback(lambda _: shutil.rmtree(old))
@@ -263,11 +283,16 @@ class Cluster:
         if taken := sorted({"listen", "join", "peers", "advertise", "tls"} & options.keys()):
             raise TypeError(f"a cluster has its own network; leave out {', '.join(taken)}")
         self._note(f"start {name}")
+        if self._loop.network.records is not None:
+            options["compression"] = "never"
         member = _Member(opener, options, f"host{len(self.events)}", journal)
         self._place(member).mkdir()
-        current = self._start(name, member)
         self._members[name] = member
-        return current
+        try:
+            return self._start(name, member)
+        except BaseException:
+            del self._members[name]
+            raise
 
     def _start(self, name: str, member: _Member) -> Any:
         others = [
@@ -282,8 +307,13 @@ class Cluster:
             journal=self._place(member) / "journal" if member.has_journal else None,
             **member.options,
         )
-        self.run(current.__aenter__())
+        # Callbacks find their member by its name, also while it enters.
         member.current = current
+        try:
+            self.run(current.__aenter__())
+        except BaseException:
+            member.current = None
+            raise
         return current
 
     def _unrest(self) -> str:

@@ -56,6 +56,9 @@ class Wire(asyncio.Transport):
         """What the other end has written, oldest first. An empty part is the end of the connection."""
         self._timer: asyncio.Handle | None = None
         self._reading, self._closing = True, False
+        self._record = None if network.records is None else bytearray()
+        if self._record is not None and network.records is not None:
+            network.records.append((self.owner.address.host, self._record))
         network.wires[self] = None
 
     @property
@@ -102,6 +105,8 @@ class Wire(asyncio.Transport):
 
     def _put(self, data: bytes) -> None:
         if not self._closing:
+            if self._record is not None:
+                self._record += data
             self._coming.append(data)
             self._plan()
 
@@ -135,6 +140,8 @@ class Network:
         self.loop = loop
         self.listeners: dict[tuple[str, int], Listener] = {}
         self.wires: dict[Wire, None] = {}
+        self.records: list[tuple[str, bytearray]] | None = None
+        """If they are kept: for each end of a connection, its host and all that was sent to it."""
         self._chance = chance
         self._sides: dict[str, int] = {}
         self._dead: set[Endpoint[Any]] = set()

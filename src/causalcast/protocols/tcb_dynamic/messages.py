@@ -61,7 +61,7 @@ class EvictDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=153
     counter: int
     context: tuple[RawDot, ...]
     member: str
-    carried: tuple[DottedMessage | JoinDot | LeaveDot | EvictDot | ForgetDot, ...]
+    carried: tuple[DottedMessage | JoinDot | LeaveDot | EvictDot | ForgetDot | HoldDot, ...]
     stamp: int = 0
     run: int = 0
 
@@ -78,7 +78,18 @@ class ForgetDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=15
     run: int = 0
 
 
-Dotted: TypeAlias = DottedMessage | JoinDot | LeaveDot | EvictDot | ForgetDot
+class HoldDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=168):
+    """The origin has this role in `topic` from now on: see `holders`."""
+
+    counter: int
+    context: tuple[RawDot, ...]
+    topic: str
+    role: int
+    stamp: int = 0
+    run: int = 0
+
+
+Dotted: TypeAlias = DottedMessage | JoinDot | LeaveDot | EvictDot | ForgetDot | HoldDot
 
 
 class Spoken(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=155):
@@ -163,6 +174,35 @@ class PagesStored(WireMessage, frozen=True, array_like=True, gc=False, tag=167):
     number: int
 
 
+class Payload(WireMessage, frozen=True, array_like=True, gc=False, tag=169):
+    """To a recipient, just before the header: the payload of the sender's multicast with this counter."""
+
+    counter: int
+    payload: bytes
+
+
+class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=170):
+    """The sender lacks these payloads, and waits for the first; it replaces its `Want` of lower number."""
+
+    number: int
+    dots: tuple[RawDot, ...]
+    all: bool
+    """Whether the receiver is to send more than the first."""
+
+
+Copied: TypeAlias = tuple[str, int, bytes]
+"""Origin, counter and payload of a multicast."""
+
+
+class Have(WireMessage, frozen=True, array_like=True, gc=False, tag=171):
+    """The answer to `Want`."""
+
+    found: tuple[Copied, ...]
+    denied: tuple[RawDot, ...]
+    """Payloads that the sender lacks, and accepts from nobody but `members`."""
+    members: tuple[str, ...]
+
+
 class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """What stays in memory of a page of the backlog."""
 
@@ -240,7 +280,7 @@ class TransferredEviction(msgspec.Struct, frozen=True, array_like=True, gc=False
     excused: tuple[str, ...]
 
 
-class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
+class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161, omit_defaults=True):
     """All that a joiner takes over. Counts are in the order of `names`, messages first, then the other dots."""
 
     join: RawDot
@@ -270,6 +310,8 @@ class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
     hollow: tuple[RawDot, ...] = ()
     """See `DotGraph.hollow`."""
     history: HistoryState | None = None
+    roles: dict[str, dict[str, int]] | None = None
+    """See `Holders.roles`; left out by a group that does not multicast."""
 
 
 class DotNode(msgspec.Struct, eq=False, gc=False):

@@ -46,7 +46,7 @@ class Gauges(Protocol):
 class DynamicProtocol:
     """The host's handle on one process. A process that is made anew or restored needs a new one."""
 
-    __slots__ = ("_joins", "_membership", "_ordering", "follow", "gauges", "take")
+    __slots__ = ("_joins", "_membership", "_ordering", "follow", "gauges", "multicast", "take")
 
     def __init__(self, process: Process, directory: Directory, pages: MutableMapping[int, bytes]) -> None:
         """`directory` knows the addresses of members, and `pages` stores the backlog."""
@@ -58,6 +58,8 @@ class DynamicProtocol:
         self._joins.directory = directory
         ordering.backlog.store = pages
         self.gauges: Gauges = membership
+        self.multicast = membership.multicast
+        """Its public methods are commands and queries like those below."""
         self.take = ordering.take
         """`Process.take`, without the layers between."""
         self.follow = ordering.follow
@@ -236,9 +238,12 @@ class DynamicProtocol:
         """How many messages of `origin`, which is known, are delivered here; of this process, how many it has sent."""
         return self._ordering.delivered[origin]
 
-    def holders(self, dot: RawDot) -> int:
-        """How many members, this one included, are known to have taken the message `dot`."""
-        return self._ordering.holders(dot)
+    def step(self, step: str, topic: str) -> None:
+        """Call the method `step` of `multicast` for `topic`."""
+        if step == "begin":
+            self.multicast.begin()
+        else:
+            getattr(self.multicast, step)(topic)
 
     def counts(self) -> dict[ProcessId, int]:
         """By known member, this one included, how many of its messages are delivered here."""
@@ -315,7 +320,7 @@ class DynamicProtocol:
     @property
     def backlog_bytes(self) -> int:
         """The size of the pages that are kept for absent members."""
-        return self._ordering.backlog.size
+        return self._ordering.backlog.size + self.multicast.payloads.size
 
     @property
     def is_releasing_backlog(self) -> bool:

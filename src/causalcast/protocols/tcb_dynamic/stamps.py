@@ -26,6 +26,7 @@ from causalcast.protocols.tcb_dynamic.messages import (
     EvictDot,
     ForgetDot,
     HistoryState,
+    HoldDot,
     JoinDot,
     columns_of,
 )
@@ -72,6 +73,8 @@ def stamp_of_dot(dot: Dotted, base: int) -> int:
     """As `stamp_of`, for a dot of any kind."""
     if type(dot) is DottedMessage:
         return stamp_of(dot.payload, base, dot.run, dot.topic)
+    if type(dot) is HoldDot:
+        return stamp_of(f"{dot.role}/{dot.topic}".encode(), base, dot.run, str(dot.__struct_config__.tag))
     names = (dot.member,) if isinstance(dot, JoinDot | EvictDot) else dot.members if type(dot) is ForgetDot else ()
     return stamp_of("/".join(names).encode(), base, dot.run, str(dot.__struct_config__.tag))
 

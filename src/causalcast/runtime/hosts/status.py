@@ -44,7 +44,7 @@ class Status(msgspec.Struct, frozen=True):
     """The origin of its messages: its name, with a suffix if the group had seen that name before."""
     phase: Phase = "member"
     waiting: str = ""
-    """What it waits for while it is joining."""
+    """What it waits for while it is joining, or for a multicast's payload, or for a topic to change hands."""
     silent: dict[ProcessId, float] = {}
     """Members that it has not heard for ten seconds, and for how many seconds."""
     conflict: str = ""

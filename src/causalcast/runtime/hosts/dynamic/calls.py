@@ -84,7 +84,7 @@ class Calls:
         try:
             async with self._mesh.rpc(address, Line()) as rpc:
                 await rpc.read(_PART)
-                if rpc.peer != member or not self._is_linked(rpc):
+                if rpc.peer != member or not self.is_linked(rpc):
                     raise LinkError(f"{rpc.peer} listens in its place")
                 line.rpc = rpc
                 line.tried.set()
@@ -109,7 +109,7 @@ class Calls:
             self._mesh.update_reading()
         return part
 
-    def _is_linked(self, rpc: Rpc) -> bool:
+    def is_linked(self, rpc: Rpc) -> bool:
         """Whether the other end is the process at the other end of a link that is up."""
         mesh = self._mesh
         return (
@@ -120,7 +120,7 @@ class Calls:
 
     async def serve(self, rpc: Rpc) -> None:
         """Answer the calls on a line until it ends, which raises `LinkError`."""
-        if not self._is_linked(rpc):
+        if not self.is_linked(rpc):
             raise LinkError(f"{self._mesh.me.name} has no link to {rpc.peer}")
         running: dict[int, asyncio.Task[None]] = {}
 
@@ -136,7 +136,7 @@ class Calls:
                 if part.body is None:
                     if part.number in running:
                         running.pop(part.number).cancel()
-                elif self.handler is None or not self._is_linked(rpc):
+                elif self.handler is None or not self.is_linked(rpc):
                     rpc.send(_Part(part.number))
                 else:
                     running[part.number] = self._mesh.spawn(answer(self.handler, part.number, part.body))

@@ -59,8 +59,10 @@ def _listed(
     protocol: DynamicProtocol, after: Mapping[ProcessId, int], doubted: set[ProcessId]
 ) -> Iterator[tuple[Lost, int]]:
     for each, run in protocol.unstable_messages(after):
-        dot = Dot(each.origin, each.counter)
-        yield Lost(dot, each.payload, each.topic, each.origin not in doubted, stamp=each.stamp), run
+        if (opened := protocol.multicast.opened(each)) is not None:
+            dot, (payload, topic, to) = Dot(each.origin, each.counter), opened
+            certain = each.origin not in doubted
+            yield Lost(dot, payload, topic, certain, stamp=each.stamp, to="holders" if to == () else to), run
 
 
 def _runs(will: Will) -> tuple[int, ...]:

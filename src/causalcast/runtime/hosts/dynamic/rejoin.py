@@ -27,6 +27,7 @@ from causalcast.runtime.transport.identity import member_name
 if TYPE_CHECKING:
     from causalcast.runtime.hosts.dynamic.bootstrap import Bootstrap, Replies
     from causalcast.runtime.hosts.dynamic.fork_detector import Comparison, ForkDetector
+    from causalcast.runtime.hosts.dynamic.holding import Holding
     from causalcast.runtime.hosts.options import Options
     from causalcast.runtime.journal.lifecycle import Lifecycle, Will
     from causalcast.runtime.links.dynamic_mesh import DynamicMesh
@@ -46,6 +47,10 @@ class Former(Member, Protocol):
     @property
     def seniority(self) -> int:
         """See `Answer.seniority`."""
+
+    @property
+    def holding(self) -> Holding:
+        """Its topics."""
 
 
 class Rejoin:
@@ -136,10 +141,12 @@ class Rejoin:
             with contextlib.suppress(LinkError):  # it is asked again
                 comparison = None if is_rival else await self._detector.compare(address, answer)
                 lacks = is_rival or (comparison is not None and bool(comparison.theirs.lacks))
-                if not lacks or options.apply is None or self._is_chosen(answer):
+                alone = host.holding.held_alone()
+                if not (lacks or alone) or options.apply is None or self._is_chosen(answer):
                     return self._will(address, comparison, is_rival=is_rival)
+                what = "lacks data that was stable at" if lacks else f"lacks the topic {alone[0]!r}, held only at"
                 conflict = (
-                    f"{name} lacks data that was stable at {member_name(host.name)}; resync from {name} to give that "
+                    f"{name} {what} {member_name(host.name)}; resync from {name} to give that "
                     "data up, or found the group here to go on with it"
                 )
         if conflict and conflict != self.conflict:

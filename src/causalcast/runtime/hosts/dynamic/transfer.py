@@ -46,7 +46,7 @@ class Transfer:
         elif fetch.received or self.copy.closed != (fetch.part == "rest"):
             raise LinkError(f"the {fetch.part} of the state cannot be fetched now")
         else:
-            self._chunks = _chunks(self.copy.rows() if fetch.part == "rows" else self.copy.changes())
+            self._chunks = chunks_of(self.copy.rows() if fetch.part == "rows" else self.copy.changes())
             self._again.clear()
         self._number, self._acknowledged = fetch.number, fetch.received
         self._sent.clear()
@@ -62,7 +62,8 @@ class Transfer:
         return chunk
 
 
-def _chunks(rows: Iterable[tuple[str, bytes | None]]) -> Iterator[Rows]:
+def chunks_of(rows: Iterable[tuple[str, bytes | None]]) -> Iterator[Rows]:
+    """The replies that carry `rows`."""
     parts, size = [], 0
     for key, value in rows:
         length = len(value or b"")
@@ -74,3 +75,14 @@ def _chunks(rows: Iterable[tuple[str, bytes | None]]) -> Iterator[Rows]:
                 yield Rows(parts)
                 parts, size = [], 0
     yield Rows(parts, last=True)
+
+
+def whole_rows(chunk: Rows, pieces: list[bytes]) -> list[tuple[str, bytes | None]]:
+    """The rows that end in `chunk`. `pieces` keeps the beginning of a row from one chunk to the next."""
+    rows = []
+    for key, piece, more in chunk.parts:
+        pieces.append(piece or b"")
+        if not more:
+            rows.append((key, piece and b"".join(pieces)))
+            pieces.clear()
+    return rows

@@ -1,0 +1,100 @@
+"""Who holds which topic, as the `HoldDot`s that are delivered at one process say.
+
+Each member writes only its own *role* in a topic, so the table needs no agreement. A topic stays in it when its last
+holder has gone: only a topic that nobody has ever held may be begun without asking anybody. Source: ours.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.model import TopicError
+from causalcast.protocols.tcb_dynamic.messages import HoldDot
+from causalcast.protocols.topics import MAX_TOPIC_BYTES, TOPICS
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId
+    from causalcast.protocols.tcb_dynamic.membership import DotMembership
+
+NONE, COMING, HOLDING, GOING = range(4)
+"""Payloads are sent to all roles but the first. The last two have the topic's state."""
+
+
+class Holders:
+    """The roles of the present members, and the rules for changing this one's."""
+
+    __slots__ = ("_membership", "_said", "roles")
+
+    def __init__(self, membership: DotMembership) -> None:
+        self._membership = membership
+        self.roles: dict[str, dict[ProcessId, int]] = {}
+        """By topic and member. The empty topic has no holders, and says that the group has begun to multicast."""
+        self._said: dict[str, int] = {}
+        """By topic that this process gives up, the counter of the dot that says so."""
+
+    def check(self, topic: str) -> None:
+        """Raises `TopicError` unless `topic` can be held."""
+        if not topic.isprintable() or not 0 < len(topic.encode()) < MAX_TOPIC_BYTES:
+            raise TopicError(f"{topic!r} cannot be held: use 1 to {MAX_TOPIC_BYTES - 1} bytes of printable UTF-8")
+        if topic not in self.roles and len(self.roles) > TOPICS:
+            raise TopicError(f"{topic!r} would be held topic number {TOPICS + 1:,}: a group has at most {TOPICS:,}")
+
+    def say(self, topic: str, role: int) -> None:
+        """Tell the group that this process has `role` from now on."""
+        name = self._membership.name
+        node = self._membership.ordering.emit(lambda counter, context: HoldDot(name, counter, context, topic, role))
+        self._said.pop(topic, None)
+        if role == GOING:
+            self._said[topic] = node.counter
+
+    def delivered(self, dot: HoldDot) -> None:
+        """A member has said its role."""
+        roles = self.roles.setdefault(dot.topic, {})
+        roles.pop(dot.origin, None)
+        if dot.role != NONE:
+            roles[dot.origin] = dot.role
+
+    def drop_gone(self) -> None:
+        """Who has left or is evicted holds nothing."""
+        for name in self._membership.gone:
+            for roles in self.roles.values():
+                roles.pop(name, None)
+
+    def role(self, topic: str, name: ProcessId = "") -> int:
+        """The role of `name`, by default of this process."""
+        return self.roles.get(topic, {}).get(name or self._membership.name, NONE)
+
+    def of(self, topic: str) -> list[ProcessId]:
+        """The members that have the state of `topic`, in order of name."""
+        return sorted(name for name, role in self.roles.get(topic, {}).items() if role >= HOLDING)
+
+    def heirs(self, topic: str) -> list[ProcessId]:
+        """The other holders of `topic` that are not giving it up, and are not being evicted."""
+        listens_to = self._membership.listens_to
+        return [name for name, role in self.roles.get(topic, {}).items() if role == HOLDING and listens_to(name)]
+
+    def is_handed_over(self, topic: str) -> bool:
+        """Whether an heir has taken the dot by which this process gives up `topic`.
+
+        That one has all that this one had, and knows of the dot when it wants to give up the topic itself.
+        """
+        ordering, counter = self._membership.ordering, self._said.get(topic)
+        return counter is not None and any(ordering.has_taken_change(name, counter) for name in self.heirs(topic))
+
+    def is_orphaned(self, topic: str) -> bool:
+        """Whether all members know that nobody has the state of `topic`, and this one is the first that waits for it.
+
+        A member that has copied the state from the last holder says so before it learns that this holder has gone.
+        """
+        membership = self._membership
+        if self.role(topic) != COMING or self.of(topic) or min(self.roles[topic]) != membership.name:
+            return False
+        return not membership.evictions.open and not membership.ordering.unstable_changes()
+
+    def snapshot(self) -> tuple[dict[str, dict[ProcessId, int]], dict[str, int]]:
+        """The state to write down."""
+        return self.roles, self._said
+
+    def restore(self, roles: dict[str, dict[ProcessId, int]], said: dict[str, int]) -> None:
+        """Continue from a snapshot, or from a contact's table."""
+        self.roles, self._said = {topic: dict(each) for topic, each in roles.items()}, said

@@ -1,0 +1,516 @@
+"""Partial replication: every member gets the dot of a multicast, and only its recipients get the payload.
+
+The dot is an ordinary message whose payload is a `Header`. The real payload travels beside it, from member to member.
+So repair, evictions, the backlog and joins carry no such payload, and tags and stability are as without multicasts.
+
+This layer stands between the `outbox` and the host from the group's first `HoldDot` on. It passes events on in their
+order, and turns each header into `Delivered`, `Skipped` or `Voided`. While a payload is missing (`wants`), the events
+behind it wait. What is not taken is not acknowledged, so all who have the payload keep it (`payloads`).
+
+A new holder of a topic *pauses*: it passes on no message of that topic. A holder that has taken all that this one had
+passed on gives it a `Cut`, with the state. Once the whole cut is delivered here, its events move to the head of the
+queue, which keeps causal order, and `Held` follows them. `docs/internals/tcb-dynamic.md` has the rules. Source: ours.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+from zlib import crc32
+
+import msgspec
+
+from causalcast.model import (
+    Delivered,
+    Dropped,
+    Held,
+    MembershipChanged,
+    Message,
+    NotAMemberError,
+    Skipped,
+    Stable,
+    Tag,
+    TopicError,
+    Voided,
+)
+from causalcast.protocols.tcb_dynamic.holders import COMING, GOING, HOLDING, NONE, Holders
+from causalcast.protocols.tcb_dynamic.members import INSTALLED, MEMBER
+from causalcast.protocols.tcb_dynamic.membership_snapshot import KeptEvents
+from causalcast.protocols.tcb_dynamic.messages import CONTROL, Copied, Have, Payload, Want, member_of
+from causalcast.protocols.tcb_dynamic.outbox import event_of, kept_of
+from causalcast.protocols.tcb_dynamic.payloads import Payloads, PayloadsState
+from causalcast.protocols.tcb_dynamic.voids import Voids
+from causalcast.protocols.tcb_dynamic.wants import WANTED_DOTS, Wants, WantsState
+from causalcast.protocols.wire import UNDECODABLE
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping
+
+    from causalcast.model import Event, ProcessId, RawDot
+    from causalcast.protocols.tcb_dynamic.backlog import Backlog
+    from causalcast.protocols.tcb_dynamic.membership import DotMembership
+    from causalcast.protocols.tcb_dynamic.messages import DottedMessage, HoldDot
+    from causalcast.protocols.tcb_dynamic.outbox import AnyEvent
+
+MARK: Final = "\0"
+"""Begins the topic of a dot whose payload is a header, and parts a stream's topic from its named recipients."""
+
+
+class Header(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
+    """What all members get of a multicast."""
+
+    check: int
+    """The CRC-32 of the payload, which thus counts in the stamp."""
+    voids: int | None
+    """See `voids`; `None` if the sender is no recipient."""
+    to: tuple[str, ...] = ()
+    """The recipients; none: the holders of the topic."""
+
+
+class MulticastTag(Tag, frozen=True, gc=False, eq=False):
+    """A tag that knows whom to count as holders after its dot has left the graph."""
+
+    stream: str
+
+
+class Cut(msgspec.Struct, frozen=True, array_like=True):
+    """What a new holder gets beside the application's state."""
+
+    taken: dict[str, int]
+    """By column, the dots that the state has seen."""
+    voids: Voids
+    payloads: list[Copied]
+    """The topic's unstable payloads among these: without them the new holder would deny what it has applied."""
+
+
+class MulticastState(msgspec.Struct, frozen=True, array_like=True):
+    """`Multicast` in a snapshot."""
+
+    holders: tuple[dict[str, dict[str, int]], dict[str, int]]
+    payloads: PayloadsState
+    wants: WantsState
+    voids: dict[str, Voids]
+    queue: KeptEvents
+    passed: list[str]
+    held: list[str]
+    paused: str
+    sent: dict[str, int]
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(Header).decode
+decode_cut: Final = msgspec.msgpack.Decoder(Cut).decode
+
+
+def header_of(payload: bytes, topic: str) -> Header | None:
+    """The header that a dot with this payload and topic carries; `None` if it is a broadcast."""
+    try:
+        return _decode(payload) if topic[:1] == MARK else None
+    except UNDECODABLE:
+        return None
+
+
+def stream_of(topic: str, to: Collection[ProcessId]) -> str:
+    """The name of a stream; that of a held topic is the topic."""
+    return MARK.join((topic, *to)) if to else topic
+
+
+class Multicast:
+    """The multicasts of one process, and the events that wait for a payload."""
+
+    __slots__ = (
+        "_membership", "_passed", "_queue", "_sent", "_voids", "held", "holders", "is_on", "paused", "payloads",
+        "wants",
+    )  # fmt: skip
+
+    def __init__(self, membership: DotMembership, backlog: Backlog) -> None:
+        self._membership = membership
+        self.is_on = False
+        """Whether the group has begun to multicast. Until then no event comes here."""
+        self.holders = Holders(membership)
+        self.payloads = Payloads(backlog)
+        self.wants = Wants(membership, self.payloads)
+        self._voids: dict[str, Voids] = {}
+        """By stream that has any."""
+        self._queue: deque[AnyEvent] = deque()
+        self._passed: set[str] = set()
+        """The topics that are held as of the events passed on."""
+        self.held: set[str] = set()
+        """The same as of the events taken."""
+        self.paused = ""
+        """The topic whose messages wait for a cut."""
+        self._sent: dict[str, int] = {}
+        """By stream, the last own message, while it is not stable; the oldest first."""
+
+    def __getstate__(self) -> object:
+        # The explorer compares states by it, and a group that does not multicast shall cost it nothing.
+        return _encode(self.snapshot()) if self.is_on else None
+
+    def _turn_on(self) -> None:
+        self.is_on = True
+        self._membership.outbox.divert(self)
+
+    # ------------------------------------------------------------------ sending
+
+    def begin(self) -> None:
+        """Let the group multicast from now on. The host has made sure that all members can."""
+        if not self.is_on:
+            self.holders.say("", NONE)
+
+    def check_label(self, topic: str) -> None:
+        """Raises `TopicError` if a broadcast with `topic` would take a payload to members that must not get it."""
+        if topic in self.holders.roles or topic[0] == MARK:
+            raise TopicError(f"a broadcast would take {topic!r} to members that do not hold it: use multicast")
+
+    def send(self, payload: bytes, topic: str, to: Collection[ProcessId]) -> MulticastTag:
+        """Send `payload` to these members or, if there are none, to the holders of `topic`.
+
+        Raises `TopicError` and `NotAMemberError`, and then sends nothing.
+        """
+        membership, ordering, me = self._membership, self._membership.ordering, self._membership.name
+        membership.check_member()
+        to = tuple(sorted({*to}))
+        self._check(topic, to)
+        stream, counter, voids = stream_of(topic, to), ordering.taken[me] + 1, None
+        if self.is_mine(topic, to):
+            voids = self._voids[stream].within(self._is_taken) if stream in self._voids else 0
+        self.payloads.put((me, counter), payload)
+        self._sent.pop(stream, None)
+        self._sent[stream] = counter
+        recipients = to or self.holders.roles[topic]
+        if names := [name for name in membership.neighbours if name in recipients]:
+            membership.port.send(names, Payload(counter, payload))
+        tag = ordering.broadcast(_encode(Header(crc32(payload), voids, to)), MARK + topic, is_header=True)
+        return MulticastTag(me, counter, tag.context, tag.counts, tag.roster, stream)
+
+    def _check(self, topic: str, to: tuple[ProcessId, ...]) -> None:
+        membership, holders = self._membership, self.holders
+        if not self.is_on:
+            raise TopicError(f"the group of {membership.name} does not multicast yet: await begin_multicast() first")
+        if topic or not to:
+            holders.check(topic)
+        for name in to:
+            if name not in membership.ordering.taken and name not in membership.ordering.history.ends:
+                raise NotAMemberError(f"{name!r} is no member that {membership.name} knows: take one of its members")
+        if to and topic in holders.roles and topic:
+            raise TopicError(f"{topic!r} is a held topic: send it to its holders, not to {', '.join(to)}")
+        if not to and not holders.of(topic):
+            raise TopicError(f"{membership.name} knows no holder of {topic!r}: have a member hold it first")
+        if not to and topic not in self.held and holders.role(topic) != NONE:
+            raise TopicError(f"{membership.name} is still fetching {topic!r}: wait until it holds it")
+
+    def is_mine(self, topic: str, to: Collection[ProcessId]) -> bool:
+        """Whether this process is a recipient of what it sends there now."""
+        return self._membership.name in to if to else topic in self.held
+
+    def recipients(self, stream: str) -> list[ProcessId]:
+        """The members that have a message of `stream` once they have taken its dot."""
+        return stream.split(MARK)[1:] or self.holders.of(stream)
+
+    def count_holders(self, tag: Tag) -> int:
+        """How many members are known to have taken the message of `tag` with its payload."""
+        ordering, stream = self._membership.ordering, None
+        if type(tag) is MulticastTag:
+            stream = tag.stream
+        elif (
+            self.is_on and (dot := ordering.unstable_message(tag.dot)) and (header := header_of(dot.payload, dot.topic))
+        ):
+            stream = stream_of(dot.topic[1:], header.to)
+        return ordering.holders(tag.dot, None if stream is None else self.recipients(stream))
+
+    def opened(self, dot: DottedMessage) -> tuple[bytes, str, tuple[ProcessId, ...] | None] | None:
+        """Payload, topic and named recipients of a message, the last `None` of a broadcast; `None` without payload."""
+        header = header_of(dot.payload, dot.topic) if self.is_on else None
+        if header is None:
+            return dot.payload, dot.topic, None
+        payload = self._payload((dot.origin, dot.counter), header)
+        return None if payload is None else (payload, dot.topic[1:], header.to)
+
+    def unshared(self) -> list[ProcessId]:
+        """The other recipients of own messages that none of them is known to have taken."""
+        membership, names = self._membership, set[str]()
+        for stream, counter in self._sent.items():
+            others = list(filter(membership.listens_to, self.recipients(stream)))
+            if not membership.ordering.holders((membership.name, counter), others):
+                names.update(others)
+        return sorted(names)
+
+    # ------------------------------------------------------------------ what arrives
+
+    def receive(self, sender: ProcessId, message: Payload | Want | Have) -> None:
+        """A message of this layer."""
+        if type(message) is Want:
+            if sender not in self._membership.gone:
+                self.wants.receive(sender, message)
+        elif self._membership.listens_to(sender) and self._membership.state in {MEMBER, INSTALLED}:
+            if type(message) is Payload:
+                self._got(sender, message.counter, message.payload)
+            elif type(message) is Have:
+                self._answered(sender, message)
+            self._pass_on()
+
+    def _answered(self, sender: ProcessId, have: Have) -> None:
+        wants = self.wants
+        for origin, counter, payload in have.found:
+            self._got(origin, counter, payload)
+            if (origin, counter) == wants.state.first:
+                wants.state.source = sender
+        waiting = set(self._lacking()) if have.denied else ()
+        for dot in have.denied:
+            if dot in waiting:
+                wants.denied(sender, dot, have.members)
+
+    def _got(self, origin: ProcessId, counter: int, payload: bytes) -> None:
+        if origin in self._membership.others and not self._is_taken((origin, counter)):
+            self._keep((origin, counter), payload)
+
+    def _keep(self, dot: RawDot, payload: bytes) -> None:
+        self.payloads.put(dot, payload)
+        if self.wants.state.standing:
+            self.wants.came(dot)
+
+    def delivered(self, dot: HoldDot) -> None:
+        """A member has said its role in a topic."""
+        self._turn_on()
+        self.holders.delivered(dot)
+
+    def members_changed(self) -> None:
+        """A member has joined or left, or an eviction is decided."""
+        self.holders.drop_gone()
+        self.wants.members_changed()
+        self._pass_on()
+
+    # ------------------------------------------------------------------ the events, as `Outbox` hands them over
+
+    def deliver(self, message: Message) -> None:
+        """See `Port`."""
+        self.announce(Delivered(message))
+
+    def stable(self, tag: Tag, topic: str = "") -> None:
+        """See `Port`."""
+        self.announce(Stable(tag, topic))
+
+    def announce(self, event: AnyEvent) -> None:
+        """See `Port`."""
+        self._queue.append(event)
+        if len(self._queue) == 1:
+            self._pass_on()
+
+    def _pass_on(self) -> None:
+        queue, membership = self._queue, self._membership
+        while queue and not membership.is_out:
+            event: Event | None = queue[0]
+            if type(event) is Delivered and (header := header_of(event.message.payload, event.message.topic)):
+                event = self._open(event.message, header)
+            elif type(event) is Stable and event.topic[:1] == MARK:
+                event = Stable(event.tag, event.topic[1:])
+            elif type(event) is Held:
+                self._passed.add(event.topic)
+            elif type(event) is Dropped:
+                self._passed.remove(event.topic)
+            if event is None:
+                return
+            queue.popleft()
+            membership.port.announce(event)
+
+    def _open(self, message: Message, header: Header) -> Event | None:
+        """The event for a header that is next; `None` while it must wait."""
+        tag, topic = message.tag, message.topic[1:]
+        dot, stream = (tag.origin, tag.counter), stream_of(topic, header.to)
+        if not self._is_for_me(topic, header):
+            return None if self.paused and stream == self.paused else Skipped(tag, topic)
+        payload = self._payload(dot, header)
+        if self._inherits(tag, stream, header) or (payload is None and self.wants.is_void(dot)):
+            self.wants.settled(dot)
+            self._voids.setdefault(stream, Voids()).add(*dot)
+            return Voided(tag, topic)
+        if payload is None:
+            self.wants.ask(dot, self._lacking)
+            return None
+        self.wants.settled(dot)
+        return Delivered(Message(payload, MulticastTag(*dot, tag.context, tag.counts, tag.roster, stream), topic))
+
+    def _is_for_me(self, topic: str, header: Header) -> bool:
+        return self._membership.name in header.to if header.to else topic in self._passed
+
+    def _payload(self, dot: RawDot, header: Header) -> bytes | None:
+        payload = self.payloads.get(dot)
+        # One of another history does not count.
+        return payload if payload is not None and crc32(payload) == header.check else None
+
+    def _inherits(self, tag: Tag, stream: str, header: Header) -> bool:
+        """Whether the sender of `tag` had applied a message that is void."""
+        voids = self._voids.get(stream)
+        return header.voids is not None and header.voids != (0 if voids is None else voids.within(tag.saw))
+
+    def _lacking(self) -> tuple[RawDot, ...]:
+        """The next dots whose payloads this process waits for."""
+        dots = []
+        for event in islice(self._queue, WANTED_DOTS):
+            if type(event) is Dropped:
+                break
+            if type(event) is Delivered and (header := header_of(event.message.payload, event.message.topic)):
+                dot = event.message.tag.origin, event.message.tag.counter
+                if self._is_for_me(event.message.topic[1:], header) and self._payload(dot, header) is None:
+                    dots.append(dot)
+        return tuple(dots)
+
+    def took(self, event: Event) -> None:
+        """The application has taken an event that is no message."""
+        if type(event) is Held:
+            self.held.add(event.topic)
+        elif type(event) is Dropped:
+            self.held.remove(event.topic)
+        self.payloads.sweep(self._is_over)
+        for voids in self._voids.values():
+            if voids.recent:
+                voids.sweep(self._is_over)
+        if type(event) is Stable and event.tag.origin == self._membership.name:
+            first = next(iter(self._sent), None)
+            if first is not None and self._sent[first] <= event.tag.counter:
+                del self._sent[first]
+
+    def _is_taken(self, dot: RawDot) -> bool:
+        return self._membership.ordering.taken.get(dot[0], dot[1]) >= dot[1]
+
+    def _is_over(self, origin: ProcessId, counter: int) -> bool:
+        """Whether the messages of `origin` up to `counter` have left the graph, or will never be delivered."""
+        ordering = self._membership.ordering
+        if origin not in ordering.delivered:
+            return True
+        floor = ordering.history.floors.get(origin)
+        last = min(counter, ordering.delivered[origin]) if origin in self._membership.gone else counter
+        return last <= (0 if floor is None else floor.counter)
+
+    def stop(self) -> None:
+        """This process leaves, and is owed nothing any more."""
+        self._queue.clear()
+        self.wants.state.first = None
+
+    # ------------------------------------------------------------------ holding and dropping
+
+    def hold(self, topic: str) -> None:
+        """Begin to hold `topic`: at once if nobody ever has or `Holders.is_orphaned`, else with a `Cut`."""
+        if topic not in self.holders.roles or self.holders.is_orphaned(topic):
+            self.holders.say(topic, HOLDING)
+            self._voids.pop(topic, None)
+            self.announce(Held(topic))
+        elif self.holders.role(topic) == NONE:
+            self.holders.say(topic, COMING)
+
+    def go(self, topic: str) -> None:
+        """Tell the others that this process wants to drop `topic`: see `Holders.is_handed_over`."""
+        self.holders.say(topic, GOING)
+
+    def stay(self, topic: str) -> None:
+        """Take that back."""
+        self.holders.say(topic, HOLDING)
+
+    def drop(self, topic: str) -> None:
+        """Hold `topic` no longer, or give up fetching it."""
+        had = self.holders.role(topic) >= HOLDING
+        self.holders.say(topic, NONE)
+        if had:
+            self.announce(Dropped(topic))
+
+    def pause(self, topic: str) -> None:
+        """Pass on no message of `topic` until `install`; the empty topic ends the pause."""
+        self.paused = topic
+        self._pass_on()
+
+    def passed_on(self) -> dict[str, int]:
+        """By column, what a cut for this process must cover: the messages passed on, and its own roles."""
+        ordering, mine = self._membership.ordering, self._membership.name + CONTROL
+        counts = {name: count for name, count in ordering.delivered.items() if name[-1] != CONTROL or name == mine}
+        for event in reversed(self._queue):
+            if type(event) is Delivered:
+                counts[event.message.tag.origin] = event.message.tag.counter - 1
+        return counts
+
+    def _covers(self, have: Mapping[str, int], counts: Mapping[str, int]) -> bool:
+        ends = self._membership.ordering.history.ends
+        return all(have.get(column, 0) >= count or member_of(column) in ends for column, count in counts.items())
+
+    def has_taken(self, needed: Mapping[str, int]) -> bool:
+        """Whether the application has taken what a new holder had `passed_on`."""
+        return self._covers(self._membership.ordering.taken, needed)
+
+    def cut(self, topic: str) -> Cut:
+        """The cut of the application's present state of `topic`, which it holds."""
+        ordering = self._membership.ordering
+        payloads = [
+            (each.origin, each.counter, payload)
+            for each in ordering.unstable_messages({name: 0 for name in ordering.taken if name[-1] != CONTROL})
+            if each.topic == MARK + topic
+            and self._is_taken(dot := (each.origin, each.counter))
+            and (payload := self.payloads.get(dot)) is not None
+        ]
+        return Cut(dict(ordering.taken), self._voids.get(topic, Voids()).cut(self._is_taken), payloads)
+
+    def may_copy_from(self, topic: str, giver: ProcessId) -> bool:
+        """Whether the state of `giver` counts: nobody can have taken the topic, or a payload of it, for lost."""
+        return self._membership.listens_to(giver) and self.holders.role(topic, giver) >= HOLDING
+
+    def has_delivered(self, cut: Cut) -> bool:
+        """Whether `install` can take `cut`."""
+        return self._covers(self._membership.ordering.delivered, cut.taken)
+
+    def install(self, cut: Cut) -> None:
+        """Hold the paused topic from `cut` on, which is delivered here, and whose giver still counts."""
+
+        def is_before(event: AnyEvent) -> bool:
+            if type(event) is Delivered:
+                return event.message.tag.counter <= cut.taken.get(event.message.tag.origin, 0)
+            return type(event) is MembershipChanged and bool(event.joined)
+
+        topic, events = self.paused, list(self._queue)
+        self.holders.say(topic, HOLDING)
+        self._voids[topic] = cut.voids.cut(lambda _: True)
+        for origin, counter, payload in cut.payloads:
+            self._keep((origin, counter), payload)
+        self.payloads.sweep(self._is_over)
+        self._queue = deque([*filter(is_before, events), Held(topic), *(e for e in events if not is_before(e))])
+        self.pause("")
+
+    # ------------------------------------------------------------------ joins and recovery
+
+    def inherit(self, roles: dict[str, dict[ProcessId, int]]) -> None:
+        """Take over a contact's table of holders."""
+        self.holders.restore(roles, {})
+        if roles:
+            self._turn_on()
+
+    def snapshot(self) -> MulticastState | None:
+        """The state to write down; `None` if the group does not multicast and nothing has come early."""
+        if not (self.is_on or self.payloads.recent or self.wants.state.standing):
+            return None
+        return MulticastState(
+            self.holders.snapshot(),
+            self.payloads.snapshot(),
+            self.wants.state,
+            self._voids,
+            tuple(map(kept_of, self._queue)),
+            sorted(self._passed),
+            sorted(self.held),
+            self.paused,
+            self._sent,
+        )
+
+    def restore(self, state: MulticastState) -> None:
+        """Continue from a snapshot; the graph is there already."""
+        self.holders.restore(*state.holders)
+        self.payloads.restore(state.payloads)
+        self.wants.state, self._voids, self.paused, self._sent = state.wants, state.voids, state.paused, state.sent
+        self._queue.extend(event_of(kept, self._membership.ordering.graph) for kept in state.queue)
+        self._passed, self.held = set(state.passed), set(state.held)
+        if self.holders.roles:
+            self._turn_on()
+
+    def tables(self) -> dict[str, int]:
+        """See `Process.tables`."""
+        return {
+            "payloads": len(self.payloads.recent),
+            "pages of payloads": len(self.payloads.pages),
+            "events behind a payload": len(self._queue),
+        }

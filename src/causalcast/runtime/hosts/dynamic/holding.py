@@ -1,0 +1,331 @@
+"""How a member of `tcb-dynamic` begins to multicast, and begins and ceases to hold a topic.
+
+A new holder copies the topic's rows over one RPC while the giver goes on changing them, as a joiner does. For the last
+round it pauses the topic, and gets the giver's cut with the last changes. Whatever goes wrong, it ends the pause,
+deletes what it has, and asks another holder. No wish outlasts the process: a start takes back what was half done.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import random
+from typing import TYPE_CHECKING, Final, Protocol
+
+import msgspec
+
+from causalcast.model import LastHolderError, TopicError, UnsupportedByStackError
+from causalcast.protocols.tcb_dynamic.holders import COMING, GOING, HOLDING
+from causalcast.protocols.tcb_dynamic.multicast import Cut
+from causalcast.runtime.hosts.dynamic.member import Member
+from causalcast.runtime.hosts.dynamic.transfer import chunks_of, whole_rows
+from causalcast.runtime.hosts.state import Copy
+from causalcast.runtime.journal.inputs import Holding as Step
+from causalcast.runtime.journal.inputs import Installed
+from causalcast.runtime.limits import ASK_AGAIN_S, ASK_S, CUT_S, STATE_CHUNK_BYTES
+from causalcast.runtime.links.rpc import ROWS, Answer, FetchTopic, Question
+from causalcast.runtime.transport.frames import LinkError
+from causalcast.runtime.transport.identity import member_name
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.tcb_dynamic.multicast import Multicast
+    from causalcast.runtime.hosts.state import Table
+    from causalcast.runtime.links.dynamic_mesh import DynamicMesh
+    from causalcast.runtime.links.rpc import Rpc
+
+
+class Round(msgspec.Struct, frozen=True):
+    """The new holder asks for the rows that have changed since the last round."""
+
+    needed: dict[str, int] | None = None
+    """It has paused, and asks for a cut that covers these dots."""
+
+
+_ROUND: Final = msgspec.msgpack.Decoder(Round)
+_CUT: Final[msgspec.msgpack.Decoder[Cut | None]] = msgspec.msgpack.Decoder(Cut | None)
+
+
+class Holder(Member, Protocol):
+    """What holding needs of the host."""
+
+    @property
+    def flush_application(self) -> Callable[[], object]:
+        """Has the application complete what it has begun."""
+
+    async def until(self, condition: Callable[[], bool], seconds: float) -> bool:
+        """Wait for `condition`, at most so long; returns whether it holds."""
+
+
+class Holding:
+    """The topics of one member. Its coroutines call `check`, which raises once the member has stopped."""
+
+    def __init__(self, host: Holder, mesh: DynamicMesh, table: Table, is_linked: Callable[[Rpc], bool]) -> None:
+        self._host = host
+        self._mesh = mesh
+        self._table = table
+        self._is_linked = is_linked
+        self._turn = asyncio.Lock()
+        self._waiting = ""
+
+    @property
+    def multicast(self) -> Multicast:
+        """The protocol's side, for queries."""
+        return self._host.protocol.multicast
+
+    @property
+    def waiting(self) -> str:
+        """What the member's events, or a call of `hold` or `drop`, wait for."""
+        if (dot := self.multicast.wants.state.first) is None:
+            return self._waiting
+        return f"its events wait for the payload of {dot[0]}:{dot[1]}, which {dot[0]} or a recipient must send"
+
+    def take_up(self) -> None:
+        """After a start: take back what was half done."""
+        multicast = self.multicast
+        if multicast.paused:
+            self._host.perform(Step("pause", ""))
+        for topic in list(multicast.holders.roles) if self._host.is_member else ():
+            self._take_back(topic)
+
+    def _take_back(self, topic: str) -> None:
+        role = self.multicast.holders.role(topic)
+        if role in (COMING, GOING) and self._host.is_member:
+            self._host.perform(Step("drop" if role == COMING else "stay", topic))
+        if role < HOLDING and topic not in self.multicast.held and self._host.is_member:
+            self._table.discard(topic)
+
+    async def _until(self, condition: Callable[[], bool], check: Callable[[], None], what: str) -> None:
+        try:
+            self._waiting = what
+            check()
+            while not await self._host.until(condition, ASK_AGAIN_S):
+                check()
+            check()
+        finally:
+            self._waiting = ""
+
+    # ------------------------------------------------------------------ beginning
+
+    async def begin(self, check: Callable[[], None]) -> None:
+        """See `Group.begin_multicast`."""
+        able: set[ProcessId] = set()
+        try:
+            while not self.multicast.is_on:
+                check()
+                if not (names := sorted({*self._host.protocol.present()} - able)):
+                    self._host.perform(Step("begin", ""))
+                    return
+                self._waiting = f"before the first multicast, {', '.join(names)} must answer or be evicted"
+                answers = await asyncio.gather(*map(self._is_able, names))
+                able.update(name for name, is_able in zip(names, answers, strict=True) if is_able)
+                if not all(answers):
+                    await self._host.until(lambda: self.multicast.is_on, ASK_AGAIN_S)
+        finally:
+            self._waiting = ""
+
+    async def _is_able(self, name: ProcessId) -> bool:
+        address, answer = self._mesh.address_of(name), None
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(2 * ASK_S):
+                answer = address and await self._mesh.ask(address, Question(member_name(self._host.name)))
+        if not isinstance(answer, Answer) or answer.identity != name:
+            return False
+        if not answer.multicasts:
+            raise UnsupportedByStackError(f"{name} runs a release that cannot multicast: upgrade every member first")
+        return True
+
+    # ------------------------------------------------------------------ the new holder
+
+    async def hold(self, topic: str, check: Callable[[], None], *, anew: bool) -> None:
+        """See `Group.hold`."""
+        multicast, holders = self.multicast, self.multicast.holders
+        holders.check(topic)
+        await self.begin(check)
+        async with self._turn:
+            await self._settled(topic, check)
+            if topic in multicast.held:
+                return
+            self._host.perform(Step("hold", topic))
+            try:
+                while holders.role(topic) == COMING:
+                    await self._fetch(topic, check, anew=anew)
+            finally:
+                self._take_back(topic)
+            await self._settled(topic, check)
+
+    async def _settled(self, topic: str, check: Callable[[], None]) -> None:
+        def is_told() -> bool:
+            return (topic in self.multicast.held) == (self.multicast.holders.role(topic) >= HOLDING)
+
+        await self._until(is_told, check, f"the application has to take its events, for {topic!r} to change hands")
+
+    async def _fetch(self, topic: str, check: Callable[[], None], *, anew: bool) -> None:
+        """One attempt."""
+        host, holders = self._host, self.multicast.holders
+
+        def givers() -> list[ProcessId]:
+            may_copy_from, is_connected = self.multicast.may_copy_from, self._mesh.is_connected
+            return [name for name in holders.of(topic) if may_copy_from(topic, name) and is_connected(name)]
+
+        what = f"a holder of {topic!r} must answer, or all members that it has none"
+        await self._until(lambda: bool(givers()) or holders.is_orphaned(topic), check, what)
+        if not givers():
+            if holders.is_orphaned(topic) and not anew:
+                raise TopicError(f"all holders of {topic!r} have gone, with its state: hold it with anew=True")
+            host.perform(Step("hold", topic))
+            return
+        giver = random.choice(givers())
+        try:
+            self._waiting = f"the state of {topic!r} is coming from {giver}"
+            await self._copy(topic, giver, check)
+        except LinkError as error:
+            host.log(logging.WARNING, f"could not copy {topic!r} from {giver}, and tries again: {error.reason}")
+            check()
+            self._table.discard(topic)
+            await asyncio.sleep(random.uniform(0, ASK_AGAIN_S))
+        finally:
+            self._waiting = ""
+
+    async def _copy(self, topic: str, giver: ProcessId, check: Callable[[], None]) -> None:
+        if (address := self._mesh.address_of(giver)) is None:
+            raise LinkError(f"the address of {giver} is not known")
+        async with self._mesh.rpc(address, FetchTopic(topic)) as rpc:
+            size = await self._load(rpc, topic, check)
+            if rpc.peer != giver or not self._is_linked(rpc):
+                raise LinkError(f"{rpc.peer} listens in its place")
+            while size > STATE_CHUNK_BYTES:
+                await rpc.write(Round())
+                before, size = size, await self._load(rpc, topic, check)
+                if 2 * size > before:
+                    break
+            while not await self._finish(rpc, topic, check):
+                await asyncio.sleep(random.uniform(0, ASK_AGAIN_S))
+
+    async def _finish(self, rpc: Rpc, topic: str, check: Callable[[], None]) -> bool:
+        """Ask for a cut, and return whether the topic is held with it."""
+        host, multicast = self._host, self.multicast
+        check()
+        host.perform(Step("pause", topic))
+        try:
+            await rpc.write(Round(multicast.passed_on()))
+            await self._load(rpc, topic, check)
+            if (cut := await rpc.read(_CUT)) is None:
+                return False
+            await host.until(lambda: multicast.has_delivered(cut), CUT_S)
+            check()
+            if not multicast.has_delivered(cut) or not multicast.may_copy_from(topic, rpc.peer):
+                raise LinkError("it has gone, or messages that its state has seen do not come")
+            host.perform(Installed(msgspec.msgpack.encode(cut)))
+            return True
+        finally:
+            if multicast.paused and host.is_member:
+                host.perform(Step("pause", ""))
+
+    async def _load(self, rpc: Rpc, topic: str, check: Callable[[], None]) -> int:
+        """Take the rows of one round; returns their size."""
+        pieces: list[bytes] = []
+        size, last = 0, False
+        while not last:
+            reply = await rpc.read(ROWS)
+            self._mesh.update_reading()
+            check()
+            size += sum(len(key) + len(piece or b"") for key, piece, _ in reply.parts)
+            for key, value in whole_rows(reply, pieces):
+                self._table.part(topic).write(key, value)
+            last = reply.last
+            await asyncio.sleep(0)
+        return size
+
+    # ------------------------------------------------------------------ the giver
+
+    async def serve(self, rpc: Rpc, topic: str) -> None:
+        """Give the rows of `topic`, and a cut, until the caller ends the RPC, which raises `LinkError`."""
+        host, multicast = self._host, self.multicast
+        await host.until(lambda: topic in multicast.held and multicast.holders.role(topic, rpc.peer) == COMING, CUT_S)
+        if not (self._is_linked(rpc) and topic in multicast.held and multicast.holders.role(topic, rpc.peer) == COMING):
+            raise LinkError(f"{host.name} does not hold {topic!r}, or has not heard that {rpc.peer} does")
+        rpc.keep_open()
+        part = self._table.part(topic)
+        with contextlib.closing(Copy(part)) as copy:
+            await self._write(rpc, copy.rows())
+            while True:
+                needed = (await rpc.read(_ROUND)).needed
+                self._mesh.update_reading()
+                cut = None if needed is None else await self._cut(topic, needed)
+                if part.is_discarded or not host.is_member:
+                    raise LinkError(f"{host.name} holds {topic!r} no longer")
+                await self._write(rpc, copy.changes())
+                if needed is not None:
+                    await rpc.write(cut)
+
+    async def _cut(self, topic: str, needed: dict[str, int]) -> Cut | None:
+        host, multicast = self._host, self.multicast
+        # Two members that have paused could wait for each other.
+        await host.until(lambda: bool(multicast.paused) or multicast.has_taken(needed), CUT_S)
+        host.flush_application()
+        return multicast.cut(topic) if multicast.has_taken(needed) else None
+
+    @staticmethod
+    async def _write(rpc: Rpc, rows: Iterable[tuple[str, bytes | None]]) -> None:
+        for chunk in chunks_of(rows):
+            await rpc.write(chunk)
+            await asyncio.sleep(0)
+
+    # ------------------------------------------------------------------ ceasing to hold
+
+    def held_alone(self) -> list[str]:
+        """The topics whose state no other member is known to keep."""
+        return sorted(topic for topic in self.multicast.held if not self.multicast.holders.heirs(topic))
+
+    async def drop(self, topic: str, check: Callable[[], None], *, force: bool) -> None:
+        """See `Group.drop`."""
+        async with self._turn:
+            await self._settled(topic, check)
+            if topic in self.multicast.held:
+                if not force:
+                    await self._hand_over([topic], check)
+                self._host.perform(Step("drop", topic))
+                await self._settled(topic, check)
+
+    async def prepare_leave(self, check: Callable[[], None], seconds: float) -> None:
+        """Wait until others have all that only this member may have. Raises `LastHolderError`."""
+        multicast = self.multicast
+        if not multicast.is_on or not self._host.protocol.present():
+            return
+        topics = [topic for topic in multicast.holders.roles if multicast.holders.role(topic) >= HOLDING]
+        try:
+            async with asyncio.timeout(seconds), self._turn:
+                await self._until(lambda: not multicast.unshared(), check, "recipients must take its multicasts")
+                await self._hand_over(topics, check)
+        except TimeoutError:
+            names = multicast.unshared() or sorted({name for each in topics for name in multicast.holders.heirs(each)})
+            raise LastHolderError(
+                f"{self._host.name} has data that {', '.join(names) or 'no other member'} has not taken within "
+                f"{seconds:g} s: leave again when it is back, or with force=True to give that data up"
+            ) from None
+
+    async def _hand_over(self, topics: Collection[str], check: Callable[[], None]) -> None:
+        """Return once another holder of each topic has all that this one has. Raises `LastHolderError`."""
+        holders = self.multicast.holders
+
+        def is_done() -> bool:
+            if alone := [topic for topic in topics if not holders.heirs(topic)]:
+                raise LastHolderError(
+                    f"{self._host.name} is the last holder of {alone[0]!r}: have another member hold it first, "
+                    "or pass force=True to give its data up"
+                )
+            return all(map(holders.is_handed_over, topics))
+
+        is_done()
+        try:
+            for topic in topics:
+                self._host.perform(Step("go", topic))
+            await self._until(is_done, check, f"another holder of {', '.join(map(repr, topics))} must take over")
+        except BaseException:
+            for topic in topics:
+                self._take_back(topic)
+            raise

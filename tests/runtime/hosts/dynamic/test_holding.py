@@ -1,0 +1,346 @@
+"""Multicasts and held topics between real members, with journals, on the network of `causalcast.testing`."""
+
+import asyncio
+import contextlib
+import os
+
+import pytest
+
+from causalcast import (
+    Delivered,
+    Dropped,
+    Held,
+    JoinError,
+    LastHolderError,
+    Lost,
+    NotAMemberError,
+    Skipped,
+    Stable,
+    TopicError,
+    UnsupportedByStackError,
+    Voided,
+)
+from causalcast.protocols.tcb_dynamic import backlog, payloads
+from causalcast.runtime.hosts.dynamic import admission, bootstrap
+from causalcast.runtime.links.rpc import Answer, Question
+from causalcast.testing import Cluster
+
+MARKER = b"stays-in-europe"
+SEEDS = int(os.environ.get("CAUSALCAST_SEEDS", "2"))
+
+
+class Site:
+    """An application whose state is the set of payloads, by topic."""
+
+    def __init__(self, cluster, name, **options):
+        self.cluster, self.name, self.events = cluster, name, []
+        cluster.group(name, apply=self.apply, observe=self.events.append, **options)
+
+    @property
+    def group(self):
+        return self.cluster[self.name]
+
+    def apply(self, message):
+        self.events.append(Delivered(message))
+        if not message.topic or message.topic in self.group.held:
+            state = self.group.state_of(message.topic) if message.topic else self.group.state
+            key = message.payload[:40].decode()
+            assert key not in state
+            state[key] = message.payload
+
+    def has(self, topic="eu"):
+        return sorted((self.group.state_of(topic) if topic else self.group.state).values())
+
+    def told(self, kind):
+        return [event for event in self.events if type(event) is kind]
+
+    def hold(self, topic="eu", **options):
+        self.cluster.run(self.group.hold(topic, **options))
+
+    def multicast(self, payload, topic="eu", **options):
+        return self.cluster.run(self.group.multicast(payload, topic, **options))
+
+
+@pytest.fixture
+def cluster():
+    with Cluster(seed=int(os.environ.get("CAUSALCAST_SEED", "1"))) as cluster:
+        cluster.record()
+        yield cluster
+
+
+@pytest.fixture
+def sites(cluster):
+    paris, london, tokyo = (Site(cluster, name) for name in ("paris", "london", "tokyo"))
+    paris.hold()
+    cluster.settle()
+    london.hold()
+    cluster.settle()
+    return paris, london, tokyo
+
+
+def assert_at_rest(*sites):
+    sites[0].cluster.advance(2)
+    for status in (site.group.status() for site in sites):
+        assert {name: size for name, size in status.tables.items() if size} == {}, status.name
+        assert not status.waiting
+
+
+def test_a_marker_reaches_no_other_member_through_a_restart_a_join_and_an_eviction(cluster, sites):
+    paris, london, tokyo = sites
+    cluster.kill("tokyo")
+    tag = paris.multicast(MARKER + b"1")
+    cluster.run(paris.group.replicated(tag, 2))
+    cluster.restart("tokyo")
+    cluster.settle()
+    assert tokyo.told(Skipped) == [Skipped(tag, "eu")]
+
+    # While rome is away nothing is stable, so the join and the eviction carry these dots.
+    Site(cluster, "rome")
+    cluster.kill("rome")
+    london.multicast(MARKER + b"2")
+    paris.multicast(MARKER + b"3")
+    cluster.settle()
+    lima = Site(cluster, "lima")
+    cluster.kill("paris")
+    tokyo.group.evict("paris")
+    tokyo.group.evict("rome")
+    cluster.settle()
+    cluster.restart("london")
+    cluster.restart("tokyo")
+    assert london.has() == [MARKER + b"1", MARKER + b"2", MARKER + b"3"]
+    assert lima.group.holdings == {"eu": ("london",)}
+    assert_at_rest(london, tokyo, lima)
+    assert cluster.exposed(MARKER) == ["london", "paris"]
+    lima.hold()
+    assert lima.has() == london.has()
+    assert cluster.exposed(MARKER) == ["lima", "london", "paris"]
+
+
+def test_only_recipients_get_a_payload_and_count_as_its_holders(cluster, sites):
+    paris, london, tokyo = sites
+    held, named = tokyo.multicast(b"one"), paris.multicast(MARKER, "", to=["tokyo"])
+    assert_at_rest(*sites)
+    assert paris.has() == london.has() == [b"one"]
+    assert (paris.has(""), london.has(""), tokyo.has("")) == ([], [], [MARKER])
+    assert (tokyo.group.holders(held), paris.group.holders(named)) == (2, 1)
+    assert cluster.exposed(MARKER) == ["paris", "tokyo"]
+    assert {Stable(held, "eu"), Stable(named)} == set(london.told(Stable))
+
+
+def test_what_would_take_a_payload_to_the_wrong_members_is_refused(cluster):
+    paris = Site(cluster, "paris")
+    paris.group.send(b"a label", "eu")
+    with pytest.raises(TopicError, match="begin_multicast"):
+        paris.group.send(b"x", "eu", to="holders")
+    with pytest.raises(TopicError, match="knows no holder of 'eu'"):
+        paris.multicast(b"x")
+    paris.hold()
+    with pytest.raises(TopicError, match="use multicast"):
+        paris.group.send(b"x", "eu")
+    with pytest.raises(TopicError, match="is a held topic"):
+        paris.multicast(b"x", to=["paris"])
+    with pytest.raises(NotAMemberError, match="'rome'"):
+        paris.multicast(b"x", "", to=["rome"])
+    for wrong in ("paris", [], [7]):
+        with pytest.raises(TypeError, match="identity"):
+            paris.multicast(b"x", "", to=wrong)
+    for wrong in ("", "a\0b", "x" * 255):
+        with pytest.raises(TopicError, match="printable"):
+            paris.hold(wrong)
+    with pytest.raises(TopicError, match="does not hold 'us'"):
+        paris.group.state_of("us")
+    cluster.restart("paris")
+    assert paris.group.send(b"x").counter == 2
+
+
+def test_a_new_holder_copies_a_large_topic_that_keeps_changing(cluster, sites):
+    paris, london, tokyo = sites
+    for number in range(6):
+        paris.multicast(b"%040d" % number + bytes(400_000))
+
+    async def write(site):
+        for number in range(60):
+            await site.group.multicast(f"{site.name}{number}".encode(), "eu")
+            await asyncio.sleep(0.005)
+
+    async def all_at_once():
+        await asyncio.gather(write(paris), write(london), tokyo.group.hold("eu"))
+
+    cluster.run(all_at_once())
+    cluster.settle()
+    assert 0 < len(tokyo.told(Delivered)) < 120
+    cluster.kill("tokyo")
+    cluster.restart("tokyo")
+    assert len(tokyo.has()) == 126
+    assert tokyo.has() == paris.has() == london.has()
+
+
+def test_a_dropped_topic_is_gone_from_the_journal_and_the_last_holder_keeps_it(cluster, sites):
+    paris, london, _ = sites
+    paris.multicast(b"one")
+    cluster.run(paris.group.drop("eu"))
+    assert (paris.told(Held), paris.told(Dropped), paris.group.held) == ([Held("eu")], [Dropped("eu")], set())
+    for attempt in (london.group.drop("eu"), london.group.leave()):
+        with pytest.raises(LastHolderError, match="last holder of 'eu'"):
+            cluster.run(attempt)
+    assert london.has() == [b"one"]
+    cluster.run(london.group.leave(force=True))
+    cluster.settle()
+    with pytest.raises(TopicError, match="anew=True"):
+        paris.hold()
+    paris.hold(anew=True)
+    cluster.restart("paris")
+    assert paris.has() == []
+
+
+def test_two_holders_cannot_both_drop(cluster, sites):
+    paris, london, _ = sites
+
+    async def both():
+        return await asyncio.gather(paris.group.drop("eu"), london.group.drop("eu"), return_exceptions=True)
+
+    assert LastHolderError in map(type, cluster.run(both()))
+    cluster.settle()
+    assert paris.group.holdings == london.group.holdings != {"eu": ()}
+
+
+def test_a_member_does_not_leave_with_what_an_absent_holder_lacks(cluster, sites):
+    paris, london, tokyo = sites
+    cluster.partition("tokyo")
+    tokyo.multicast(b"one")
+    with pytest.raises(LastHolderError, match="london, paris has not taken"):
+        cluster.run(tokyo.group.leave())
+    cluster.heal()
+    cluster.run(tokyo.group.leave())
+    cluster.kill("london")
+    with pytest.raises(LastHolderError, match="london has not taken"):
+        cluster.run(paris.group.leave())
+    cluster.restart("london")
+    cluster.run(paris.group.leave())
+    assert london.has() == [b"one"]
+
+
+def test_a_payload_that_died_with_its_sender_is_void_and_stops_nobody(cluster, sites):
+    paris, london, tokyo = sites
+    cluster.partition("london")
+    tag = paris.multicast(b"lost")
+    cluster.settle()
+    tokyo.group.send(b"after")
+    cluster.kill("paris")
+    cluster.heal()
+    cluster.advance(10)
+    assert "the payload of paris:1" in london.group.status().waiting
+    assert london.has("") == []
+    cluster.kill("london")
+    cluster.restart("london")
+    tokyo.group.evict("paris")
+    assert_at_rest(london, tokyo)
+    assert london.told(Voided) == [Voided(tag, "eu")]
+    assert (london.has(), london.has("")) == ([], [b"after"])
+
+
+def test_an_evicted_sender_is_told_whom_a_lost_multicast_was_for(cluster, sites):
+    paris, london, _ = sites
+    cluster.partition("paris")
+    tag = paris.multicast(b"lost")
+    london.group.evict("paris")
+    cluster.settle()
+    cluster.heal()
+    cluster.advance(10)
+    cluster.restart("paris")
+    cluster.advance(2)
+    assert paris.told(Lost) == [Lost(tag.dot, b"lost", "eu", to="holders")]
+    assert paris.group.held == set()
+
+
+def test_an_evicted_last_holder_keeps_its_journal_until_an_operator_decides(cluster, sites):
+    paris, london, _ = sites
+    paris.hold("fr")
+    cluster.settle()
+    london.group.evict("paris")
+    cluster.advance(2)
+
+    async def decide():
+        await asyncio.sleep(3)
+        assert "lacks the topic 'fr', held only at paris" in paris.group.status().conflict
+        await paris.group.resync("london")
+
+    async def soon():
+        return asyncio.create_task(decide())
+
+    deciding = cluster.run(soon())
+    cluster.restart("paris")
+    deciding.result()
+    assert paris.group.holdings == {"eu": ("london",), "fr": ()}
+
+
+def test_payloads_for_an_absent_holder_wait_on_disk(cluster, limits):
+    limits(backlog, PAGE_WEIGHT=20_000)
+    limits(payloads, PAYLOAD_PAGES=1)
+    limits(UNSTABLE_MESSAGES=20)
+    paris, london, tokyo = (Site(cluster, name) for name in ("paris", "london", "tokyo"))
+    paris.hold()
+    london.hold()
+    cluster.kill("london")
+    for number in range(200):
+        paris.multicast(b"%040d" % number + MARKER * 60)
+    cluster.restart("paris")
+    tables = paris.group.status().tables
+    assert tables["payloads"] < 20 < 5 * tables["pages of payloads"]
+    Site(cluster, "lima")
+    cluster.restart("london")
+    cluster.settle()
+    assert_at_rest(paris, london, tokyo)
+    assert len(london.has()) == 200
+    assert paris.group.status().backlog_bytes == 0
+    assert cluster.exposed(MARKER) == ["london", "paris"]
+
+
+def test_an_earlier_release_stops_the_first_multicast_and_cannot_join_later(cluster, monkeypatch):
+    paris, _ = Site(cluster, "paris"), Site(cluster, "london")
+    with monkeypatch.context() as earlier:
+        earlier.setattr(admission, "Answer", lambda *given, **more: Answer(*given, **more | {"multicasts": False}))
+        with pytest.raises(UnsupportedByStackError, match="london runs a release that cannot multicast"):
+            paris.hold()
+    assert not paris.group.can_multicast
+    paris.hold()
+    cluster.settle()
+    monkeypatch.setattr(bootstrap, "Question", lambda name, claim=False, **_: Question(name, claim=claim))
+    with pytest.raises(JoinError, match="this group multicasts"):
+        Site(cluster, "tokyo")
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_holders_are_equal_whatever_fails_while_topics_move(seed):
+    with Cluster(seed=seed) as cluster:
+        sites = [Site(cluster, name) for name in ("paris", "london", "tokyo", "lima")]
+        sent, tasks, draw = {"eu": [], "us": []}, [], cluster.random
+
+        async def move(site, topic):
+            with contextlib.suppress(LastHolderError, RuntimeError):
+                await (site.group.drop(topic) if topic in site.group.held else site.group.hold(topic))
+
+        async def step(number):
+            site, topic = draw.choice(sites), draw.choice(list(sent))
+            if draw.random() < 0.3:
+                tasks.append(asyncio.create_task(move(site, topic)))
+                return
+            with contextlib.suppress(TopicError):
+                site.group.send(b"%d" % number, topic, to="holders")
+                sent[topic].append(b"%d" % number)
+                await site.group.commit()
+
+        sites[0].hold("eu")
+        sites[1].hold("us")
+        for number in range(40):
+            cluster.run(step(number))
+            cluster.shake()
+        cluster.heal()
+        cluster.run(asyncio.wait(tasks))
+        assert [task.result() for task in tasks]
+        cluster.advance(5)
+        assert_at_rest(*sites)
+        for topic, expected in sent.items():
+            holders = [site for site in sites if topic in site.group.held]
+            assert holders
+            assert all(site.has(topic) == sorted(expected) for site in holders)
