@@ -105,7 +105,8 @@ class Tag(msgspec.Struct, frozen=True, gc=False, eq=False):
     def __gt__(self, other: Tag) -> bool:
         if not isinstance(other, Tag):
             return NotImplemented
-        return other < self
+        # `other < self` would come back here if this is of a subclass.
+        return Tag.__lt__(other, self)
 
     def __le__(self, other: Tag) -> bool:
         return self == other or self < other

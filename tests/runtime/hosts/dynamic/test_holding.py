@@ -124,6 +124,8 @@ def test_only_recipients_get_a_payload_and_count_as_its_holders(cluster, sites):
     assert (paris.has(""), london.has(""), tokyo.has("")) == ([], [], [MARKER])
     assert (tokyo.group.holders(held), paris.group.holders(named)) == (2, 1)
     assert cluster.exposed(MARKER) == ["paris", "tokyo"]
+    later = paris.group.send(b"later")
+    assert (held < later, later > held, held > later, later < held) == (True, True, False, False)
     assert {Stable(held, "eu"), Stable(named)} == set(london.told(Stable))
 
 
