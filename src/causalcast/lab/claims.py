@@ -6,6 +6,8 @@ import tomllib
 from importlib.resources import files
 from typing import TYPE_CHECKING, NamedTuple
 
+from msgspec.structs import replace
+
 from causalcast.lab.works import WORKS, Work
 
 if TYPE_CHECKING:
@@ -24,7 +26,7 @@ class Claim(NamedTuple):
     @property
     def agreeing(self) -> int:
         """The number of its rows that agree."""
-        return sum(row.verdict == "met" for row in self.rows)
+        return sum(all(check.holds for check in row.checks) for row in self.rows)
 
     @property
     def verdict(self) -> str:
@@ -36,6 +38,8 @@ def claims(comparison: Comparison) -> list[Claim]:
     """The claims all of whose rows are checked in `comparison`, in the order of the works."""
     listed = tomllib.loads(files("causalcast.lab").joinpath("data/claims.toml").read_text(encoding="utf-8"))
     rows = {row.id: row for row in comparison.rows if row.checks}
+    for row in list(rows.values()):
+        rows |= {f"{row.id}#{n}": replace(row, checks=(check,)) for n, check in enumerate(row.checks, 1)}
     return [
         Claim(work, each["says"], each["where"], tuple(rows[name] for name in each["rows"]))
         for work in WORKS

@@ -96,6 +96,15 @@ class Answer(_Part, frozen=True):
         return Reference(self.id, "", self.source, self.source, "", metrics, expected, "exact", "")
 
 
+class Published(_Part, frozen=True):
+    """A number of the cited work that a plot shows although no check of its experiment expects it."""
+
+    id: str
+    value: float
+    """In the unit of the plot's axis."""
+    where: dict[str, Scalar | tuple[Scalar, ...]] = {}
+
+
 class Plot(_Part, frozen=True):
     """A figure of the cited work, drawn from our results."""
 
@@ -122,6 +131,7 @@ class Plot(_Part, frozen=True):
     legend_at: Literal["best", "upper left", "upper right", "lower left", "lower right", "outside", "none"] = "best"
     math: bool = False
     """Whether labels and legend have mathematics between dollar signs."""
+    published: tuple[Published, ...] = ()
 
     @property
     def statistics(self) -> tuple[str, ...]:
@@ -284,7 +294,16 @@ def _mistakes(experiment: Experiment) -> Iterator[str]:
             yield f"{where}: a cdf shows the whole distribution; leave out x and statistic"
         if plot.kind == "line" and not plot.x:
             yield f"{where}: x is missing; name a parameter"
-        for parameter in filter(None, (plot.x, *plot.series, *plot.where, *plot.legend)):
+        for parameter in filter(
+            None,
+            (
+                plot.x,
+                *plot.series,
+                *(name for each in plot.published for name in each.where),
+                *plot.where,
+                *plot.legend,
+            ),
+        ):
             if parameter not in experiment.names:
                 yield f"{where}: no parameter is called {parameter!r}"
         yield from _legend_mistakes(experiment, plot, where)

@@ -97,7 +97,13 @@ def _unbroken(text: str) -> Markup:
     from markupsafe import Markup  # noqa: PLC0415 - it comes with Jinja, an optional dependency
 
     whole = Markup('<span class="whole">{}</span>')
-    return Markup().join(whole.format(part) if place % 2 else part for place, part in enumerate(_NUMBER.split(text)))
+    parts = []
+    for place, piece in enumerate(re.split(r"`([^`]+)`", text)):
+        if place % 2:
+            parts.append(Markup("<code>{}</code>").format(piece))
+        else:
+            parts += [whole.format(part) if at % 2 else part for at, part in enumerate(_NUMBER.split(piece))]
+    return Markup().join(parts)
 
 
 def to_csv(comparison: Comparison) -> str:

@@ -135,6 +135,10 @@ def marks_of(plot: Plot, experiment: Experiment, summary: Summary) -> Iterator[M
     """What the cited work says of the points of a plot: values, bounds, and ratios to other points."""
     cells = [cell for cell in summary.cells if matches(cell.parameters, plot.where) and plot.x in cell.parameters]
     series = _series(plot, cells)
+    for each in plot.published:
+        for cell in (cell for cell in cells if matches(cell.parameters, each.where)):
+            line = _label(plot, series, cell.parameters)
+            yield Mark(cell.parameters[plot.x], each.value, _VALUE, line, _MARKERS[_VALUE], each.id)
     for answer in experiment.answers:
         for check in answer.checks:
             if (check.metric, check.statistic) != (plot.metric, plot.statistic) or check.fold not in _OF_POINTS:
@@ -256,9 +260,9 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[fl
     axes.set_ylabel(plot.y_label or ("cumulative share" if cdf else metric))
     axes.grid(visible=True, alpha=0.3)
     log_x = plot.log_x and not isinstance(xs[0], str)
-    for axis, scale, wanted, values in (
-        (axes.xaxis, axes.set_xscale, log_x, ys if cdf else xs),
-        (axes.yaxis, axes.set_yscale, plot.log_y, () if cdf else ys),
+    for axis, scale, limit, wanted, values in (
+        (axes.xaxis, axes.set_xscale, axes.set_xlim, log_x, ys if cdf else xs),
+        (axes.yaxis, axes.set_yscale, axes.set_ylim, plot.log_y, () if cdf else ys),
     ):
         if not wanted:
             continue
@@ -267,7 +271,9 @@ def _draw_axes(axes: Any, plot: Plot, xs: Sequence[float | str], ys: Sequence[fl
             scale("log")
             axis.set_minor_formatter(LogFormatter())
         else:  # A logarithmic axis would drop zeros, so it is linear up to the first power of ten in use.
-            scale("symlog", linthresh=10 ** floor(log10(min((abs(each) for each in numbers if each), default=1))))
+            linear = 10 ** floor(log10(min((abs(each) for each in numbers if each), default=1)))
+            scale("symlog", linthresh=linear)
+            limit(min(2 * min(numbers), -linear / 4), max(2 * max(numbers), linear))
         axis.set_major_formatter("{x:,.10g}")
     if log_x and not cdf:
         axes.set_xticks(xs)
