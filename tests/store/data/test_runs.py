@@ -27,4 +27,5 @@ def test_runs_are_a_sorted_mapping(limits, elements):
             assert list(runs.between(start, stop)) == items[start:stop]
             assert list(runs.between(start, stop, reverse=True)) == items[start:stop][::-1]
             assert (runs.get(other), runs.rank(other)) == (model.get(other), sum(each < other for each in model))
+            assert list(runs.after(other, field)) == [each for each in items if other < each[0] <= field]
             assert start == len(items) or runs.at(start) == items[start]

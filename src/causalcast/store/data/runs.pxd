@@ -1,26 +1,25 @@
 cimport cython
 
-@cython.final
-@cython.no_gc
-cdef class Run:
-    cdef public list fields, values
-    cdef public Py_ssize_t count
-    cdef public bytes data
-    cpdef tuple columns(self)
+from causalcast.store.primitives cimport number, part
+
+cdef Py_ssize_t _LENGTH_BYTES
+
+cdef tuple _columns(run)
+cpdef bytes _first(run)
 
 @cython.final
 @cython.no_gc
 cdef class Runs:
-    cdef list _runs, _bounds, _open
+    cdef list _runs, _counts, _open
     cdef Py_ssize_t _length
-    @cython.locals(run=Run, fields=list, values=list, at=Py_ssize_t)
+    @cython.locals(fields=list, values=list, at=Py_ssize_t)
     cpdef bytes get(self, bytes field)
-    @cython.locals(run=Run, rank=Py_ssize_t)
     cpdef Py_ssize_t rank(self, bytes field) except -1
-    @cython.locals(run=Run, fields=list, values=list, number=Py_ssize_t, at=Py_ssize_t)
+    @cython.locals(fields=list, values=list, index=Py_ssize_t, at=Py_ssize_t)
     cpdef tuple at(self, Py_ssize_t rank)
-    @cython.locals(run=Run, fields=list, values=list, number=Py_ssize_t, at=Py_ssize_t)
+    @cython.locals(fields=list, values=list, index=Py_ssize_t, at=Py_ssize_t, count=Py_ssize_t)
     cpdef bytes swap(self, bytes field, bytes value)
+    @cython.locals(runs=list)
     cdef Py_ssize_t _run_of(self, bytes field) except -1
-    @cython.locals(first=Run, last=Run)
+    @cython.locals(first=Py_ssize_t, last=Py_ssize_t)
     cdef tuple _position(self, Py_ssize_t rank)

@@ -6,9 +6,11 @@ import functools
 import zlib
 from bisect import bisect_left, bisect_right
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import msgspec
+
+from causalcast.store.primitives import number, part
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -19,41 +21,42 @@ MAX_OPEN_RUNS: Final = 3
 MAX_CLOSED_BYTES: Final = 64 * 1024
 """A run with more in its values stays open: objects add little to such values, and copying them would cost much."""
 _READ_RUNS: Final = 16
+_LENGTH_BYTES: Final = 4
 _WINDOW_BITS, _MEMORY_LEVEL = -9, 2  # neighbouring fields differ in a few bytes, and zlib clears its tables each time
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_fields: Final = msgspec.msgpack.Decoder(list[bytes]).decode
 _decode_run: Final = msgspec.msgpack.Decoder(tuple[bytes, list[bytes]]).decode
 
 
+_Open: TypeAlias = tuple[list[bytes], list[bytes]]
+"""The fields and the values of a run that can be changed."""
+_Run: TypeAlias = _Open | bytes
+"""A *closed* run is the length of its first field (4 bytes), that field, and the packed fields and values.
+
+It has no small object beside that. One such object for each run would keep Python's allocator from giving back the
+memory that the writes took for a moment, which is several times that of the data.
+"""
+
+
 @functools.lru_cache(maxsize=_READ_RUNS)
-def _unpacked(data: bytes) -> tuple[list[bytes], list[bytes]]:
-    fields, values = _decode_run(data)
+def _unpacked(data: bytes) -> _Open:
+    fields, values = _decode_run(memoryview(data)[_LENGTH_BYTES + number(data, 0, _LENGTH_BYTES) :])
     return _decode_fields(zlib.decompress(fields, _WINDOW_BITS)), values
 
 
-class Run:
-    """Neighbouring elements. An *open* run has a list of fields and one of values; a *closed* run has only `data`."""
-
-    __slots__ = ("count", "data", "fields", "values")
-
-    def __init__(self, fields: list[bytes], values: list[bytes]) -> None:
-        self.fields, self.values, self.count, self.data = fields, values, len(fields), b""
-
-    def columns(self) -> tuple[list[bytes], list[bytes]]:
-        """Return fields and values, which the caller must not change."""
-        return _unpacked(self.data) if self.data else (self.fields, self.values)
-
-    def close(self) -> None:
-        """Pack the elements, unless they are large."""
-        if not self.data and self.count and sum(map(len, self.values)) <= MAX_CLOSED_BYTES:
-            packer = zlib.compressobj(1, zlib.DEFLATED, _WINDOW_BITS, _MEMORY_LEVEL)
-            self.data = bytes(
-                memoryview(_encode((packer.compress(_encode(self.fields)) + packer.flush(), self.values)))
-            )
-            self.fields = self.values = _NOTHING
+def _closed(fields: list[bytes], values: list[bytes]) -> bytes:
+    packer = zlib.compressobj(1, zlib.DEFLATED, _WINDOW_BITS, _MEMORY_LEVEL)
+    content = _encode((packer.compress(_encode(fields)) + packer.flush(), values))
+    return b"".join((len(fields[0]).to_bytes(_LENGTH_BYTES), fields[0], content))
 
 
-_NOTHING: Final[list[bytes]] = []
+def _columns(run: Any) -> _Open:
+    """Return fields and values, which the caller must not change."""
+    return _unpacked(run) if type(run) is bytes else run
+
+
+def _first(run: Any) -> bytes:
+    return part(run, _LENGTH_BYTES, _LENGTH_BYTES + number(run, 0, _LENGTH_BYTES)) if type(run) is bytes else run[0][0]
 
 
 class Runs:
@@ -63,15 +66,14 @@ class Runs:
     costs O(`RUN_ELEMENTS`). There is always a run, and only a single one is ever empty.
     """
 
-    __slots__ = ("_bounds", "_length", "_open", "_runs")
+    __slots__ = ("_counts", "_length", "_open", "_runs")
 
     def __init__(self, items: dict[bytes, bytes] | None = None) -> None:
         """`items` must be few and sorted."""
-        self._runs = [Run(list(items), list(items.values())) if items else Run([], [])]
-        self._bounds = [b""]
-        """For each run, a field that is at most its first, and beyond all of the run before."""
-        self._open = self._runs[:]
-        self._length = self._runs[0].count
+        self._open: list[_Open] = [(list(items), list(items.values())) if items else ([], [])]
+        self._runs: list[_Run] = [*self._open]
+        self._length = len(items) if items else 0
+        self._counts = [self._length]
 
     def __len__(self) -> int:
         return self._length
@@ -87,7 +89,7 @@ class Runs:
 
     def __iter__(self) -> Iterator[bytes]:
         for run in self._runs:
-            yield from run.columns()[0]
+            yield from _columns(run)[0]
 
     def items(self) -> Iterator[tuple[bytes, bytes]]:
         """Return all elements in order."""
@@ -95,98 +97,110 @@ class Runs:
 
     def get(self, field: bytes) -> bytes | None:
         """Return the value of a field, or `None`."""
-        run = self._runs[self._run_of(field)]
-        fields, values = run.columns()
+        fields, values = _columns(self._runs[self._run_of(field)])
         at = bisect_left(fields, field)
-        return values[at] if at < run.count and fields[at] == field else None
+        return values[at] if at < len(fields) and fields[at] == field else None
 
     def rank(self, field: bytes) -> int:
         """Return the number of fields before `field`."""
-        number = self._run_of(field)
-        rank = bisect_left(self._runs[number].columns()[0], field)
-        for run in self._runs[:number]:
-            rank += run.count
-        return rank
+        index = self._run_of(field)
+        return sum(self._counts[:index]) + bisect_left(_columns(self._runs[index])[0], field)
 
     def at(self, rank: int) -> tuple[bytes, bytes]:
         """Return the field and value at a rank from 0 to below the length."""
-        number, at = self._position(rank)
-        fields, values = self._runs[number].columns()
+        index, at = self._position(rank)
+        fields, values = _columns(self._runs[index])
         return fields[at], values[at]
 
     def between(self, start: int, stop: int, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Yield the elements of the ranks from `start` to below `stop`. Nothing may be written meanwhile."""
         left = stop - start
-        number, at = self._position(stop - 1 if reverse else start) if left > 0 else (0, 0)
+        index, at = self._position(stop - 1 if reverse else start) if left > 0 else (0, 0)
         while left > 0:
-            fields, values = self._runs[number].columns()
+            fields, values = _columns(self._runs[index])
             some = slice(at, None, -1) if reverse else slice(at, at + left)
             found = list(zip(fields[some][:left], values[some], strict=False))
             yield from found
             left -= len(found)
-            number, at = (number - 1, -1) if reverse else (number + 1, 0)
+            index, at = (index - 1, -1) if reverse else (index + 1, 0)
+
+    def after(self, low: bytes, high: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the elements above `low` and up to `high`, the first in O(log n). Nothing may be written meanwhile."""
+        for index in range(self._run_of(low), len(self._runs)):
+            fields, values = _columns(self._runs[index])
+            for at in range(bisect_right(fields, low), len(fields)):
+                if high is not None and fields[at] > high:
+                    return
+                yield fields[at], values[at]
 
     def swap(self, field: bytes, value: bytes | None) -> bytes | None:
         """Set a field, or remove it if `value` is `None`; returns the value that it had."""
-        number = self._run_of(field)
-        run = self._runs[number]
-        if run.data:
-            fields, values = run.columns()
-            run.fields, run.values, run.data = fields[:], values[:], b""
-            self._opened(run)
-        fields, values = run.fields, run.values
-        at = run.count if not fields or fields[-1] < field else bisect_left(fields, field)
-        if at == run.count or fields[at] != field:
+        index = self._run_of(field)
+        run = self._runs[index]
+        fields, values = _columns(run)
+        if type(run) is bytes:
+            fields, values = self._runs[index] = fields[:], values[:]
+            self._opened(index)
+        count = len(fields)
+        at = count if not count or fields[-1] < field else bisect_left(fields, field)
+        if at == count or fields[at] != field:
             if value is not None:
                 fields.insert(at, field)
                 values.insert(at, value)
-                run.count += 1
+                self._counts[index] = count + 1
                 self._length += 1
-                if run.count > RUN_ELEMENTS:
-                    self._split(number, at)
+                if count >= RUN_ELEMENTS:
+                    self._split(index, at)
             return None
         old = values[at]
         if value is not None:
             values[at] = value
             return old
         del fields[at], values[at]
-        run.count -= 1
+        self._counts[index] = count - 1
         self._length -= 1
-        if not run.count and self._length:
-            del self._runs[number], self._bounds[number or 1]
+        if count == 1 and self._length:
+            del self._runs[index], self._counts[index]
         return old
 
     def close(self) -> None:
         """Close the open runs."""
         while self._open:
-            self._open.pop().close()
+            self._close(self._open.pop())
+
+    def _close(self, run: _Open) -> None:
+        """Pack the elements of a run, unless they are large or gone."""
+        fields, values = run
+        if fields and sum(map(len, values)) <= MAX_CLOSED_BYTES:
+            self._runs[self._run_of(fields[0])] = _closed(fields, values)
 
     def _run_of(self, field: bytes) -> int:
-        return bisect_right(self._bounds, field) - 1 if len(self._bounds) > 1 else 0
+        runs = self._runs
+        if len(runs) == 1 or field < _first(runs[1]):
+            return 0
+        return len(runs) - 1 if field >= _first(runs[-1]) else bisect_right(runs, field, 1, key=_first) - 1
 
     def _position(self, rank: int) -> tuple[int, int]:
-        """Return the number of a rank's run, and its index there."""
-        first, last = self._runs[0], self._runs[-1]
-        if rank < first.count:
+        """Return the index of a rank's run, and its own there."""
+        first, last = self._counts[0], self._counts[-1]
+        if rank < first:
             return 0, rank
-        if rank >= self._length - last.count:
-            return len(self._runs) - 1, rank - (self._length - last.count)
-        ends = list(accumulate([run.count for run in self._runs]))
-        number = bisect_right(ends, rank)
-        return number, rank - ends[number - 1]
+        if rank >= self._length - last:
+            return len(self._runs) - 1, rank - (self._length - last)
+        ends = list(accumulate(self._counts))
+        index = bisect_right(ends, rank)
+        return index, rank - ends[index - 1]
 
-    def _split(self, number: int, added: int) -> None:
+    def _split(self, index: int, added: int) -> None:
         """Split a full run. Pushes at an end leave full runs behind them."""
-        run = self._runs[number]
-        at = added if added == run.count - 1 else 1 if added == 0 else run.count // 2
-        rest = Run(run.fields[at:], run.values[at:])
-        del run.fields[at:], run.values[at:]
-        run.count = at
-        self._runs.insert(number + 1, rest)
-        self._bounds.insert(number + 1, rest.fields[0])
-        self._opened(rest)
+        fields, values = _columns(self._runs[index])
+        at = added if added == len(fields) - 1 else 1 if added == 0 else len(fields) // 2
+        self._runs.insert(index + 1, (fields[at:], values[at:]))
+        self._counts[index : index + 1] = at, len(fields) - at
+        del fields[at:], values[at:]
+        self._opened(index + 1)
 
-    def _opened(self, run: Run) -> None:
-        self._open.append(run)
+    def _opened(self, index: int) -> None:
+        self._open.append(_columns(self._runs[index]))
         if len(self._open) > MAX_OPEN_RUNS:
-            self._open.pop(0).close()
+            self._close(self._open.pop(0))
