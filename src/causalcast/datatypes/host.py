@@ -63,7 +63,9 @@ class GroupHost:
     def __init__(
         self, name: str, history: int, observe: Callable[[Event], object] | None, compare_every: float, **options: Any
     ) -> None:
-        self.group = runtime.open(name, apply=self._apply, observe=self._observe, load=self._load, **options)
+        self.group = runtime.open(
+            name, apply=self._apply, observe=self._observe, load=self._load, flush=self._flush, **options
+        )
         self.feed = Feed()
         self.presence = presence.PresenceTable()
         self.expiring: dict[str, ExpiringMap] = {}
@@ -177,7 +179,8 @@ class GroupHost:
 
     def send(self, payload: bytes, /) -> None:
         self.last_write = self.group.send(payload, applied=True)
-        self._tidy_later()
+        if self._timer is None:  # every write comes here, so it spares a call
+            self._tidy_later()
 
     def send_anchor(self) -> Tag:
         """Send an empty batch that stands for all that is applied here."""
@@ -202,7 +205,7 @@ class GroupHost:
         self.loop, self._thread, self._process = asyncio.get_running_loop(), get_ident(), os.getpid()
         self.group_id = f"{self.group.status().group}/{self.group.id}"
         self.document = Document(self.group.identity, self.group.state, self, self._history)
-        self.document.versions.group = self.group_id
+        self.document.versions.group, self.document.storage.defers = self.group_id, True
         self._replayer = Replayer(self.document)
         self._comparer = Comparer(self.group, self.document.comparison, self._end_batch, _shown, _REMEDY)
         self._comparer.interval = self._compare_every
@@ -210,6 +213,9 @@ class GroupHost:
         self._announcer = presence.Announcer(
             self.presence, self.group, self.loop, self.check_read, self.now_us, self._send_note
         )
+
+    def _flush(self) -> None:
+        self.document.storage.save()
 
     def _send_note(self, note: bytes) -> None:
         last_write = self.last_write  # `replicated` waits for writes, not for notes

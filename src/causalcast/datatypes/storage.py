@@ -31,7 +31,7 @@ from causalcast.datatypes.rows import LARGE_BYTES, LAYER, Layers, Rows, checksum
 from causalcast.datatypes.timeline import Context, Timeline, context_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, MutableMapping
+    from collections.abc import Collection, Iterator, Mapping, MutableMapping
 
     from causalcast.datatypes.batch import Batch
     from causalcast.datatypes.timeline import Token
@@ -102,6 +102,9 @@ class Storage:
         self._dirty: set[str] = set()
         self._large: dict[str, int] = {}
         """The sizes of the stored values above `LARGE_BYTES`."""
+        self.defers = False
+        """Whether the host calls `save` before anybody reads the rows. Records cost less if written together."""
+        self._unsaved: list[tuple[str, int, Mapping[str, int], bytes]] = []
         self._log_rows: list[str] = []
         self._empty_rows: dict[str, str] = {}
         """By origin, its record after the last write. The next empty batch replaces it: an idle log does not grow."""
@@ -122,24 +125,25 @@ class Storage:
 
     def append(self, context: Context, batch: Batch, payload: bytes) -> None:
         """Record a batch that has been applied."""
-        row = f"{_LOG}{self._end}"
         if batch.steps or batch.note == ANCHOR:
-            self._empty_rows.clear()
+            if self._empty_rows:
+                self._empty_rows.clear()
             if payload[VERSION_AT] > self._version:
                 self._version = payload[VERSION_AT]
                 self._write_head()
         else:
             payload = msgspec.structs.replace(batch, note=b"").payload()
             if earlier := self._empty_rows.get(context.origin):
+                self.save()
                 self._rows[earlier] = encode((context.origin, context.counter, context.missed, payload))
                 self.timeline.record(context)
                 return
             if context.counter > 1:  # the first tells when its origin began
-                self._empty_rows[context.origin] = row
-        self._rows[row] = encode((context.origin, context.counter, context.missed, payload))
-        self._log_rows.append(row)
-        self._end = end = self._end + 1
-        self._rows[_END] = encode(end)
+                self._empty_rows[context.origin] = f"{_LOG}{self._end}"
+        self._unsaved.append((context.origin, context.counter, context.missed, payload))
+        self._end += 1
+        if not self.defers:
+            self.save()
         self._log_bytes += len(payload) + ROW_OVERHEAD_BYTES
         self.timeline.record(context)
         for path, operations in batch.steps:
@@ -155,6 +159,16 @@ class Storage:
             self.root.compact()
         if self._log_bytes >= self._due_at:
             self.checkpoint_if_due(at_rest=False)
+
+    def save(self) -> None:
+        """Write the rows of the records that were deferred."""
+        if records := self._unsaved:
+            names = [f"{_LOG}{number}" for number in range(self._end - len(records), self._end)]
+            rows = dict(zip(names, map(encode, records), strict=True))
+            rows[_END] = encode(self._end)
+            self._rows.update(rows)
+            self._log_rows += names
+            records.clear()
 
     def settled(self, key: str) -> None:
         """Note that a top-level value has lost stamps; of a map in pieces, one field."""
@@ -181,6 +195,7 @@ class Storage:
 
     def checkpoint(self) -> None:
         """Rewrite the changed values, and drop the log that is not kept as history."""
+        self.save()
         head, root, rows = self._head, self.root, self._rows
         dropped = len(self._log_rows) - (self._end - head.position.first if self.history else 0)
         for row in self._log_rows[:dropped]:
@@ -275,7 +290,7 @@ class Storage:
     @property
     def records(self) -> range:
         """The numbers of the records in the log."""
-        return range(self._end - len(self._log_rows), self._end)
+        return range(self._end - len(self._log_rows) - len(self._unsaved), self._end)
 
     def advance(self, root: Map, key: str, first: int) -> None:
         """Apply the records from `first` on to a clone of one value."""
@@ -320,6 +335,7 @@ class Storage:
         self.root.compact()
 
     def _log(self, first: int) -> Iterator[tuple[Context, Batch]]:
+        self.save()
         for number in range(first, self._end):
             record = _decoded(self._rows.get(f"{_LOG}{number}", b""), Record)
             batch = parse(record.payload)
