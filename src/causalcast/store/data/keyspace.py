@@ -117,6 +117,8 @@ class Keyspace:
         self.storage.load(sorted(others), self._key, horizon)
         for key in list(self.keys.values()):
             self._show(key)
+            for part in key.parts.values():
+                part.compact()
             key.hide()
             if key.heads or any(
                 part.unsettled or len(part) <= packed.MAX_PACKED_ELEMENTS for part in key.parts.values()
