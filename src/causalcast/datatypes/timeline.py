@@ -206,8 +206,8 @@ class Timeline:
         stamp = (clock << 48 | tag.counter).to_bytes(EPOCH_AT) + series
         return Context(author, tag.counter, clock, epoch, missed, stamp, series)
 
-    def record(self, context: Context) -> None:
-        """Count a batch as applied."""
+    def record(self, context: Context, *, everywhere: bool = True) -> None:
+        """Count a batch as applied. One that does not go `everywhere` cannot end an epoch: some never learn of it."""
         origin, epoch = context.origin, context.epoch
         if context.clock > self.clock:  # noqa: PLR1730 - `max` takes five times as long
             self.clock = context.clock
@@ -219,9 +219,13 @@ class Timeline:
             self.began[origin] = context.clock
         if epoch > self.epoch:
             self._enter(epoch)
-        if epoch == self.epoch:
+        if epoch == self.epoch and everywhere:
             self.awaited[origin] = context.counter
             self._series[origin] = _series(epoch, origin)
+
+    def skip(self, origin: ProcessId, counter: int) -> None:
+        """Count a batch of which this member gets only the tag. Its epoch is at most the next."""
+        self.seen[origin], self.recent[origin] = counter, self.epoch + 1
 
     def stable(self, dot: RawDot) -> bool:
         """Note that a batch is stable, and return whether the horizon has moved."""

@@ -28,6 +28,12 @@ def any_of(patterns: Iterable[bytes]) -> Callable[[bytes], object]:
     return re.compile(b"|".join(expressions or [b"(?!)"]), re.DOTALL).fullmatch
 
 
+def first_of(patterns: Iterable[bytes]) -> Callable[[bytes], int | None]:
+    """A search for the position of the first pattern that matches."""
+    test = re.compile(b"|".join([b"%b()" % _expression(each) for each in patterns] or [b"(?!)"]), re.DOTALL).fullmatch
+    return lambda text: (found.lastindex or 0) - 1 if (found := test(text)) else None
+
+
 def _expression(pattern: bytes) -> bytes:
     if len(pattern) > MAX_PATTERN_BYTES:
         raise ReplyError(f"ERR a pattern has at most {MAX_PATTERN_BYTES} bytes, not {len(pattern)}")

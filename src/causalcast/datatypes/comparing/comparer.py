@@ -6,13 +6,14 @@ import asyncio
 import contextlib
 import logging
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model import CausalcastError
 from causalcast.runtime import member_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
     from causalcast.datatypes.comparing.comparison import Comparison
     from causalcast.model import Tag
@@ -43,6 +44,10 @@ class Comparer:
         self.comparison = comparison
         self.interval = 0.0
         """Seconds between rounds. With 0 this member takes no part."""
+        self.among: Collection[str] = ()
+        """The members that have this data, unless all do."""
+        self.tell: Callable[[str], object] = partial(setattr, group, "difference")
+        """It takes the text of the alarm."""
         self._group, self._prepare, self._show, self._remedy = group, prepare, show, remedy
         self._reported: dict[str, set[str]] = {}
 
@@ -74,7 +79,8 @@ class Comparer:
 
     def _present(self) -> list[str]:
         status = self._group.status()
-        return [link.peer for link in status.links if link.connected and link.peer not in status.silent]
+        present = (link.peer for link in status.links if link.connected and link.peer not in status.silent)
+        return [peer for peer in present if not self.among or peer in self.among]
 
     def _slice(self, now: float) -> float:
         """Work for a moment, and return how long to rest."""
@@ -95,9 +101,9 @@ class Comparer:
             return
         grown = any(names - self._reported.get(peer, set()) for peer, names in differences.items())
         self._reported = {peer: set(names) for peer, names in differences.items()}
-        group.difference = "; ".join(self._describe(peer, sorted(names)) for peer, names in sorted(differences.items()))
+        self.tell(text := "; ".join(self._describe(peer, sorted(names)) for peer, names in sorted(differences.items())))
         if grown:
-            _log.error("%s: after the same writes, %s. %s", group.name, group.difference, self._remedy)
+            _log.error("%s: after the same writes, %s. %s", group.name, text, self._remedy)
         elif not differences:
             _log.warning("%s knows of no difference from the others any more", group.name)
 

@@ -17,7 +17,7 @@ from causalcast.store.data.shards import SHARDS
 from causalcast.store.data.values import WHOLE, String, Value
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from causalcast.store.data.keyspace import Keyspace
     from causalcast.store.data.operations import Name
@@ -46,11 +46,12 @@ _FLUSH: Final = Flush.__struct_config__.tag
 class Digests:
     """The `Data` of a key space. A digest covers type, content and deadline, whether or not that has passed."""
 
-    def __init__(self, keyspace: Keyspace) -> None:
-        self._values, self._deadlines = keyspace.values, keyspace.deadlines
+    def __init__(self, keyspace: Keyspace, select: Callable[[Iterable[Name]], list[Name]] = list) -> None:
+        """`select` gives those of some names that are to be compared."""
+        self._values, self._deadlines, self._select = keyspace.values, keyspace.deadlines, select
 
     def names(self) -> Iterator[list[Name]]:
-        return (list(shard) for values in self._values.values() for shard in values.dicts if shard)
+        return (self._select(shard) for values in self._values.values() for shard in values.dicts if shard)
 
     def digest(self, name: Name, seed: int) -> int | Iterator[int]:
         letter = name[0]

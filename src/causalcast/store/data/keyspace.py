@@ -449,6 +449,22 @@ class Keyspace:
         self.size -= key.size
         self._write_row(name, self.shard(name), None, row, False)
 
+    def install(self, name: Name, found: bytes | Key | None) -> None:
+        """Put a row, a `Key` or nothing in the place of a key at this site alone. The old fields' rows stay."""
+        if name in self.keys:
+            self._forget_key(name)
+            self.storage.changed_keys.add(name)
+        shard = self.shard(name)
+        self._write_row(name, shard, shard.get(name) or self.emptied.get(name), None, False)
+        if isinstance(found, bytes):
+            self._write_row(name, shard, None, found, False)
+        elif found is not None:
+            self.keys[name] = found
+            for part in found.parts.values():
+                self.storage.changed_fields.update((name, part.kind, field) for field in part.fields())
+            self.unsettled.add(name)
+            self._show(found)
+
     def lease(self, name: Name) -> bytes:
         """The newest lease of a key that has a deadline."""
         found = self.shard(name)[name]

@@ -6,7 +6,7 @@ else needs a new format, which may be written only after `Formats.adopt`.
 
 from __future__ import annotations
 
-from typing import Any, Final, NamedTuple, TypeAlias, final
+from typing import Any, ClassVar, Final, NamedTuple, TypeAlias, final
 
 import msgspec
 
@@ -251,9 +251,33 @@ class Offer(_Operation, tag=25):
     successor: str
 
 
+class Place(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The sites that keep the keys of a pattern."""
+
+    pattern: bytes
+    sites: tuple[str, ...]
+    """Their names, as they were given."""
+    strict: bool = False
+    """Other sites refuse requests instead of forwarding them."""
+    holders: tuple[str, ...] = ()
+    """The identities that have got the keys, sorted. A listed site that joins later is added by a change."""
+
+
+class Change(_Operation, tag=60):
+    """Of format 2: a step by which its author changes the table of places. `Moving` explains the stages."""
+
+    PLANNED: ClassVar = 0
+    FROZEN: ClassVar = 1
+    DONE: ClassVar = 2
+    CANCELLED: ClassVar = 3
+
+    stage: int
+    updates: list[Place]
+
+
 Vote: TypeAlias = Entry | Have | Fence | Doubt | Offer
-Operation: TypeAlias = Put | Write | Flush | Move | Publish | Probe | Echo | Forward | Answer | Table | Vote
-Signal: TypeAlias = Publish | Probe | Echo | Forward | Answer | Table | Vote | bytes
+Operation: TypeAlias = Put | Write | Flush | Move | Publish | Probe | Echo | Forward | Answer | Table | Change | Vote
+Signal: TypeAlias = Publish | Probe | Echo | Forward | Answer | Table | Change | Vote | bytes
 """An operation that changes no data, or the note of a batch."""
 
 

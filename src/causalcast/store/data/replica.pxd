@@ -16,7 +16,7 @@ cdef class Replica:
     cdef public Places places
     cdef public long long now
     cdef public bytearray batch
-    cdef public object context, replayed
+    cdef public object context, replayed, addressing
     cdef public Py_ssize_t _count, _remarks, _batch_limit
     cpdef begin(self)
     cpdef emit(self, operation)

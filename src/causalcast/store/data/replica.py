@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import zlib
-from typing import TYPE_CHECKING, Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
-from causalcast.datatypes.timeline import Timeline
+from causalcast.datatypes.timeline import Timeline, context_of
 from causalcast.store.data import rows
 from causalcast.store.data.disposal import STEP_ELEMENTS
 from causalcast.store.data.keyspace import Keyspace
@@ -54,6 +55,16 @@ def _formats(of_messages: int) -> bytes:
     return b"%d.%d" % (rows.ROW_FORMAT, of_messages)
 
 
+class Part(NamedTuple):
+    """A beginning of the open batch that becomes a message of its own, since what follows is for other sites."""
+
+    context: Context
+    audience: tuple[str, ...]
+    size: int
+    operations: int
+    """These two count from the beginning of the batch."""
+
+
 class Replica:
     """The key space of one site, on the rows of `state`. The open batch must be sent before another is received."""
 
@@ -90,6 +101,11 @@ class Replica:
         """That of the open batch, if there is one."""
         self.note = b""
         """That of the open batch."""
+        self.addressing: Callable[[Any], tuple[str, ...]] | None = None
+        """While keys have places, it gives the sites that are to get what `_append` takes; none stands for all."""
+        self.audience: tuple[str, ...] = ()
+        """Those of the open batch, behind its `parts`."""
+        self.parts: list[Part] = []
         self.repairs: list[Repair] = []
         self.replayed: Name | None = None
         """The key whose late patches a read has last replayed."""
@@ -127,6 +143,8 @@ class Replica:
 
     def _append(self, operation: object) -> Context:
         """Encode an operation, or the tuple of its tag and fields, which is cheaper to make."""
+        if self.addressing is not None:
+            self.address(self.addressing(operation))
         batch = self.batch
         size = len(batch)
         _encode_into(operation, batch, -1)
@@ -135,6 +153,39 @@ class Replica:
             raise TooLargeError(self.value_limit)
         self._count += 1
         return self.begin() if self.context is None else self.context
+
+    def address(self, audience: tuple[str, ...]) -> None:
+        """Have the next operations sent only to these sites, or to all."""
+        if audience == self.audience:
+            return
+        old, undo = self.context, self.keyspace.undo
+        if undo is not None:
+            undo.append(partial(self._readdress, self.begin(), self.audience, len(self.parts)))
+        if old is not None and self._count > (self.parts[-1].operations if self.parts else 0):
+            self.parts.append(Part(old, self.audience, len(self.batch), self._count))
+            self.context = context_of(old.origin, old.counter + 1, old.clock + 1, old.epoch, {})
+        self.audience = audience
+
+    def _readdress(self, context: Context, audience: tuple[str, ...], parts: int) -> None:
+        self.context, self.audience = context, audience
+        del self.parts[parts:]
+
+    def split(self) -> list[tuple[bytes, tuple[str, ...]]]:
+        """Close the `parts`, and return their messages, to be sent before the rest, each with its audience."""
+        if self._replays:
+            self.address(())  # any site may come to replay the same
+        messages, size, count = [], 0, 0
+        for context, audience, end, operations in self.parts:
+            content = self.batch[size:end]
+            payload = pack(context.clock, context.epoch, self.now, operations - count, content, number=self.format)
+            self.timeline.record(context, everywhere=not audience)
+            self._trail.add(context, payload)
+            messages.append((payload, audience))
+            size, count = end, operations
+        del self.batch[:size]
+        self._count -= count
+        self.parts.clear()
+        return messages
 
     @property
     def writes(self) -> int:
@@ -243,15 +294,15 @@ class Replica:
 
     def sent(self) -> None:
         """Close the batch."""
-        self.timeline.record(context := self.begin())
+        self.timeline.record(context := self.begin(), everywhere=not self.audience)
         self._trail.add(context, self._payload)
         self.batch.clear()
-        self.note, self._remarks = b"", 0
+        self.note, self._remarks, self.audience = b"", 0, ()
         while self._replays:
             self._replayed.add(self._unmark())
         self.context, self._count, self._timeline_changed = None, 0, True
 
-    def receive(self, tag: Tag, payload: bytes) -> tuple[int, list[Signal]]:
+    def receive(self, tag: Tag, payload: bytes, *, everywhere: bool = True) -> tuple[int, list[Signal]]:
         """Apply another site's batch; returns that site's time and the signals. The host then carries out `repairs`."""
         assert self.context is None
         batch, keyspace = unpack(payload, tag.origin), self.keyspace
@@ -275,10 +326,15 @@ class Replica:
                 signals.append(operation)
         for lost in batch.replays:
             self._replayed.add(lost)
-        self.timeline.record(context)
+        self.timeline.record(context, everywhere=everywhere)
         self._trail.add(context, payload)
         self._timeline_changed = True
         return batch.wall_ms, signals
+
+    def skip(self, tag: Tag) -> None:
+        """Note a batch that is not for this site."""
+        self.timeline.skip(tag.origin, tag.counter)
+        self._timeline_changed = True
 
     def stable(self, tag: Tag) -> None:
         """Note that a batch is stable."""

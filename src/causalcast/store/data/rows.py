@@ -6,11 +6,12 @@
 | `!store`, `!timeline` | the random ID of the store, its `Timeline` |
 | `!replayed:`, a number, `:`, an origin | lost batches that were replayed: see `Replayed`. Earlier releases ignore it |
 | `!homes`, `!home:` and a log, `!clocks` | in format 2: see `Placement` and `Staging` |
+| `!places` | in format 2: see `Places` |
 | a key's `Name` | a compact string: offset of the value (1 byte), deadline flag (1), deadline (8 or 0), stamp, value |
 | a key's `Name`, beginning with 0 | a small collection: see `packed` |
 | `#` name | `Key.row` |
 | kind, length of the owner, `:`, owner, field | `Value.row`. The owner is as a rule the key's name: see `Storage` |
-| `@` kind, name | the owner of that value. One that was never a name is `~` and a number |
+| `@` kind, name | the owner of that value. One that was never a name is `~`, a number, `:` and the name |
 | `-` kind, owner | a tombstone: see `Disposal` for this and the next two |
 | `*` the letter of a database | the number of a flush |
 | `=`, that number, `:`, the name of a row | the mark of a row that was written since |
@@ -102,3 +103,20 @@ def letter_of(row_name: str) -> str:
     if first == PATCH_MARK:
         return row_name.split(":", 2)[2][0]
     return row_name[row_name.index(":") + 1] if first.islower() else first
+
+
+def name_of_owner(owner: str) -> Name:
+    """The key that an owner is named after, or a name of no database."""
+    return (owner.partition(":")[2] or owner) if owner[0] == SPARE_OWNER_MARK else owner
+
+
+def name_in(row_name: str) -> Name:
+    """The key that a row is named after, or a name of no database."""
+    while row_name[0] in {PATCH_MARK, WRITTEN_MARK}:
+        row_name = row_name.partition(":")[2]
+    first = row_name[0]
+    if first in {OWNER_MARK, TOMBSTONE_MARK}:
+        return name_of_owner(row_name[2:])
+    if first.islower():
+        return name_of_owner(parse_field_row(row_name)[0])
+    return row_name[1:] if first == KEY_MARK else row_name

@@ -163,7 +163,7 @@ class Storage:
             return self.owners[name][kind]
         if (name, kind) in taken:
             while (owner, kind) in taken:
-                owner, self._next_owner = f"{rows.SPARE_OWNER_MARK}{self._next_owner}", self._next_owner + 1
+                owner, self._next_owner = f"{rows.SPARE_OWNER_MARK}{self._next_owner}:{name}", self._next_owner + 1
             self._bind(name, kind, owner)
         return owner
 
@@ -246,8 +246,13 @@ class Storage:
 
 
 def _rows_of(owner: str, part: Value) -> Iterator[tuple[str, bytes]]:
+    return ((rows.field_row(owner, part.kind, field), row) for field, row in field_rows(part))
+
+
+def field_rows(part: Value) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the fields of a value with their rows, each as it is when its turn comes."""
     hidden = [field for field in cells_of(part) if field not in part.items]
     for fields in chain([hidden], groups_of(part)):
         for field in fields:
             if row := part.row(field):
-                yield rows.field_row(owner, part.kind, field), row
+                yield field, row

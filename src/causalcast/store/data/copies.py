@@ -1,0 +1,91 @@
+"""This module copies single keys between sites with their metadata, and removes them at one site only.
+
+None of it is an operation. A copy is exact: the writes that follow have the same effect on it as on its original.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from causalcast.store.data.disposal import cells_of
+from causalcast.store.data.key import Key
+from causalcast.store.data.large import MAX_REMOVED_AT_ONCE
+from causalcast.store.data.operations import Name  # noqa: TC001 - msgspec reads the annotations of `Row`
+from causalcast.store.data.storage import field_rows
+from causalcast.store.data.values import WHOLE, String
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from causalcast.store.data.keyspace import Keyspace
+
+_END: Final = ""
+_SHORT: Final = "="
+_HEADER: Final = "#"
+
+
+class Row(NamedTuple):
+    """A part of a key: its short form, its header, or a field of some kind. A row of no kind ends the key."""
+
+    name: Name
+    kind: str
+    field: bytes = b""
+    content: bytes = b""
+
+
+def names(keyspace: Keyspace) -> Iterator[list[Name]]:
+    """Yield in groups at least the names that have any state from now until the last group, also hidden ones."""
+    hidden = list(keyspace.unsettled)
+    for values in keyspace.values.values():
+        yield from (list(shard) for shard in values.dicts if shard)
+    yield [name for name in hidden if name not in keyspace.shard(name)]
+
+
+def rows_of(keyspace: Keyspace, name: Name) -> Iterator[Row]:
+    """Yield the rows of a key, which may be absent. If it is written meanwhile, they are of no use."""
+    if key := keyspace.keys.get(name):
+        yield Row(name, _HEADER, content=key.row() or b"")
+        for part in list(key.parts.values()):
+            yield from (Row(name, part.kind, field, row) for field, row in field_rows(part))
+        yield Row(name, _END)
+    elif counter := keyspace.counters.get(name):
+        header, whole = counter.stored()
+        yield from (Row(name, _HEADER, content=header), Row(name, String.kind, WHOLE, whole), Row(name, _END))
+    else:
+        yield Row(name, _SHORT, content=keyspace.shard(name).get(name) or keyspace.emptied.get(name, b""))
+
+
+class Receiver:
+    """A receiver takes rows in the order of `rows_of`, and replaces each key once it is whole."""
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._keyspace = keyspace
+        self._key = Key("")
+
+    def take(self, rows: Iterable[Row]) -> None:
+        """Take the next rows. The last of a key costs O(its fields)."""
+        for name, kind, field, content in rows:
+            if kind == _SHORT:
+                forget(self._keyspace, name)
+                self._keyspace.install(name, content or None)
+            elif kind == _HEADER:
+                self._key = Key(name)
+                self._key.restore(content or None)
+            elif kind == _END:
+                forget(self._keyspace, name)
+                self._keyspace.install(name, self._key)
+            else:
+                self._key.part(kind).restore(field, content, -1)
+
+
+def forget(keyspace: Keyspace, name: Name) -> None:
+    """Remove all state of a key at this site. A large value goes in steps."""
+    storage = keyspace.storage
+    keyspace.note_recording()
+    if key := keyspace.find(name):
+        for part in key.parts.values():
+            if name in storage.owners or len(part) > MAX_REMOVED_AT_ONCE:
+                storage.drop(name, part, cells_of(part))
+            else:
+                storage.changed_fields.update((name, part.kind, field) for field in part.fields())
+    keyspace.install(name, None)
