@@ -15,7 +15,7 @@ import pycrdt
 
 from benchmarks.report import Case, write
 from causalcast.datatypes.crdts.map import SharedMap
-from causalcast.datatypes.document import Document
+from causalcast.datatypes.documents.document import Document
 from causalcast.model import Roster, Tag
 
 if TYPE_CHECKING:

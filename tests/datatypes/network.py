@@ -12,7 +12,7 @@ from causalcast.datatypes.crdts.container import Container
 from causalcast.datatypes.crdts.items import ItemSequence
 from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.crdts.pieces import PiecedMap
-from causalcast.datatypes.document import Document
+from causalcast.datatypes.documents.document import Document
 from causalcast.model import PayloadTooLargeError, Roster, Tag
 from tests.datatypes.specification import Operation, value_of
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from causalcast.datatypes.storage import Storage
+from causalcast.datatypes.documents.storage import Storage
 from causalcast.datatypes.timeline import Token
 from tests.datatypes.network import Network
 

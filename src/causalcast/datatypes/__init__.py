@@ -4,8 +4,8 @@
         replica.counter("visits").increment()
 
 The names below are public. From the bottom: `timeline` (order and stability of batches), `base` (the contract of a
-type), one module for each type, `storage` and `document` (one member's copy). Those do no I/O. `host` runs a document
-on a group, and `replica` is its interface. `slots`, `machine` and `workers` fit it to a web server, `sync` to threads.
+type), `crdts` (one module for each type) and `documents` (one member's copy). Those do no I/O. `host` runs a document
+on a group, and `replica` is its interface. `workers` fits it to a web server, and `sync` to threads.
 """
 
 from causalcast.datatypes.changes import Change
@@ -35,7 +35,7 @@ from causalcast.datatypes.lost import LostBatch, LostWrite
 from causalcast.datatypes.presence import Presence
 from causalcast.datatypes.replica import Replica, open
 from causalcast.datatypes.sync import SyncReplica
-from causalcast.datatypes.workers import Worker, worker
+from causalcast.datatypes.workers.worker import Worker, worker
 
 __all__ = [
     "BatchError",

@@ -31,7 +31,7 @@ from causalcast.datatypes.crdts.register import SharedMultiValueRegister, Shared
 from causalcast.datatypes.crdts.sets import SharedGrowOnlySet
 from causalcast.datatypes.crdts.sorted_set import SharedSortedSet
 from causalcast.datatypes.crdts.text import SharedText
-from causalcast.datatypes.document import Document
+from causalcast.datatypes.documents.document import Document
 from causalcast.datatypes.errors import FormatError, VersionError
 from causalcast.datatypes.handles import HANDLES
 from causalcast.datatypes.values import MAX_INTEGER, checked_text, pack, unpack

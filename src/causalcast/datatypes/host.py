@@ -15,7 +15,7 @@ from causalcast.datatypes import presence
 from causalcast.datatypes.batch import ANCHOR
 from causalcast.datatypes.comparing.comparer import Comparer
 from causalcast.datatypes.comparing.digests import path_of
-from causalcast.datatypes.document import Document
+from causalcast.datatypes.documents.document import Document
 from causalcast.datatypes.errors import FormatError, VersionError
 from causalcast.datatypes.expiring import SWEEP_S
 from causalcast.datatypes.feed import Feed

@@ -21,7 +21,7 @@ from causalcast.model import CausalcastError
 
 if TYPE_CHECKING:
     from causalcast.datatypes.crdts.sequence import Identifier
-    from causalcast.datatypes.document import Document
+    from causalcast.datatypes.documents.document import Document
     from causalcast.datatypes.lost import LostWrite
     from causalcast.datatypes.shared import Path
 

@@ -11,6 +11,8 @@ from causalcast.datatypes.changes import Selection
 from causalcast.datatypes.comparing.comparer import COMPARE_S
 from causalcast.datatypes.comparing.digests import path_of
 from causalcast.datatypes.crdts.map import SharedMap
+from causalcast.datatypes.documents.tokens import TOKEN_CHARACTERS, expanded, shortened
+from causalcast.datatypes.documents.versions import token_of
 from causalcast.datatypes.errors import BatchError, HistoryError
 from causalcast.datatypes.expiring import ExpiringMap
 from causalcast.datatypes.export import Load, exported
@@ -22,8 +24,6 @@ from causalcast.datatypes.presence import Presence
 from causalcast.datatypes.shared import names
 from causalcast.datatypes.termination import entering
 from causalcast.datatypes.timeline import Token
-from causalcast.datatypes.tokens import TOKEN_CHARACTERS, expanded, shortened
-from causalcast.datatypes.versions import token_of
 from causalcast.model import CausalcastError, NotAMemberError
 from causalcast.runtime import member_name
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
     from causalcast.datatypes.changes import Change
-    from causalcast.datatypes.document import Document
+    from causalcast.datatypes.documents.document import Document
     from causalcast.datatypes.lost import LostBatch
     from causalcast.datatypes.options import GroupOptions
     from causalcast.model import Event

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from causalcast.datatypes.errors import BatchError
 from causalcast.datatypes.termination import on_termination, told_to_stop
-from causalcast.datatypes.workers import Worker
+from causalcast.datatypes.workers.worker import Worker
 from causalcast.model import EvictedError, GroupClosedError, NoRoomError
 from causalcast.printable import logger_named
 

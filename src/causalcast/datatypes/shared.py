@@ -9,7 +9,7 @@ from causalcast.datatypes.base import DataType
 from causalcast.model import CausalcastError
 
 if TYPE_CHECKING:
-    from causalcast.datatypes.document import Document
+    from causalcast.datatypes.documents.document import Document
 
 Path: TypeAlias = tuple[str, ...]
 """The keys from the root map down to a value. A key is the type's code followed by the name."""

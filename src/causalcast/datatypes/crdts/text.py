@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from causalcast.datatypes.crdts.sequence import Identifier
-    from causalcast.datatypes.versions import Outline
+    from causalcast.datatypes.documents.versions import Outline
 
 _START, _END = ":0", ":1"
 """The positions of the two ends; no member has an empty name."""

@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.datatypes.host import GroupHost
-from causalcast.datatypes.slots import Slots
+from causalcast.datatypes.workers.slots import Slots
 from causalcast.model import CausalcastError
 from causalcast.printable import logger_named
 from causalcast.runtime import InvalidAddressError, JoinError, JournalError, member_name
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     import os
     from collections.abc import Callable, Sequence
 
-    from causalcast.datatypes.slots import Slot
+    from causalcast.datatypes.workers.slots import Slot
     from causalcast.model import Event
 
 LOOK_S: Final = 1.0

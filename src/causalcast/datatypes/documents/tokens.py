@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 if TYPE_CHECKING:
-    from causalcast.datatypes.storage import Storage
+    from causalcast.datatypes.documents.storage import Storage
     from causalcast.datatypes.timeline import Token
     from causalcast.model import Tag
 

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, Final, Self, Unpack, cast
 from causalcast.datatypes.changes import Change
 from causalcast.datatypes.comparing.comparer import COMPARE_S
 from causalcast.datatypes.errors import TokenError
-from causalcast.datatypes.machine import ATTEMPT_PAUSE_S, POLL_S, Caretaker, Machine
 from causalcast.datatypes.options import check_options
 from causalcast.datatypes.replica import NotEntered, Replica
 from causalcast.datatypes.termination import GRACE_S, entering
+from causalcast.datatypes.workers.machine import ATTEMPT_PAUSE_S, POLL_S, Caretaker, Machine
 from causalcast.model import CausalcastError, Dot, EvictedError, GroupClosedError, NoRoomError, Roster
 from causalcast.printable import logger_named
 from causalcast.runtime import JoinError, JournalError
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
     import os
     from collections.abc import Awaitable, Callable, Sequence
 
-    from causalcast.datatypes.document import Document
+    from causalcast.datatypes.documents.document import Document
     from causalcast.datatypes.host import GroupHost
     from causalcast.datatypes.options import GroupOptions
-    from causalcast.datatypes.slots import Slot
+    from causalcast.datatypes.workers.slots import Slot
     from causalcast.model import Event
     from causalcast.runtime import Group
 

@@ -25,8 +25,8 @@ from causalcast.datatypes.values import checked_integer, refusal
 if TYPE_CHECKING:
     from causalcast.datatypes.crdts.map import Map
     from causalcast.datatypes.crdts.sequence import Identifier, Sequence, Span
+    from causalcast.datatypes.documents.storage import Storage
     from causalcast.datatypes.shared import Path
-    from causalcast.datatypes.storage import Storage
     from causalcast.model import ProcessId
 
 REMEMBERED_BYTES = 1 << 24

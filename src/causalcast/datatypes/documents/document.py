@@ -17,10 +17,10 @@ from causalcast.datatypes.changes import ChangeRecorder
 from causalcast.datatypes.comparing.comparison import Comparison
 from causalcast.datatypes.comparing.digests import Digests
 from causalcast.datatypes.crdts.map import Map
+from causalcast.datatypes.documents.storage import Storage, top_keys
+from causalcast.datatypes.documents.undo import Undo
+from causalcast.datatypes.documents.versions import Versions
 from causalcast.datatypes.errors import BatchError, FormatError, VersionError
-from causalcast.datatypes.storage import Storage, top_keys
-from causalcast.datatypes.undo import Undo
-from causalcast.datatypes.versions import Versions
 from causalcast.model import Dot
 
 if TYPE_CHECKING:

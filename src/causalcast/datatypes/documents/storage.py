@@ -26,8 +26,8 @@ from causalcast.datatypes.base import VERSION, encode
 from causalcast.datatypes.batch import ANCHOR, VERSION_AT, parse
 from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.crdts.pieces import PiecedMap
+from causalcast.datatypes.documents.rows import LARGE_BYTES, LAYER, Layers, Rows, checksum_of
 from causalcast.datatypes.errors import FormatError, HistoryError, VersionError
-from causalcast.datatypes.rows import LARGE_BYTES, LAYER, Layers, Rows, checksum_of
 from causalcast.datatypes.timeline import Context, Timeline, context_of
 
 if TYPE_CHECKING:
