@@ -22,6 +22,7 @@ FOLDER: Final = Path("build/conformance").resolve()
 UNITS: Final = (
     *(f"type/{name}" for name in ("string", "incr", "hash", "set", "zset", "list", "list-3")),
     *("sort", "keyspace", "scan", "expire", "multi", "pubsub", "quit", "scripting"),
+    *("tracking", "functions", "bitops", "bitfield", "pubsubshard", "introspection"),
 )
 UNIT_LIMIT_S: Final = 900
 MAX_BASE_PORT: Final = 55_000
@@ -44,7 +45,12 @@ def fetch() -> Path:
         subprocess.run([*apt, "update"], check=True)
         subprocess.run([*apt, "source", "--download-only", "redis"], check=True, cwd=FOLDER)
         shutil.unpack_archive(next(FOLDER.glob("redis_7.0.*.orig.tar.gz")), FOLDER)
-    return next(FOLDER.glob("redis-7.0.*/"))
+    source = next(FOLDER.glob("redis-7.0.*/"))
+    # The first part of this unit is marked as needing a server of the suite's own, and does not.
+    unit = source / "tests/unit/pubsubshard.tcl"
+    first, _, rest = unit.read_text().partition("\n")
+    unit.write_text(f"{first.replace(' external:skip', '')}\n{rest}")
+    return source
 
 
 def run(source: Path, unit: str) -> Counter[str]:

@@ -14,9 +14,17 @@ RUNS = int(os.environ.get("CAUSALCAST_STORE_RUNS", "300"))
 SHARED = [
     """hset K V V ?V ?V; hset K V V; hdel K V; hscan K 0 ?novalues; hscan K 0 match P ?novalues;
     hscan K 0 novalues count 1|17; hscan K 0 match novalues""",
+    "zadd K N V N V; zrank|zrevrank K V ?withscore|withscores ?x",
+    "set K V; set K V ifeq V ?get ?keepttl; set K V exat T ifeq V; set K V ifeq; get K; expiretime K; sadd K V",
+    """client setinfo lib-name|LIB-VER|x V; client no-touch on|off|x; client kill maxage 9000|x; waitaof 1|2|x 0 N;
+    function list ?withcode|x ?libraryname|withcode; function flush ?sync|x ?x; function stats;
+    function restore V ?flush ?x""",
 ]
 """Groups of templates for `tests.store.drawn.draw`."""
-GROUPS = {"redis-8": [*SHARED], "valkey": [*SHARED]}
+GROUPS = {
+    "redis-8": [*SHARED, "set K V; set K V ifne V ?get; delex K; delex K ifeq|ifne V; delex K V; get K; sadd K V"],
+    "valkey": [*SHARED, "set K V; delifeq K V ?V; set K V ifeq V nx|xx; get K; sadd K V"],
+}
 NEWER_VALUES = VALUES | {}
 
 
@@ -25,6 +33,10 @@ def alike(args, reply):
     head, body = reply
     if args[0] == b"hscan" and head[:1] == b"*":
         return body[0], sorted(body[1][1])
+    if args[0] == b"command" and (args[2] == b"delex" or {b"ifeq", b"ifne"} & set(args)):
+        return head, b""  # Redis and Valkey give different flags
+    if b"from script" in head or (args[0] == b"waitaof" and head[:1] == b"-"):
+        return b"-", b""  # the newer servers allow WAITAOF in a script, and Valkey names itself
     return reply
 
 

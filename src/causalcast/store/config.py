@@ -124,6 +124,7 @@ _PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "client-query-buffer-limit": lambda text: max(byte_count(text), 2**20),
     "min-replicas-to-write": partial(_number, 0, 2**31),
     "notify-keyspace-events": _events,
+    "tracking-table-max-keys": partial(_number, 0, INT_MAX),
     "slowlog-log-slower-than": partial(_number, -1, INT_MAX),
     "slowlog-max-len": partial(_number, 0, 2**31),
     "latency-monitor-threshold": partial(_number, 0, INT_MAX),
@@ -156,6 +157,7 @@ class Config:
         self.client_query_buffer_limit = 256 * 2**20
         self.min_replicas_to_write = 0
         self.notify_keyspace_events = ""
+        self.tracking_table_max_keys = 1_000_000
         self.slowlog_log_slower_than = 10_000
         self.slowlog_max_len = 128
         self.latency_monitor_threshold = 0

@@ -31,6 +31,7 @@ _IMPLIED: Final = {
 
 _REMOVALS: Final = frozenset(
     (
+        "delifeq", "delex",
         "del", "unlink", "getdel", "flushdb", "flushall", "hdel", "srem", "spop", "lpop", "rpop", "lmpop", "blpop",
         "brpop", "blmpop", "lrem", "ltrim", "zrem", "zremrangebyrank", "zremrangebyscore", "zremrangebylex", "zpopmin",
         "zpopmax", "zmpop", "bzpopmin", "bzpopmax", "bzmpop", "xdel", "xtrim", "function|delete", "function|flush",

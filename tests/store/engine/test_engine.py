@@ -78,7 +78,13 @@ def test_a_pattern_cannot_overflow_the_stack(node):
     assert "too complex" in str(node("eval", b"return string.find('', string.rep('a*', 1000))", b"0"))
 
 
-@pytest.mark.parametrize("name", ["io", "os", "require", "dofile", "load", "debug", "python", "getfenv", "newproxy"])
+def test_a_script_has_only_the_clock_of_the_operating_system(node):
+    assert node("eval", b"local all = {} for name in pairs(os) do all[#all + 1] = name end return all", b"0") == [
+        b"clock"
+    ]
+
+
+@pytest.mark.parametrize("name", ["io", "require", "dofile", "load", "debug", "python", "getfenv", "newproxy"])
 def test_a_script_has_no_way_out(node, name):
     for body in (f"return {name}", f"return loadstring('return {name}')()"):
         assert "nonexistent global" in str(node("eval", body.encode(), b"0"))

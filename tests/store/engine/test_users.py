@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import hashlib
+import json
+from pathlib import Path
 
 import pytest
 
 from causalcast.store.engine.acl import User, Users
+from causalcast.store.engine.first_commands import FIRST_COMMANDS
 from causalcast.store.errors import ReplyError, StoreError
-from causalcast.store.table import find
+from causalcast.store.table import every_command, find
 from tests.store.world import World
 
 HASH = hashlib.sha256(b"pw").hexdigest()
@@ -48,7 +51,16 @@ def test_rules_about_what_the_store_lacks_load_and_are_saved_but_not_sent_to_a_h
     }
     for user in (app, User(b"", app.rights(0))):
         assert [user.objection(find(args), args) is None for args in ([b"get", b"k"], [b"set", b"k", b"1"])] == [1, 0]
-    assert not any(word in b" ".join(app.rights(0)) for word in (b"cluster|", b"xgroup", b"json", b"waitaof", b"dbs"))
+    assert not any(word in b" ".join(app.rights(0)) for word in (b"cluster|", b"vadd", b"json", b"dbs"))
+
+
+def test_a_home_of_the_first_release_gets_no_rule_about_a_later_command():
+    surface = json.loads((Path(__file__).parents[2] / "compat/stored/9a7142a/surface.json").read_text())
+    assert {name.split()[-1] for name in surface if name.startswith("store command ")} == FIRST_COMMANDS
+    rules = [b"+" + name.encode() for name in every_command()]
+    app = User(b"app", rules)
+    assert set(rules) <= set(app.rights(0))
+    assert {rule[1:].decode() for rule in app.rights(0, first_release=True) if rule[:1] == b"+"} == FIRST_COMMANDS
 
 
 @pytest.mark.parametrize("rule", ["-flushal", "+@nope", "+config|nope", "-select|0", "+get|", "+config|get|x", "db=x"])

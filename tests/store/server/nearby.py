@@ -35,11 +35,13 @@ class Line:
         line = (await self.reader.readuntil(b"\r\n")).decode()[:-2]
         if line[0] in "+-":
             return line.removeprefix("+")
+        if line == "_":
+            return None
         if (number := int(line[1:])) < 0 and line[0] != ":":
             return None
         if line[0] == "$":
             return (await self.reader.readexactly(number + 2))[:-2].decode()
-        return [await self.read() for _ in range(number)] if line[0] == "*" else number
+        return number if line[0] == ":" else [await self.read() for _ in range(number * (1 + (line[0] == "%")))]
 
     async def pipeline(self, *lines):
         self.send(*lines)

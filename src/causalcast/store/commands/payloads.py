@@ -13,7 +13,7 @@ from causalcast.store.data.portable import obstacle, plain_of, unkept
 from causalcast.store.data.values import Hash, List, Set, SortedSet, Stream, String
 from causalcast.store.errors import ReplyError, TooLargeError
 from causalcast.store.rdb.model import RdbError
-from causalcast.store.rdb.reading import ExpansionError, has_checksum, read_payload
+from causalcast.store.rdb.reading import ExpansionError, has_checksum, read_libraries, read_payload
 
 _WRONG_CHECKSUM: Final = "ERR DUMP payload version or checksum are wrong"
 _BAD_FORMAT: Final = "ERR Bad data format"
@@ -48,6 +48,18 @@ def undump(payload: bytes, value_limit: int) -> tuple[str, Any]:
     if reason := obstacle(value) or ((parts := unkept(value)) and f"the store does not keep its {parts}"):
         raise ReplyError(f"ERR the payload is not restored: {reason}")
     return plain_of(value)
+
+
+def undump_libraries(payload: bytes, value_limit: int) -> list[bytes]:
+    """Return the sources for FUNCTION RESTORE. Raises `ReplyError`."""
+    if not has_checksum(payload):
+        raise ReplyError(_WRONG_CHECKSUM)
+    try:
+        return read_libraries(payload, value_limit)
+    except ExpansionError:
+        raise TooLargeError(value_limit) from None
+    except RdbError as error:
+        raise ReplyError(f"ERR the payload {error}") from None
 
 
 def _own(payload: bytes) -> tuple[str, Any]:

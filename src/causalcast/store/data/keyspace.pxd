@@ -20,7 +20,7 @@ cdef class Keyspace:
     cdef public set unsettled, interest
     cdef public list timers, touched, undo
     cdef public long long size
-    cdef public bint short_forms
+    cdef public bint short_forms, noting
     cdef bint _recording
     cdef public object storage, conflicts, large
     cdef dict _shards, _written

@@ -87,6 +87,9 @@ class Keyspace:
         self.interest: set[Name] = set()
         """Names that clients watch or wait for. A write to one is noted in `touched`."""
         self.touched: list[Name] = []
+        self.noting = False
+        self.changes: list[Any] = []
+        """While `noting`: each written name, `Flush` and `Answer`, in order. Client tracking takes them."""
         self.undo: list[Callable[[], object]] | None = None
         """While this is a list, each change adds the step that takes it back."""
         self.short_forms = True
@@ -151,8 +154,16 @@ class Keyspace:
         shards = self._shards[name[0]]
         return shards[hash(name) & _LAST_SHARD]
 
+    def note(self, change: object) -> None:
+        """Add to `changes`."""
+        self.changes.append(change)
+        if self.undo is not None:
+            self.undo.append(self.changes.pop)
+
     def put(self, name: Name, value: bytes | None, deadline: int, context: Context) -> None:
         """Apply a SET, or a DEL if there is no value. Unless there is a conflict, this only replaces a row."""
+        if self.noting:
+            self.note(name)
         if context is not self._context:
             self._enter(context)
         shard = self._shards[name[0]][hash(name) & _LAST_SHARD]
@@ -180,6 +191,8 @@ class Keyspace:
     def write(self, write: Write, context: Context) -> None:
         """Apply any change to a key."""
         name = write.name
+        if self.noting:
+            self.note(name)
         key = self.keys.get(name)
         if key is None:
             if self.short_forms and not (write.revives or write.patch) and self._write_short(name, write, context):
@@ -234,6 +247,8 @@ class Keyspace:
         """As `_write_short`, for the fields of a `Write` that does not end its key. The name must have no `Key`."""
         if not self.short_forms:
             return False
+        if self.noting:
+            self.note(name)
         if context is not self._context:
             self._enter(context)
         shard = self._shards[name[0]][hash(name) & _LAST_SHARD]
@@ -402,6 +417,8 @@ class Keyspace:
     def flush(self, flush: Flush, context: Context, unseen: Iterable[Name] | None = ()) -> None:
         """End every key of a database. `unseen` has the names with writes that it has not seen, if they are known."""
         letter, self._recording = name_of(flush.database, b""), True
+        if self.noting:
+            self.note(flush)
         values = self.values[letter]
         if not (many := len(values) > MAX_REMOVED_AT_ONCE):
             unseen = values

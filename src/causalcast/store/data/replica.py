@@ -16,6 +16,7 @@ from causalcast.store.data.operations import (
     FORMAT,
     NEVER,
     NEWEST_FORMAT,
+    Answer,
     Entry,
     Flush,
     Move,
@@ -324,6 +325,8 @@ class Replica:
                 keyspace.large.move(operation, context)
             else:
                 signals.append(operation)
+                if keyspace.noting and type(operation) is Answer:
+                    keyspace.note(operation)
         for lost in batch.replays:
             self._replayed.add(lost)
         self.timeline.record(context, everywhere=everywhere)

@@ -6,4 +6,4 @@ cdef class Client:
     cdef public Database db
     cdef public list queued
     cdef public long long id, queued_bytes
-    cdef public bint authenticated, resp3, doomed, patient, disturbed, scripted, subscribed, wrote
+    cdef public bint authenticated, resp3, doomed, patient, disturbed, scripted, subscribed, wrote, no_touch

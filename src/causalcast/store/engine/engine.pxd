@@ -25,6 +25,7 @@ cdef class Engine:
     cdef public double paused_until
     cdef double _slow
     cdef long long _room, _query_limit
+    cdef public bint tracks
     cdef bint _guarded, _notes_use, _counts_use
     @cython.locals(entry=Command)
     cpdef Command command(self, list args)
@@ -40,7 +41,8 @@ cdef class Engine:
     cpdef authorize(self, Client client, Command entry, list args)
     @cython.locals(usage=Usage, began=double, took=double)
     cpdef call(self, Client client, Command entry, list args)
-    cdef _look_up(self, Database db, Command entry, bytes key)
+    @cython.locals(db=Database)
+    cdef _look_up(self, Client client, Command entry, bytes key)
     @cython.locals(argument=bytes, steps=list)
     cdef _screen(self, Client client, Command entry, list args)
     cdef bint _must_wait(self, Command entry) except -1

@@ -211,7 +211,7 @@ def _shown(db: Database, name: Name) -> bytes | Value | None:
 def _library(args: Arguments) -> bytes:
     if args[1].lower() == b"delete":
         return args[2]
-    found = re.search(rb"name=(\w+)", args[-1].partition(b"\n")[0], re.IGNORECASE)
+    found = re.search(rb"name=['\"]?(\w+)", args[-1].partition(b"\n")[0], re.IGNORECASE)
     return found[1] if found else b""
 
 

@@ -167,6 +167,7 @@ table.insert = guarded(table.insert)
 for name, library in pairs({
   redis = redis, cjson = cjson, cmsgpack = wrapped(libraries.cmsgpack), struct = wrapped(libraries.struct),
   bit = wrapped(libraries.bit), string = string, table = table, math = math, coroutine = coroutines,
+  os = pick(os, "clock"),
 }) do
   globals[name] = read_only(library)
 end

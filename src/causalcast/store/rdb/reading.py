@@ -322,7 +322,7 @@ def is_empty(value: Value) -> bool:
 def has_checksum(data: bytes | mmap) -> bool:
     """Return whether a payload or file ends with the checksum of all before it."""
     with memoryview(data) as view, view[:-8] as body:
-        return len(data) > 10 and bool(crc64(body) == int.from_bytes(data[-8:], "little"))
+        return len(data) >= 10 and bool(crc64(body) == int.from_bytes(data[-8:], "little"))
 
 
 def read_payload(payload: bytes, room: float = math.inf) -> Value:
@@ -342,6 +342,19 @@ def read_payload(payload: bytes, room: float = math.inf) -> Value:
     if cursor.at != cursor.end or is_empty(value):
         raise RdbError("is damaged")
     return value
+
+
+def read_libraries(payload: bytes, room: float) -> list[bytes]:
+    """Return the sources in a reply to FUNCTION DUMP whose checksum is right. Raises as `read_payload` does."""
+    cursor, codes = _Cursor(payload, 0, len(payload) - 10, room), []
+    try:
+        while cursor.at < cursor.end:
+            if cursor.byte() != model.LIBRARY:
+                raise RdbError("holds something other than functions")
+            codes.append(cursor.string())
+    except (*_MALFORMED, _EndError):
+        raise RdbError("is damaged") from None
+    return codes
 
 
 def read_file(data: bytes | mmap) -> Iterator[Entry | Library]:

@@ -113,6 +113,12 @@ def library(code: bytes) -> bytes:
     return model.LIBRARY.to_bytes() + _string(code)
 
 
+def libraries_payload(codes: list[bytes]) -> bytes:
+    """Return the reply to FUNCTION DUMP."""
+    body = b"".join(map(library, codes)) + VERSION_WITH_FUNCTIONS.to_bytes(2, "little")
+    return body + int.to_bytes(crc64(body), 8, "little")
+
+
 def trailer(checksum: int) -> bytes:
     """Return the end of a file whose bytes so far have this `crc64`."""
     return model.END.to_bytes() + int.to_bytes(crc64(model.END.to_bytes(), checksum), 8, "little")

@@ -71,6 +71,7 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
         if not engine.end_transaction(client):
             return NULL_ARRAY
     request = request_for(client, home, commands, watched)
+    engine.tracking.asks(client, request)
     if block and claim:
         engine.waiting.claims.setdefault(claim, set()).add(client.id)
         return Wait(partial(_pop, client, request, block, claim))
@@ -98,7 +99,8 @@ def _prepare(client: Client, steps: list[tuple[Command, Arguments]], sources: di
 
 def request_for(client: Client, home: str, commands: list[Arguments], watched: dict[Name, bytes] | None) -> Forward:
     """Return a client's request that a site run a command, or with `watched` a transaction."""
-    return Forward(home, 0, 0, client.db.number, client.resp3, client.user.rights(client.db.number), commands, watched)
+    rules = client.user.rights(client.db.number, first_release=home in client.engine.formats.lagging(_NEEDS_FORMAT))
+    return Forward(home, 0, 0, client.db.number, client.resp3, rules, commands, watched)
 
 
 # Blocking pops
@@ -189,6 +191,7 @@ async def _send_run(client: Client, request: Forward, sources: dict[bytes, bytes
     except UnansweredError as error:
         return _failed(client, request, error)
     _drop(client, len(answer.more or ()))
+    client.engine.tracking.answered(client, request)
     return Encoded(b"".join([answer.reply or b"", *(answer.more or ())]))
 
 

@@ -164,6 +164,7 @@ class Serving:
             refusal = encode(error)
         engine.sites.read_clock()
         if refusal is None:
+            engine.sites.flush()  # NOLOOP takes the writes before an answer in its batch for the request's own
             self.serve(Request(request, origin, tried=True))
             self.propose()
         elif engine.sites.has_room():

@@ -1,0 +1,274 @@
+"""This module tells clients which keys to drop from their caches: Redis's client tracking. Nothing is replicated.
+
+Invariants:
+
+- Whatever changes the value that this site shows is announced before any later reply or message on the connection.
+  That is an operation of any site, or this site's clock passing a deadline.
+- What a client's own request changes is announced after its reply, which may hold the older value.
+
+An announcement may come without a change. While no client tracks, nothing here runs.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import OrderedDict
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.data.keyspace import DATABASES
+from causalcast.store.data.operations import Answer, Flush, Name, database_of, key_of
+from causalcast.store.engine.client import Block, Wait
+from causalcast.store.resp import Push
+from causalcast.store.table import find
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from causalcast.store.data.operations import Forward
+    from causalcast.store.engine.client import Client
+    from causalcast.store.engine.engine import Engine
+    from causalcast.store.resp import Arguments, Reply
+
+MAX_TRACKED_BYTES: Final = 256 * 2**20
+"""Of the names of the tracked keys. Beyond this or `tracking-table-max-keys`, the oldest are invalidated."""
+CHANNEL: Final = b"__redis__:invalidate"
+_SPARE_TIMERS: Final = 1024
+_ANNOUNCED: Final = -1
+
+
+class Tracker:
+    """The settings of one client, from CLIENT TRACKING ON until OFF."""
+
+    def __init__(self, client: Client, mode: str) -> None:
+        self.client: Client | None = client
+        """`None` after the end, when the table may still hold the tracker."""
+        self.mode = mode
+        """`bcast`, `optin`, `optout`, or nothing."""
+        self.prefixes: list[bytes] = []
+        self.noloop = False
+        self.redirect = 0
+        self.broken = False
+        """The client that was to get the messages has gone."""
+        self.caching = False
+        """CLIENT CACHING has made an exception for the next request."""
+        self.waits_in: Arguments | None = None
+
+
+class Tracking:
+    """The tracking clients of one site, and the keys that they have read. As in Redis, a key has no database here."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine, self._keyspace = engine, engine.replica.keyspace
+        self.trackers: dict[Client, Tracker] = {}
+        self.readers: OrderedDict[bytes, tuple[Tracker, ...]] = OrderedDict()
+        self.prefixes: dict[bytes, dict[Tracker, None]] = {}
+        self.items = 0
+        """The trackers in `readers`, counted for each key."""
+        self._bytes = self._now = self._evicted = 0
+        self._caller: Tracker | None = None
+        self._asking: dict[Tracker, Forward] = {}
+        """The last request for a home of each client with NOLOOP."""
+        self._deadlines: dict[Name, int] = {}
+        """After this time the clock changes what a key shows. `_ANNOUNCED` stays until the key is written or read."""
+        self._timers: list[tuple[int, Name]] = []
+        self._due: dict[Tracker, dict[bytes, bytes]] = {}
+        """The keys to announce. Those with the same value here share a message."""
+
+    def start(self, client: Client, mode: str, prefixes: list[bytes]) -> Tracker:
+        """Turn tracking on for a client, or add to its prefixes."""
+        tracker = self._caller = self.trackers.setdefault(client, Tracker(client, mode))
+        tracker.prefixes += prefixes
+        for prefix in prefixes:
+            self.prefixes.setdefault(prefix, {})[tracker] = None
+        self._engine.configure()
+        return tracker
+
+    def stop(self, client: Client) -> None:
+        """Turn tracking off for a client, if it is on."""
+        if (tracker := self.trackers.pop(client, None)) is None:
+            return
+        tracker.client = None
+        self._asking.pop(tracker, None)
+        for prefix in tracker.prefixes:
+            del self.prefixes[prefix][tracker]
+            if not self.prefixes[prefix]:
+                del self.prefixes[prefix]
+        if not self.trackers:
+            self._forget_keys()
+            self._keyspace.changes = []
+            self._engine.configure()
+
+    def _forget_keys(self) -> None:
+        self.readers, self._deadlines, self._timers, self._due = OrderedDict(), {}, [], {}
+        self.items = self._bytes = 0
+
+    def _set_readers(self, key: bytes, readers: tuple[Tracker, ...]) -> None:
+        old = self.readers.pop(key, ())
+        self.items += len(readers) - len(old)
+        self._bytes += len(key) * (bool(readers) - bool(old))
+        if readers:
+            self.readers[key] = readers
+
+    # Requests
+
+    def begin(self, client: Client, args: Arguments) -> None:
+        """Announce all changes so far, before a request runs."""
+        self.deliver()
+        self._evicted, tracker = self._engine.eviction.evicted, self.trackers.get(client)
+        self._caller = tracker
+        if tracker is not None and args is not tracker.waits_in:
+            tracker.waits_in = None
+            self._asking.pop(tracker, None)
+            if client.queued is None and not (client.last and client.last.name.startswith("client|")):
+                tracker.caching = False
+
+    def end(self, args: Arguments, reply: Reply) -> None:
+        """Note that the changes since `begin` are the caller's, unless keys were evicted for them."""
+        if (tracker := self._caller) is not None:
+            self.put_off(args, reply)
+            if tracker.noloop and self._evicted == self._engine.eviction.evicted:
+                self._keyspace.note(tracker)
+
+    def put_off(self, args: Arguments, reply: Reply) -> None:
+        """Let CLIENT CACHING hold for a request that is to run again."""
+        if self._caller is not None and isinstance(reply, Block | Wait):
+            self._caller.waits_in = args
+
+    def read(self, name: Name, key: bytes, found: bool) -> None:
+        """Note that the running request, or its script, has read a key."""
+        tracker = self._caller
+        tracked = tracker is not None and tracker.mode in (("optin",) if tracker.caching else ("", "optout"))
+        if tracker is not None and tracked and tracker not in (readers := self.readers.get(key, ())):
+            self._set_readers(key, (*(each for each in readers if each.client is not None), tracker))
+        # A client with BCAST may cache what its other connections read.
+        if found and (tracked or self._listeners(key)):
+            self._set_timer(name)
+
+    def asks(self, client: Client, request: Forward) -> None:
+        """Note a request for a home, so that NOLOOP knows its writes."""
+        if (tracker := self.trackers.get(client)) is not None and tracker.noloop:
+            self._asking[tracker] = request
+
+    def answered(self, client: Client, request: Forward) -> None:
+        """Invalidate what a request may have read at its home, where no change is tracked. Its reply comes next."""
+        if (tracker := self.trackers.get(client)) is not None:
+            self._due.setdefault(tracker, {}).update((key, key) for key in _keys(request, reads=True))
+
+    # Announcing
+
+    def deliver(self) -> None:
+        """Send all that is due, unless a transaction or script is running."""
+        keyspace, now = self._keyspace, self._engine.replica.now
+        if keyspace.undo is not None:
+            return
+        # A clock that goes back shows expired keys again.
+        everything, self._now = now < self._now, now
+        if keyspace.changes:
+            everything |= self._take_changes()
+        if everything:
+            self._forget_keys()
+            for tracker in list(self.trackers.values()):
+                self._send(tracker, None)
+        while self._timers and self._timers[0][0] < now:
+            at, name = heapq.heappop(self._timers)
+            if self._deadlines.get(name) == at:
+                self._deadlines[name] = _ANNOUNCED
+                self._invalidate(key_of(name), None)
+        most = self._engine.config.tracking_table_max_keys
+        while 0 < most < len(self.readers) or self._bytes > MAX_TRACKED_BYTES:
+            self._invalidate(next(iter(self.readers)), None, changed=False)
+        if self._due:
+            due, self._due = self._due, {}
+            for tracker, keys in due.items():
+                messages: dict[bytes, list[bytes]] = {}
+                for key, group in keys.items():
+                    messages.setdefault(group, []).append(key)
+                for message in messages.values():
+                    self._send(tracker, message)
+
+    def _take_changes(self) -> bool:
+        """Make the written keys due; returns whether a database was flushed.
+
+        A `Tracker` or an `Answer` among the names says whose request has written those before it.
+        """
+        changes, self._keyspace.changes = self._keyspace.changes, []
+        names: list[Name] = []
+        for each in changes:
+            if isinstance(each, Name):
+                names.append(each)
+            elif isinstance(each, Flush):
+                if each.database < DATABASES:
+                    return True
+            elif isinstance(each, Answer):
+                author = next((x for x, request in self._asking.items() if request.number == each.number), None)
+                # The home also removes expired and evicted keys there.
+                own = set(_keys(self._asking[author], reads=False)) if author else set()
+                self._written([name for name in names if key_of(name) in own], author)
+                self._written([name for name in names if key_of(name) not in own], None)
+                names = []
+            else:
+                self._written(names, each)
+                names = []
+        self._written(names, None)
+        return False
+
+    def _written(self, names: list[Name], author: Tracker | None) -> None:
+        for name in dict.fromkeys(names):
+            if database_of(name) >= DATABASES:
+                continue
+            if self._deadlines.pop(name, None) == _ANNOUNCED and name not in self._engine.holder(name).values:
+                continue  # the removal of a key that the clock has hidden
+            if self._invalidate(key_of(name), author):
+                self._set_timer(name)
+
+    def _invalidate(self, key: bytes, author: Tracker | None, *, changed: bool = True) -> bool:
+        """Make a key due for all but its author; returns whether somebody goes on tracking it."""
+        if readers := self.readers.get(key, ()):
+            self._set_readers(key, (author,) if author in readers else ())
+        listeners = self._listeners(key) if changed else []
+        for group, tracker in (*((key, each) for each in readers), *listeners):
+            if tracker is not author and tracker.client is not None:
+                self._due.setdefault(tracker, {})[key] = group
+        return author in readers or bool(listeners)
+
+    def _listeners(self, key: bytes) -> list[tuple[bytes, Tracker]]:
+        """Return the clients with BCAST that may learn of a key, each with its prefix."""
+        return [
+            (prefix, tracker)
+            for prefix, trackers in self.prefixes.items()
+            if key.startswith(prefix)
+            for tracker in trackers
+            if tracker.client is not None and tracker.client.user.may_name(key)
+        ]
+
+    def _set_timer(self, name: Name) -> None:
+        at = self._engine.holder(name).deadlines.get(name)
+        if at is None:
+            self._deadlines.pop(name, None)
+        elif self._deadlines.get(name) != at:
+            self._deadlines[name] = at
+            heapq.heappush(self._timers, (at, name))
+            if len(self._timers) > 2 * len(self._deadlines) + _SPARE_TIMERS:
+                self._timers = sorted((at, name) for name, at in self._deadlines.items() if at != _ANNOUNCED)
+
+    def _send(self, tracker: Tracker, keys: list[bytes] | None) -> None:
+        if (client := tracker.client) is None:
+            return
+        target = self._engine.clients.get(tracker.redirect) if tracker.redirect else client
+        if target is None:
+            tracker.broken = True
+            if client.resp3:
+                client.push(Push([b"tracking-redir-broken", tracker.redirect]))
+        elif target.resp3:
+            target.push(Push([b"invalidate", keys]))
+        elif tracker.redirect and target.subscribed:
+            target.push(Push([b"message", CHANNEL, keys]))
+
+
+def _keys(request: Forward, *, reads: bool) -> Iterable[bytes]:
+    """Yield the keys that a request for a home names in commands that may read, or in those that may write."""
+    for unit in (request.commands, *request.more):
+        for args in unit:
+            entry = find(args)
+            if (entry.reads or entry.runs_scripts) if reads else entry.replicates:
+                yield from entry.keys(args)
