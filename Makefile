@@ -31,6 +31,7 @@ demo-store: $(VENV)/.has-clients compile ## Celery, a rate limiter and sessions 
 	@$(BIN)/python -m demo.store
 
 conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq compile ## The web examples on real servers; the store under real clients and the suites of Redis and redis-py (Debian 12, tclsh, npm)
+	@$(BIN)/python scripts/sidekiq.py
 	$(BIN)/pytest conformance
 	$(BIN)/python -m conformance.redis_suite
 	$(BIN)/python -m conformance.redis_py

@@ -172,3 +172,10 @@ def test_tools_of_redis(cluster, line, printed):
     )
     assert printed in done.stdout
     assert not done.stderr
+
+
+def test_redis_cli_shows_the_help_of_the_store(cluster):
+    line = ["redis-cli", "-p", str(cluster.sites[0].port)]
+    shown = subprocess.run(line, input="help causal lost\nhelp zunion\n", capture_output=True, text=True, check=True)
+    assert "LIST|REPLAY [UNPROVEN]" in shown.stdout
+    assert "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]" in shown.stdout

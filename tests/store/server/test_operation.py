@@ -237,19 +237,21 @@ def test_with_the_policy_evict_the_survivor_of_two_goes_on(cluster):
 
 def test_on_a_full_disk_reads_go_on_and_writes_are_refused_until_there_is_room(cluster):
     site = cluster.add("paris")
-    impatient, acknowledged = connect(site.port, socket_timeout=1), []
+    writer, acknowledged, errors = connect(site.port, socket_timeout=60), [], []
 
     def refused():
         try:
-            with contextlib.suppress(redis.TimeoutError):
-                acknowledged.append(impatient.pipeline().incr("n").set("ballast", bytes(2**20)).execute()[0])
+            acknowledged.append(
+                writer.eval("redis.call('set', 'ballast', ARGV[1]) return redis.call('incr', 'n')", 0, bytes(2**20))
+            )
         except redis.ResponseError as error:
-            return "MISCONF" in str(error)
-        return False
+            errors.append(str(error))
+        return errors and "MISCONF writes wait" in errors[-1]
 
     site.client.set("k", 1)
     with suffering(cluster, site, "full disk"):
         until(refused)
+        assert "may still take effect" in errors[0]
         assert site.client.get("k") == site.client.eval("return redis.call('get', 'k')", 0) == b"1"
         assert site.client.pipeline().get("k").execute() == [b"1"]
         with pytest.raises(redis.ResponseError, match="MISCONF"):

@@ -468,6 +468,8 @@ class Keyspace:
 
     def install(self, name: Name, found: bytes | Key | None) -> None:
         """Put a row, a `Key` or nothing in the place of a key at this site alone. The old fields' rows stay."""
+        if self.noting:
+            self.note(name)
         if name in self.keys:
             self._forget_key(name)
             self.storage.changed_keys.add(name)
