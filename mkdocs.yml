@@ -35,6 +35,7 @@ nav:
       - When replicas fail: library/failures.md
       - Groups and messages: library/library.md
       - Members: library/members.md
+      - Data for some members only: library/partial.md
       - Overlays: library/overlays.md
       - Multicast over a tree: library/locamu.md
   - Store:

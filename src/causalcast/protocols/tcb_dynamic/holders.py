@@ -68,10 +68,10 @@ class Holders:
         """The members that have the state of `topic`, in order of name."""
         return sorted(name for name, role in self.roles.get(topic, {}).items() if role >= HOLDING)
 
-    def heirs(self, topic: str) -> list[ProcessId]:
-        """The other holders of `topic` that are not giving it up, and are not being evicted."""
+    def heirs(self, topic: str, role: int = HOLDING) -> list[ProcessId]:
+        """The other members that have `role` in `topic`, and are not being evicted."""
         listens_to = self._membership.listens_to
-        return [name for name, role in self.roles.get(topic, {}).items() if role == HOLDING and listens_to(name)]
+        return [name for name, its in self.roles.get(topic, {}).items() if its == role and listens_to(name)]
 
     def is_handed_over(self, topic: str) -> bool:
         """Whether an heir has taken the dot by which this process gives up `topic`.

@@ -181,11 +181,15 @@ class Payload(WireMessage, frozen=True, array_like=True, gc=False, tag=169):
     payload: bytes
 
 
+PayloadId: TypeAlias = tuple[str, int, int]
+"""Origin and counter of a multicast, and the CRC-32 of its payload: one of another history has another."""
+
+
 class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=170):
     """The sender lacks these payloads, and waits for the first; it replaces its `Want` of lower number."""
 
     number: int
-    dots: tuple[RawDot, ...]
+    payloads: tuple[PayloadId, ...]
     all: bool
     """Whether the receiver is to send more than the first."""
 
@@ -198,7 +202,7 @@ class Have(WireMessage, frozen=True, array_like=True, gc=False, tag=171):
     """The answer to `Want`."""
 
     found: tuple[Copied, ...]
-    denied: tuple[RawDot, ...]
+    denied: tuple[PayloadId, ...]
     """Payloads that the sender lacks, and accepts from nobody but `members`."""
     members: tuple[str, ...]
 

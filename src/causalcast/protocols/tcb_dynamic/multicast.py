@@ -17,9 +17,9 @@ from __future__ import annotations
 from collections import deque
 from itertools import islice
 from typing import TYPE_CHECKING, Final
-from zlib import crc32
 
 import msgspec
+from msgspec.structs import astuple
 
 from causalcast.model import (
     Delivered,
@@ -41,7 +41,7 @@ from causalcast.protocols.tcb_dynamic.messages import CONTROL, Copied, Have, Pay
 from causalcast.protocols.tcb_dynamic.outbox import event_of, kept_of
 from causalcast.protocols.tcb_dynamic.payloads import Payloads, PayloadsState
 from causalcast.protocols.tcb_dynamic.voids import Voids
-from causalcast.protocols.tcb_dynamic.wants import WANTED_DOTS, Wants, WantsState
+from causalcast.protocols.tcb_dynamic.wants import WANTED_AT_ONCE, Wants, WantsState
 from causalcast.protocols.wire import UNDECODABLE
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from causalcast.model import Event, ProcessId, RawDot
     from causalcast.protocols.tcb_dynamic.backlog import Backlog
     from causalcast.protocols.tcb_dynamic.membership import DotMembership
-    from causalcast.protocols.tcb_dynamic.messages import DottedMessage, HoldDot
+    from causalcast.protocols.tcb_dynamic.messages import DottedMessage, HoldDot, PayloadId
     from causalcast.protocols.tcb_dynamic.outbox import AnyEvent
 
 MARK: Final = "\0"
@@ -145,7 +145,7 @@ class Multicast:
 
     def __getstate__(self) -> object:
         # The explorer compares states by it, and a group that does not multicast shall cost it nothing.
-        return _encode(self.snapshot()) if self.is_on else None
+        return _encode(self.snapshot())
 
     def _turn_on(self) -> None:
         self.is_on = True
@@ -175,14 +175,14 @@ class Multicast:
         stream, counter, voids = stream_of(topic, to), ordering.taken[me] + 1, None
         if self.is_mine(topic, to):
             voids = self._voids[stream].within(self._is_taken) if stream in self._voids else 0
-        self.payloads.put((me, counter), payload)
+        *_, check = self.payloads.put(me, counter, payload)
         self._sent.pop(stream, None)
         self._sent[stream] = counter
         recipients = to or self.holders.roles[topic]
         if names := [name for name in membership.neighbours if name in recipients]:
             membership.port.send(names, Payload(counter, payload))
-        tag = ordering.broadcast(_encode(Header(crc32(payload), voids, to)), MARK + topic, is_header=True)
-        return MulticastTag(me, counter, tag.context, tag.counts, tag.roster, stream)
+        tag = ordering.broadcast(_encode(Header(check, voids, to)), MARK + topic, is_header=True)
+        return MulticastTag(*astuple(tag), stream)
 
     def _check(self, topic: str, to: tuple[ProcessId, ...]) -> None:
         membership, holders = self._membership, self.holders
@@ -197,8 +197,12 @@ class Multicast:
             raise TopicError(f"{topic!r} is a held topic: send it to its holders, not to {', '.join(to)}")
         if not to and not holders.of(topic):
             raise TopicError(f"{membership.name} knows no holder of {topic!r}: have a member hold it first")
-        if not to and topic not in self.held and holders.role(topic) != NONE:
-            raise TopicError(f"{membership.name} is still fetching {topic!r}: wait until it holds it")
+        if not to and self.is_changing_hands(topic):
+            raise TopicError(f"{membership.name} is about to hold {topic!r}: send again after the event `Held`")
+
+    def is_changing_hands(self, topic: str) -> bool:
+        """Whether an own message to `topic` would be neither in the cut nor applied."""
+        return topic == self.paused or (topic not in self.held and self.holders.role(topic) >= HOLDING)
 
     def is_mine(self, topic: str, to: Collection[ProcessId]) -> bool:
         """Whether this process is a recipient of what it sends there now."""
@@ -224,7 +228,7 @@ class Multicast:
         header = header_of(dot.payload, dot.topic) if self.is_on else None
         if header is None:
             return dot.payload, dot.topic, None
-        payload = self._payload((dot.origin, dot.counter), header)
+        payload = self.payloads.get((dot.origin, dot.counter, header.check))
         return None if payload is None else (payload, dot.topic[1:], header.to)
 
     def unshared(self) -> list[ProcessId]:
@@ -254,21 +258,21 @@ class Multicast:
         wants = self.wants
         for origin, counter, payload in have.found:
             self._got(origin, counter, payload)
-            if (origin, counter) == wants.state.first:
+            if wants.state.first and (origin, counter) == wants.state.first[:2]:
                 wants.state.source = sender
         waiting = set(self._lacking()) if have.denied else ()
-        for dot in have.denied:
-            if dot in waiting:
-                wants.denied(sender, dot, have.members)
+        for key in have.denied:
+            if key in waiting:
+                wants.denied(sender, key, have.members)
 
     def _got(self, origin: ProcessId, counter: int, payload: bytes) -> None:
         if origin in self._membership.others and not self._is_taken((origin, counter)):
-            self._keep((origin, counter), payload)
+            self._keep(origin, counter, payload)
 
-    def _keep(self, dot: RawDot, payload: bytes) -> None:
-        self.payloads.put(dot, payload)
+    def _keep(self, origin: ProcessId, counter: int, payload: bytes) -> None:
+        key = self.payloads.put(origin, counter, payload)
         if self.wants.state.standing:
-            self.wants.came(dot)
+            self.wants.came(key)
 
     def delivered(self, dot: HoldDot) -> None:
         """A member has said its role in a topic."""
@@ -317,44 +321,39 @@ class Multicast:
     def _open(self, message: Message, header: Header) -> Event | None:
         """The event for a header that is next; `None` while it must wait."""
         tag, topic = message.tag, message.topic[1:]
-        dot, stream = (tag.origin, tag.counter), stream_of(topic, header.to)
+        key, stream = (tag.origin, tag.counter, header.check), stream_of(topic, header.to)
         if not self._is_for_me(topic, header):
             return None if self.paused and stream == self.paused else Skipped(tag, topic)
-        payload = self._payload(dot, header)
-        if self._inherits(tag, stream, header) or (payload is None and self.wants.is_void(dot)):
-            self.wants.settled(dot)
-            self._voids.setdefault(stream, Voids()).add(*dot)
+        payload = self.payloads.get(key)
+        if self._inherits(tag, stream, header) or (payload is None and self.wants.is_void(key)):
+            self.wants.settled(key)
+            self._voids.setdefault(stream, Voids()).add(tag.origin, tag.counter)
             return Voided(tag, topic)
         if payload is None:
-            self.wants.ask(dot, self._lacking)
+            self.wants.ask(key, self._lacking)
             return None
-        self.wants.settled(dot)
-        return Delivered(Message(payload, MulticastTag(*dot, tag.context, tag.counts, tag.roster, stream), topic))
+        self.wants.settled(key)
+        return Delivered(Message(payload, MulticastTag(*astuple(tag), stream), topic))
 
     def _is_for_me(self, topic: str, header: Header) -> bool:
         return self._membership.name in header.to if header.to else topic in self._passed
-
-    def _payload(self, dot: RawDot, header: Header) -> bytes | None:
-        payload = self.payloads.get(dot)
-        # One of another history does not count.
-        return payload if payload is not None and crc32(payload) == header.check else None
 
     def _inherits(self, tag: Tag, stream: str, header: Header) -> bool:
         """Whether the sender of `tag` had applied a message that is void."""
         voids = self._voids.get(stream)
         return header.voids is not None and header.voids != (0 if voids is None else voids.within(tag.saw))
 
-    def _lacking(self) -> tuple[RawDot, ...]:
-        """The next dots whose payloads this process waits for."""
-        dots = []
-        for event in islice(self._queue, WANTED_DOTS):
+    def _lacking(self) -> tuple[PayloadId, ...]:
+        """The next payloads that this process waits for."""
+        keys = []
+        for event in islice(self._queue, WANTED_AT_ONCE):
             if type(event) is Dropped:
                 break
             if type(event) is Delivered and (header := header_of(event.message.payload, event.message.topic)):
-                dot = event.message.tag.origin, event.message.tag.counter
-                if self._is_for_me(event.message.topic[1:], header) and self._payload(dot, header) is None:
-                    dots.append(dot)
-        return tuple(dots)
+                key = event.message.tag.origin, event.message.tag.counter, header.check
+                if self._is_for_me(event.message.topic[1:], header) and self.payloads.get(key) is None:
+                    keys.append(key)
+        return tuple(keys)
 
     def took(self, event: Event) -> None:
         """The application has taken an event that is no message."""
@@ -432,6 +431,11 @@ class Multicast:
         ends = self._membership.ordering.history.ends
         return all(have.get(column, 0) >= count or member_of(column) in ends for column, count in counts.items())
 
+    @property
+    def may_be_stuck(self) -> bool:
+        """Whether it has paused, or its events wait for a payload."""
+        return bool(self.paused or self.wants.state.first)
+
     def has_taken(self, needed: Mapping[str, int]) -> bool:
         """Whether the application has taken what a new holder had `passed_on`."""
         return self._covers(self._membership.ordering.taken, needed)
@@ -440,11 +444,11 @@ class Multicast:
         """The cut of the application's present state of `topic`, which it holds."""
         ordering = self._membership.ordering
         payloads = [
-            (each.origin, each.counter, payload)
+            (each.origin, each.counter, opened[0])
             for each in ordering.unstable_messages({name: 0 for name in ordering.taken if name[-1] != CONTROL})
             if each.topic == MARK + topic
-            and self._is_taken(dot := (each.origin, each.counter))
-            and (payload := self.payloads.get(dot)) is not None
+            and self._is_taken((each.origin, each.counter))
+            and (opened := self.opened(each)) is not None
         ]
         return Cut(dict(ordering.taken), self._voids.get(topic, Voids()).cut(self._is_taken), payloads)
 
@@ -464,11 +468,12 @@ class Multicast:
                 return event.message.tag.counter <= cut.taken.get(event.message.tag.origin, 0)
             return type(event) is MembershipChanged and bool(event.joined)
 
-        topic, events = self.paused, list(self._queue)
+        topic = self.paused
         self.holders.say(topic, HOLDING)
-        self._voids[topic] = cut.voids.cut(lambda _: True)
+        events = self._queue
+        self._voids[topic] = cut.voids
         for origin, counter, payload in cut.payloads:
-            self._keep((origin, counter), payload)
+            self._keep(origin, counter, payload)
         self.payloads.sweep(self._is_over)
         self._queue = deque([*filter(is_before, events), Held(topic), *(e for e in events if not is_before(e))])
         self.pause("")

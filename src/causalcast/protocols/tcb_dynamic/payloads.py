@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
+from zlib import crc32
 
 import msgspec
 
-from causalcast.model import RawDot
 from causalcast.protocols.tcb_dynamic.backlog import PAGE_WEIGHT
-from causalcast.protocols.tcb_dynamic.messages import Copied
+from causalcast.protocols.tcb_dynamic.messages import PayloadId
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
     from causalcast.model import ProcessId
     from causalcast.protocols.tcb_dynamic.backlog import Backlog
@@ -40,48 +40,50 @@ class PayloadPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class PayloadsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """`Payloads` in a snapshot."""
 
-    recent: list[Copied]
+    recent: dict[PayloadId, bytes]
     pages: list[PayloadPage]
     made: int
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(dict[RawDot, bytes]).decode
+_decode: Final = msgspec.msgpack.Decoder(dict[PayloadId, bytes]).decode
 
 
 class Payloads:
-    """Payloads by dot, in the order in which they came."""
+    """Payloads in the order in which they came."""
 
     __slots__ = ("_backlog", "_made", "_read", "_weight", "pages", "recent", "size")
 
     def __init__(self, backlog: Backlog) -> None:
         self._backlog = backlog
-        self.recent: OrderedDict[RawDot, bytes] = OrderedDict()
+        self.recent: OrderedDict[PayloadId, bytes] = OrderedDict()
         self.pages: list[PayloadPage] = []
         self.size = 0
         """Bytes of all pages."""
         self._weight = self._made = 0
-        self._read: tuple[int, dict[RawDot, bytes]] = (0, {})
+        self._read: tuple[int, dict[PayloadId, bytes]] = (0, {})
         """The page that was read last."""
 
-    def put(self, dot: RawDot, payload: bytes) -> None:
-        """Keep `payload`, in place of another one under that dot."""
-        self._pop(dot)
-        self.recent[dot] = payload
-        self._weight += PAYLOAD_WEIGHT + len(payload)
-        while self._weight > PAYLOAD_PAGES * PAGE_WEIGHT:
-            self._make_page()
+    def put(self, origin: ProcessId, counter: int, payload: bytes) -> PayloadId:
+        """Keep `payload`; returns what it is found by."""
+        key = origin, counter, crc32(payload)
+        if key not in self.recent:
+            self.recent[key] = payload
+            self._weight += PAYLOAD_WEIGHT + len(payload)
+            while self._weight > PAYLOAD_PAGES * PAGE_WEIGHT:
+                self._make_page()
+        return key
 
-    def _pop(self, dot: RawDot) -> bytes:
-        if dot in self.recent:
-            self._weight -= PAYLOAD_WEIGHT + len(self.recent[dot])
-        return self.recent.pop(dot, b"")
+    def _pop(self, key: PayloadId) -> bytes:
+        payload = self.recent.pop(key)
+        self._weight -= PAYLOAD_WEIGHT + len(payload)
+        return payload
 
     def _make_page(self) -> None:
         contents, ranges, rest = {}, dict[str, tuple[int, int]](), self._weight - PAGE_WEIGHT
         while self._weight > rest and self.recent:
-            origin, counter = dot = next(iter(self.recent))
-            contents[dot] = self._pop(dot)
+            origin, counter, _ = key = next(iter(self.recent))
+            contents[key] = self._pop(key)
             first, last = ranges.get(origin, (counter, counter))
             ranges[origin] = min(first, counter), max(last, counter)
         self._made -= 1
@@ -89,19 +91,19 @@ class Payloads:
         self.pages.append(PayloadPage(self._made, ranges, len(data)))
         self.size += len(data)
 
-    def get(self, dot: RawDot) -> bytes | None:
-        """The payload of `dot`, if it is here. O(pages) if it is not in memory."""
-        payload = self.recent.get(dot)
+    def get(self, key: PayloadId) -> bytes | None:
+        """The payload of `key`, if it is here. O(pages) if it is not in memory."""
+        payload = self.recent.get(key)
         if payload is not None:
             return payload
-        origin, counter = dot
+        origin, counter, _ = key
         for page in reversed(self.pages):
             first, last = page.ranges.get(origin, (0, 0))
-            if first <= counter <= last and dot in (contents := self._contents(page)):
-                return contents[dot]
+            if first <= counter <= last and key in (contents := self._contents(page)):
+                return contents[key]
         return None
 
-    def _contents(self, page: PayloadPage) -> dict[RawDot, bytes]:
+    def _contents(self, page: PayloadPage) -> dict[PayloadId, bytes]:
         if self._read[0] != page.number:
             self._read = page.number, _decode(self._backlog.store[page.number])
         return self._read[1]
@@ -114,18 +116,15 @@ class Payloads:
             self.size -= page.size
             self._read = 0, {}
             del self._backlog.store[page.number]
-        while recent and is_over(*(dot := next(iter(recent)))):
-            self._pop(dot)
-
-    def _copies(self) -> Iterator[Copied]:
-        return ((*dot, payload) for dot, payload in self.recent.items())
+        while recent and is_over(*(key := next(iter(recent)))[:2]):
+            self._pop(key)
 
     def snapshot(self) -> PayloadsState:
         """The state to write down."""
-        return PayloadsState(list(self._copies()), self.pages, self._made)
+        return PayloadsState(dict(self.recent), self.pages, self._made)
 
     def restore(self, state: PayloadsState) -> None:
         """Continue from a snapshot."""
-        self.recent.update(((origin, counter), payload) for origin, counter, payload in state.recent)
+        self.recent.update(state.recent)
         self._weight = sum(PAYLOAD_WEIGHT + len(payload) for payload in self.recent.values())
         self.pages, self._made, self.size = state.pages, state.made, sum(page.size for page in state.pages)

@@ -1,6 +1,6 @@
 """A recipient that has a header without its payload asks the others for it, or learns that it is *void*.
 
-It sends every member a `Want` with the dots that it lacks. All answer the first dot, and one of them the rest too. A
+It sends every member a `Want` with the payloads that it lacks. All answer the first, and one of them the rest too. A
 member keeps the latest `Want` of each other one, and answers again when that payload comes or the members change, so
 no timer is needed. It *denies* a payload only once its origin has gone and no eviction is under way, and names the
 members that it knows then. A payload is void when all other members have denied it and named the asker's own members:
@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.model import RawDot
-from causalcast.protocols.tcb_dynamic.messages import Have, Want
+from causalcast.protocols.tcb_dynamic.messages import Have, PayloadId, Want
 from causalcast.protocols.tcb_dynamic.repair import SUPPLY_WEIGHT
 
 if TYPE_CHECKING:
@@ -25,8 +24,8 @@ if TYPE_CHECKING:
     from causalcast.protocols.tcb_dynamic.messages import Copied
     from causalcast.protocols.tcb_dynamic.payloads import Payloads
 
-WANTED_DOTS: Final = 4096
-"""Dots in one `Want`."""
+WANTED_AT_ONCE: Final = 4096
+"""How many of the events that wait are looked at for one `Want`."""
 
 
 class WantsState(msgspec.Struct, array_like=True):
@@ -35,14 +34,14 @@ class WantsState(msgspec.Struct, array_like=True):
     standing: dict[str, Want] = {}
     """By member, its latest `Want` whose first payload it was not sent."""
     number: int = 0
-    first: RawDot | None = None
-    """The dot that this process waits for."""
+    first: PayloadId | None = None
+    """The payload that this process waits for."""
     asked: list[str] = []
     """The members that know it."""
     source: str = ""
     """The member that has last ended a wait."""
-    denials: dict[RawDot, dict[str, list[tuple[str, ...]]]] = {}
-    """By dot and by member that has denied it, the members that this one knew each time."""
+    denials: dict[PayloadId, dict[str, list[tuple[str, ...]]]] = {}
+    """By payload and by member that has denied it, the members that this one knew each time."""
 
 
 class Wants:
@@ -62,34 +61,34 @@ class Wants:
 
     # ------------------------------------------------------------------ the member that lacks a payload
 
-    def ask(self, dot: RawDot, lacking: Callable[[], tuple[RawDot, ...]]) -> None:
-        """Have all members know that this one waits for `dot`, the first of `lacking`."""
+    def ask(self, wanted: PayloadId, lacking: Callable[[], tuple[PayloadId, ...]]) -> None:
+        """Have all members know that this one waits for `wanted`, the first of `lacking`."""
         membership, state = self._membership, self.state
-        if state.first != dot:
-            state.first, state.asked = dot, []
+        if state.first != wanted:
+            state.first, state.asked = wanted, []
         names = [name for name in membership.present() if membership.listens_to(name) and name not in state.asked]
         if names:
             state.number += 1
             state.asked += names
-            dots, source = lacking(), state.source if membership.listens_to(state.source) else dot[0]
+            missing, source = lacking(), state.source if membership.listens_to(state.source) else wanted[0]
             for name in names:
-                membership.port.send([name], Want(state.number, dots, name == source))
+                membership.port.send([name], Want(state.number, missing, name == source))
 
-    def denied(self, name: ProcessId, dot: RawDot, members: tuple[ProcessId, ...]) -> None:
-        """`name` lacks `dot`, and knows these members."""
-        known = self.state.denials.setdefault(dot, {}).setdefault(name, [])
+    def denied(self, name: ProcessId, wanted: PayloadId, members: tuple[ProcessId, ...]) -> None:
+        """`name` lacks `wanted`, and knows these members."""
+        known = self.state.denials.setdefault(wanted, {}).setdefault(name, [])
         if members not in known:
             known.append(members)
 
-    def is_void(self, dot: RawDot) -> bool:
-        """Whether no member has the payload of `dot`, or can get it."""
-        members, denials, me = self._members(), self.state.denials.get(dot, {}), self._membership.name
+    def is_void(self, wanted: PayloadId) -> bool:
+        """Whether no member has `wanted`, or can get it."""
+        members, denials, me = self._members(), self.state.denials.get(wanted, {}), self._membership.name
         return bool(members) and all(name == me or members in denials.get(name, ()) for name in members)
 
-    def settled(self, dot: RawDot) -> None:
-        """This process needs nothing of `dot` any more."""
-        self.state.denials.pop(dot, None)
-        if self.state.first == dot:
+    def settled(self, wanted: PayloadId) -> None:
+        """This process needs `wanted` no longer."""
+        self.state.denials.pop(wanted, None)
+        if self.state.first == wanted:
             self.state.first, self.state.asked = None, []
 
     # ------------------------------------------------------------------ the members that may have it
@@ -97,14 +96,14 @@ class Wants:
     def receive(self, name: ProcessId, want: Want) -> None:
         """`name`, whose join may not be delivered here yet, lacks these payloads."""
         standing = self.state.standing
-        if want.dots and (name not in standing or standing[name].number < want.number):
+        if want.payloads and (name not in standing or standing[name].number < want.number):
             standing[name] = want
             self._answer(name, want)
 
-    def came(self, dot: RawDot) -> None:
-        """The payload of `dot` is here now."""
+    def came(self, wanted: PayloadId) -> None:
+        """`wanted` is here now."""
         for name, want in list(self.state.standing.items()):
-            if want.dots[0] == dot:
+            if want.payloads[0] == wanted:
                 self._answer(name, want)
 
     def members_changed(self) -> None:
@@ -120,17 +119,18 @@ class Wants:
         if not membership.listens_to(name):
             return
         found: list[Copied] = []
-        denied: list[RawDot] = []
+        denied: list[PayloadId] = []
         room = SUPPLY_WEIGHT
-        for dot in want.dots:
-            may_send, may_deny = room > 0 and (want.all or dot == want.dots[0]), members and dot[0] not in members
-            payload = self._payloads.get(dot) if may_send or may_deny else None
+        for wanted in want.payloads:
+            may_send = room > 0 and (want.all or wanted == want.payloads[0])
+            may_deny = members and wanted[0] not in members
+            payload = self._payloads.get(wanted) if may_send or may_deny else None
             if payload is None and may_deny:
-                denied.append(dot)
+                denied.append(wanted)
             elif payload is not None and may_send:
-                found.append((*dot, payload))
+                found.append((*wanted[:2], payload))
                 room -= len(payload)
-        if found and found[0][:2] == want.dots[0]:
+        if found and found[0][:2] == want.payloads[0][:2]:
             del self.state.standing[name]
         if found or denied:
             membership.port.send([name], Have(tuple(found), tuple(denied), members))

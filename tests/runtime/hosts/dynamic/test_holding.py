@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 import os
+import shutil
 
 import pytest
+from msgspec.structs import replace
 
 from causalcast import (
     Delivered,
@@ -20,10 +22,12 @@ from causalcast import (
     UnsupportedByStackError,
     Voided,
 )
+from causalcast.audit import assert_causal
 from causalcast.protocols.tcb_dynamic import backlog, payloads
 from causalcast.runtime.hosts.dynamic import admission, bootstrap
 from causalcast.runtime.links.rpc import Answer, Question
 from causalcast.testing import Cluster
+from causalcast.trace import read_jsonl
 
 MARKER = b"stays-in-europe"
 SEEDS = int(os.environ.get("CAUSALCAST_SEEDS", "2"))
@@ -195,6 +199,16 @@ def test_a_dropped_topic_is_gone_from_the_journal_and_the_last_holder_keeps_it(c
     assert paris.has() == []
 
 
+def test_a_topic_is_handed_on_without_waiting_for_the_news_to_spread(cluster):
+    paris, london, tokyo = (Site(cluster, name) for name in ("paris", "london", "tokyo"))
+    paris.hold()
+    tokyo.multicast(b"one")
+    london.hold()
+    cluster.run(paris.group.drop("eu"))
+    cluster.settle()
+    assert (london.has(), tokyo.group.holdings) == ([b"one"], {"eu": ("london",)})
+
+
 def test_two_holders_cannot_both_drop(cluster, sites):
     paris, london, _ = sites
 
@@ -274,6 +288,71 @@ def test_an_evicted_last_holder_keeps_its_journal_until_an_operator_decides(clus
     cluster.restart("paris")
     deciding.result()
     assert paris.group.holdings == {"eu": ("london",), "fr": ()}
+
+
+def test_a_holder_that_comes_back_from_a_backup_gives_way_and_shows_nobody_else_a_payload(cluster, sites, tmp_path):
+    paris, london, tokyo = sites
+    cluster.kill("paris")
+    shutil.copytree(cluster._place(cluster._members["paris"]), tmp_path / "backup")
+    cluster.restart("paris")
+    paris.multicast(MARKER + b"first")
+    cluster.settle()
+    cluster.kill("paris")
+    shutil.rmtree(place := cluster._place(cluster._members["paris"]))
+    shutil.copytree(tmp_path / "backup", place)
+    cluster.partition("paris")
+    cluster.restart("paris")
+    tag = paris.multicast(MARKER + b"second")
+    cluster.heal()
+    cluster.advance(6)
+    cluster.restart("paris")
+    paris.hold()
+    assert_at_rest(*sites)
+    assert paris.told(Lost) == [Lost(tag.dot, MARKER + b"second", "eu", to="holders")]
+    assert paris.has() == london.has() == [MARKER + b"first"]
+    assert len(tokyo.told(Skipped)) == 1
+    assert cluster.exposed(MARKER) == ["london", "paris"]
+
+
+def test_a_program_that_iterates_gets_headers_again_until_they_are_done(cluster):
+    paris, tokyo = cluster.group("paris", send_only=True), cluster.group("tokyo", redeliver=True)
+    tags = [cluster.run(paris.multicast(b"x", to=[name])) for name in ("paris", "tokyo")]
+
+    async def messages(group):
+        events = aiter(group)
+        found = []
+        while len(found) < 2:
+            if isinstance(event := await anext(events), Skipped | Delivered):
+                found.append((type(event), event.again))
+        return found
+
+    assert cluster.run(messages(tokyo)) == [(Skipped, False), (Delivered, False)]
+    cluster.kill("tokyo")
+    for _ in ("from the log", "from a snapshot"):
+        assert cluster.run(messages(cluster.restart("tokyo"))) == [(Skipped, True), (Delivered, True)]
+    assert [paris.holders(tag) for tag in tags] == [1, 1]
+    with pytest.raises(TopicError, match="send_only"):
+        cluster.run(paris.hold("eu"))
+
+
+def test_the_audit_passes_such_traces_and_finds_an_inversion_across_topics(cluster, tmp_path):
+    paris, london, tokyo = (Site(cluster, name, trace=tmp_path) for name in ("paris", "london", "tokyo"))
+    for site, topic in ((paris, "eu"), (london, "eu"), (london, "us"), (tokyo, "us")):
+        site.hold(topic)
+    cluster.settle()
+    paris.multicast(b"question")
+    cluster.settle()
+    tokyo.multicast(b"answer", "us")
+    cluster.kill("london")
+    cluster.restart("london")
+    cluster.advance(2)
+    assert assert_causal(tmp_path).events > 12
+
+    rows = [row for path in tmp_path.iterdir() for row in read_jsonl(path)]
+    first, second = (row for row in rows if (row.process, row.event) == ("london", "deliver"))
+    swapped = {first: replace(first, seq=second.seq), second: replace(second, seq=first.seq)}
+    with pytest.raises(AssertionError, match=r"london delivered tokyo:1 .* before paris:1"):
+        assert_causal([swapped.get(row, row) for row in rows])
 
 
 def test_payloads_for_an_absent_holder_wait_on_disk(cluster, limits):

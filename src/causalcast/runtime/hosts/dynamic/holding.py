@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import logging
 import random
+from collections import defaultdict
 from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
@@ -29,7 +30,7 @@ from causalcast.runtime.transport.frames import LinkError
 from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable
+    from collections.abc import Callable, Collection, Iterable, Iterator
 
     from causalcast.model import ProcessId
     from causalcast.protocols.tcb_dynamic.multicast import Multicast
@@ -61,15 +62,17 @@ class Holder(Member, Protocol):
 
 
 class Holding:
-    """The topics of one member. Its coroutines call `check`, which raises once the member has stopped."""
+    """The topics of one member. The `check` of a method raises once the member has stopped."""
 
     def __init__(self, host: Holder, mesh: DynamicMesh, table: Table, is_linked: Callable[[Rpc], bool]) -> None:
         self._host = host
         self._mesh = mesh
         self._table = table
         self._is_linked = is_linked
-        self._turn = asyncio.Lock()
-        self._waiting = ""
+        self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        """By topic: it is held or dropped by one call at a time."""
+        self._pausing = asyncio.Lock()
+        self._waits: list[str] = []
 
     @property
     def multicast(self) -> Multicast:
@@ -80,7 +83,7 @@ class Holding:
     def waiting(self) -> str:
         """What the member's events, or a call of `hold` or `drop`, wait for."""
         if (dot := self.multicast.wants.state.first) is None:
-            return self._waiting
+            return "; ".join(self._waits)
         return f"its events wait for the payload of {dot[0]}:{dot[1]}, which {dot[0]} or a recipient must send"
 
     def take_up(self) -> None:
@@ -98,34 +101,36 @@ class Holding:
         if role < HOLDING and topic not in self.multicast.held and self._host.is_member:
             self._table.discard(topic)
 
-    async def _until(self, condition: Callable[[], bool], check: Callable[[], None], what: str) -> None:
+    @contextlib.contextmanager
+    def _waiting(self, what: str) -> Iterator[None]:
+        self._waits.append(what)
         try:
-            self._waiting = what
+            yield
+        finally:
+            self._waits.remove(what)
+
+    async def _until(self, condition: Callable[[], bool], check: Callable[[], None], what: str) -> None:
+        with self._waiting(what):
             check()
             while not await self._host.until(condition, ASK_AGAIN_S):
                 check()
             check()
-        finally:
-            self._waiting = ""
 
     # ------------------------------------------------------------------ beginning
 
     async def begin(self, check: Callable[[], None]) -> None:
         """See `Group.begin_multicast`."""
         able: set[ProcessId] = set()
-        try:
-            while not self.multicast.is_on:
-                check()
-                if not (names := sorted({*self._host.protocol.present()} - able)):
-                    self._host.perform(Step("begin", ""))
-                    return
-                self._waiting = f"before the first multicast, {', '.join(names)} must answer or be evicted"
+        while not self.multicast.is_on:
+            check()
+            if not (names := sorted({*self._host.protocol.present()} - able)):
+                self._host.perform(Step("begin", ""))
+                return
+            with self._waiting(f"before the first multicast, {', '.join(names)} must answer or be evicted"):
                 answers = await asyncio.gather(*map(self._is_able, names))
                 able.update(name for name, is_able in zip(names, answers, strict=True) if is_able)
                 if not all(answers):
                     await self._host.until(lambda: self.multicast.is_on, ASK_AGAIN_S)
-        finally:
-            self._waiting = ""
 
     async def _is_able(self, name: ProcessId) -> bool:
         address, answer = self._mesh.address_of(name), None
@@ -138,6 +143,15 @@ class Holding:
             raise UnsupportedByStackError(f"{name} runs a release that cannot multicast: upgrade every member first")
         return True
 
+    async def wait_for_holders(self, topic: str) -> None:
+        """Give news of a first holder time to come, and a pause of `topic` time to end."""
+        multicast = self.multicast
+        multicast.holders.check(topic)
+        if not multicast.holders.of(topic):
+            await self._host.until(lambda: bool(multicast.holders.of(topic)), ASK_S)
+        if multicast.is_changing_hands(topic):
+            await self._host.until(lambda: not multicast.is_changing_hands(topic), 2 * CUT_S)
+
     # ------------------------------------------------------------------ the new holder
 
     async def hold(self, topic: str, check: Callable[[], None], *, anew: bool) -> None:
@@ -145,7 +159,7 @@ class Holding:
         multicast, holders = self.multicast, self.multicast.holders
         holders.check(topic)
         await self.begin(check)
-        async with self._turn:
+        async with self._turns[topic]:
             await self._settled(topic, check)
             if topic in multicast.held:
                 return
@@ -180,15 +194,13 @@ class Holding:
             return
         giver = random.choice(givers())
         try:
-            self._waiting = f"the state of {topic!r} is coming from {giver}"
-            await self._copy(topic, giver, check)
+            with self._waiting(f"the state of {topic!r} is coming from {giver}"):
+                await self._copy(topic, giver, check)
         except LinkError as error:
             host.log(logging.WARNING, f"could not copy {topic!r} from {giver}, and tries again: {error.reason}")
             check()
             self._table.discard(topic)
             await asyncio.sleep(random.uniform(0, ASK_AGAIN_S))
-        finally:
-            self._waiting = ""
 
     async def _copy(self, topic: str, giver: ProcessId, check: Callable[[], None]) -> None:
         if (address := self._mesh.address_of(giver)) is None:
@@ -202,8 +214,12 @@ class Holding:
                 before, size = size, await self._load(rpc, topic, check)
                 if 2 * size > before:
                     break
-            while not await self._finish(rpc, topic, check):
+            while self.multicast.may_copy_from(topic, giver):
+                async with self._pausing:
+                    if await self._finish(rpc, topic, check):
+                        return
                 await asyncio.sleep(random.uniform(0, ASK_AGAIN_S))
+            raise LinkError("it has gone, or holds the topic no longer")
 
     async def _finish(self, rpc: Rpc, topic: str, check: Callable[[], None]) -> bool:
         """Ask for a cut, and return whether the topic is held with it."""
@@ -264,8 +280,8 @@ class Holding:
 
     async def _cut(self, topic: str, needed: dict[str, int]) -> Cut | None:
         host, multicast = self._host, self.multicast
-        # Two members that have paused could wait for each other.
-        await host.until(lambda: bool(multicast.paused) or multicast.has_taken(needed), CUT_S)
+        # Two members that have paused could wait for each other, and a payload may be long in coming.
+        await host.until(lambda: multicast.has_taken(needed) or multicast.may_be_stuck, CUT_S)
         host.flush_application()
         return multicast.cut(topic) if multicast.has_taken(needed) else None
 
@@ -283,7 +299,7 @@ class Holding:
 
     async def drop(self, topic: str, check: Callable[[], None], *, force: bool) -> None:
         """See `Group.drop`."""
-        async with self._turn:
+        async with self._turns[topic]:
             await self._settled(topic, check)
             if topic in self.multicast.held:
                 if not force:
@@ -296,9 +312,12 @@ class Holding:
         multicast = self.multicast
         if not multicast.is_on or not self._host.protocol.present():
             return
-        topics = [topic for topic in multicast.holders.roles if multicast.holders.role(topic) >= HOLDING]
+        topics = sorted(topic for topic in multicast.holders.roles if multicast.holders.role(topic) >= HOLDING)
         try:
-            async with asyncio.timeout(seconds), self._turn:
+            async with asyncio.timeout(seconds), contextlib.AsyncExitStack() as turns:
+                for topic in topics:
+                    await turns.enter_async_context(self._turns[topic])
+                topics = [topic for topic in topics if multicast.holders.role(topic) >= HOLDING]
                 await self._until(lambda: not multicast.unshared(), check, "recipients must take its multicasts")
                 await self._hand_over(topics, check)
         except TimeoutError:
@@ -313,7 +332,7 @@ class Holding:
         holders = self.multicast.holders
 
         def is_done() -> bool:
-            if alone := [topic for topic in topics if not holders.heirs(topic)]:
+            if alone := [topic for topic in topics if not holders.heirs(topic) + holders.heirs(topic, COMING)]:
                 raise LastHolderError(
                     f"{self._host.name} is the last holder of {alone[0]!r}: have another member hold it first, "
                     "or pass force=True to give its data up"
