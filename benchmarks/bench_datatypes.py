@@ -39,12 +39,14 @@ class Ours:
 
     def __init__(self) -> None:
         self.messages: list[bytes] = []
-        self.send = self.messages.append
         self.rows: dict[str, bytes] = {}
         self.writer, self.reader = Document("paris", self.rows, self), Document("tokyo", {}, self)
         self.values = SharedMap(self.writer, ())
         self.text, self.map, self.batch = self.values.text("text"), self.values.map("map"), self.writer.batch
         self.count = 0
+
+    def send(self, payload: bytes, _name: str) -> None:
+        self.messages.append(payload)
 
     def now_us(self) -> int:
         return time.time_ns() // 1000

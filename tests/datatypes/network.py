@@ -50,7 +50,7 @@ class Member(SharedMap):
 
     def check_write(self) -> None: ...
 
-    def send(self, payload: bytes) -> None:
+    def send(self, payload: bytes, _name: str) -> None:
         if len(payload) > PAYLOAD_LIMIT:
             raise PayloadTooLargeError(len(payload), PAYLOAD_LIMIT)
         bit, batch = 1 << self.network.sent, parse(payload)

@@ -15,7 +15,8 @@ from causalcast.datatypes.values import MAX_DEPTH
 
 ANCHOR = b"\xc1A"
 """The note of an empty batch that a token may name. No later batch replaces it in the log."""
-
+MULTICAST = b"\xc1M"
+"""The note of the empty batch that stands in the log for a multicast. Its clock is 0 if the multicast was skipped."""
 
 _MARKER = b"\xc1DT"  # neither UTF-8 nor MessagePack begins with 0xC1
 VERSION_AT = len(_MARKER)

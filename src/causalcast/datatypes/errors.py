@@ -20,7 +20,11 @@ class DeletedItemError(CausalcastError, LookupError):
 
 
 class BatchError(CausalcastError, RuntimeError):
-    """A batch that gave up control before its end, or in which an inner batch failed; it was undone."""
+    """A batch that gave up control, in which an inner batch failed, or that mixed in a held name; it was undone."""
+
+
+class NotHeldError(CausalcastError, RuntimeError):
+    """A top-level name that only its holders keep, at a replica that does not hold it; nothing was changed."""
 
 
 class TokenError(CausalcastError, ValueError):

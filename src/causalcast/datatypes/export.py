@@ -38,7 +38,7 @@ from causalcast.datatypes.values import MAX_INTEGER, checked_text, pack, unpack
 from causalcast.model import CausalcastError, PayloadTooLargeError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
 VERSION: Final = 1
 BATCH_BYTES: Final = 128 * 1024
@@ -80,9 +80,11 @@ _Write: TypeAlias = "tuple[Callable[[], object], Any]"
 """A call of a handle, and what it writes."""
 
 
-class _Header(msgspec.Struct):
+class _Header(msgspec.Struct, omit_defaults=True):
     causalcast: str
     version: int
+    held: list[str] = []
+    """The names among the values that only their holders kept."""
 
 
 class _Line(msgspec.Struct, forbid_unknown_fields=True):
@@ -94,9 +96,9 @@ class _Line(msgspec.Struct, forbid_unknown_fields=True):
 _decode: Final = msgspec.json.Decoder(_Line).decode
 
 
-def exported(root: SharedMap) -> list[bytes]:
+def exported(root: SharedMap, held: Iterable[str] = ()) -> list[bytes]:
     """Return the lines of an export of all values, sorted by path. O(values)."""
-    lines = [msgspec.json.encode(_Header("values", VERSION))]
+    lines = [msgspec.json.encode(_Header("values", VERSION, sorted(filter(root.__contains__, held))))]
     waiting: list[tuple[_Path, Iterator[_Part]]] = [((), _fields(root))]
     while waiting:
         above, parts = waiting[-1]
@@ -158,6 +160,7 @@ class Load:
         if lines[-1].replace(b" ", b"") != _END:
             raise FormatError(f"{source} is cut short: its last line is not {_END.decode()}; nothing was loaded")
         self.values = len(lines) - 2
+        self.held = header.held
 
     def trial(self, payload_limit: int) -> Iterator[None]:
         """Load into a document of no group, to raise `FormatError` for whatever the real load would fail at."""
@@ -177,15 +180,23 @@ class Load:
             size = 0
             with root._document.batch():
                 for write, value in writes:
+                    if write is None:
+                        size = limit
+                        break
                     write()
                     if (size := size + WRITE_BYTES + len(pack(value))) >= limit:
                         break
 
-    def _writes(self, root: SharedMap, part: int) -> Iterator[_Write]:
+    def _writes(self, root: SharedMap, part: int) -> Iterator[_Write | tuple[None, None]]:
+        """Yield the writes with their values, and `None` where a batch must end."""
+        held, top = root._document.holdings.held, None
         replaced: set[str | int] = set()
         for index in range(1, len(self._lines) - 1):
             self._number = index + 1
             line = _decode(self._lines[index])
+            if line.path[0] != top and (top in held or line.path[0] in held):
+                yield None, None
+            top = line.path[0]
             if line.path[0] not in replaced:
                 replaced.add(line.path[0])
                 yield partial(root.discard, line.path[0]), None  # type: ignore[arg-type]  # it refuses an index
@@ -218,7 +229,7 @@ class _Nowhere:
 
     check_write = check_read
 
-    def send(self, payload: bytes, /) -> None:
+    def send(self, payload: bytes, _name: str, /) -> None:
         if len(payload) > self._payload_limit:
             raise PayloadTooLargeError(len(payload), self._payload_limit)
 

@@ -7,6 +7,7 @@ import os
 import random
 import time
 from contextlib import suppress
+from functools import partial
 from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
@@ -16,34 +17,42 @@ from causalcast.datatypes.batch import ANCHOR
 from causalcast.datatypes.comparing.comparer import Comparer
 from causalcast.datatypes.comparing.digests import path_of
 from causalcast.datatypes.documents.document import Document
+from causalcast.datatypes.documents.holdings import PLACES
 from causalcast.datatypes.errors import FormatError, VersionError
 from causalcast.datatypes.expiring import SWEEP_S
 from causalcast.datatypes.feed import Feed
+from causalcast.datatypes.holder import Holder
 from causalcast.datatypes.lost import LostBatch, lost_batch
 from causalcast.datatypes.replay import Replayer
 from causalcast.datatypes.shared import names
 from causalcast.model import (
     ApplyError,
     CausalcastError,
+    Dropped,
     EvictedError,
     GroupClosedError,
+    Held,
     Lost,
     MembershipChanged,
     NoRoomError,
+    Skipped,
     Stable,
+    Voided,
 )
 from causalcast.printable import logger_named
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from causalcast.datatypes.changes import Change
+    from causalcast.datatypes.comparing.comparison import Comparison
     from causalcast.datatypes.expiring import ExpiringMap
     from causalcast.model import Event, Message, Tag
 
 TIDY_DELAY_S = 0.1
 """Values are settled this long after something has happened, which bounds the rate of scans and of empty batches."""
 
+_OF_MULTICASTS = frozenset((Skipped, Voided, Held, Dropped))
 _REMEDY = "Call resync() at the replica that is wrong, or write these values again"
 
 _log = logger_named("causalcast.datatypes")
@@ -61,12 +70,20 @@ class GroupHost:
     _announcer: presence.Announcer
 
     def __init__(
-        self, name: str, history: int, observe: Callable[[Event], object] | None, compare_every: float, **options: Any
+        self,
+        name: str,
+        history: int,
+        observe: Callable[[Event], object] | None,
+        compare_every: float,
+        holds: Sequence[str] = (),
+        **options: Any,
     ) -> None:
         self.group = runtime.open(
             name, apply=self._apply, observe=self._observe, load=self._load, flush=self._flush, **options
         )
         self.feed = Feed()
+        self.holder, self._holds = Holder(self), holds
+        self._alarms: dict[Comparer, str] = {}
         self.presence = presence.PresenceTable()
         self.expiring: dict[str, ExpiringMap] = {}
         """The maps that this replica sweeps."""
@@ -123,19 +140,25 @@ class GroupHost:
         self._announcer.start(restarted=self._journaled and not self._has_joined)
         self.sweep_later()
         self._tidy_later()
+        try:
+            for name in self._holds:
+                await self.holder.hold(name, anew=False)
+        except BaseException:
+            await self.stop(None, leave=False)
+            raise
 
     async def decode(self) -> None:
         """After `start`, decode the stored pieces, or else the first `len` of a large map would do it in one step."""
-        while self.document.storage.decode_piece():
+        while any(each.decode_piece() for each in self.document.holdings.storages()):
             await asyncio.sleep(0)
 
     async def stop(self, timeout: float | None, *, leave: bool) -> None:
-        """Close or leave the group."""
+        """Close or leave the group. A leave gives up the names that are still held."""
         if self._watcher is not None:
             self.check_thread()
             self._watcher.cancel()
         self.end(None)
-        await (self.group.leave if leave else self.group.close)(timeout)
+        await (self.group.leave(timeout, force=True) if leave else self.group.close(timeout))
 
     def now_us(self) -> int:
         return time.time_ns() // 1000
@@ -177,14 +200,17 @@ class GroupHost:
             if status.phase == "evicted" and self._answers_for is not None:
                 raise self._reopening()
 
-    def send(self, payload: bytes, /) -> None:
-        self.last_write = self.group.send(payload, applied=True)
+    def send(self, payload: bytes, name: str, /) -> None:
+        if name:
+            self.holder.last_writes[name] = self.group.send(payload, name, applied=True, to="holders")
+        else:
+            self.last_write = self.group.send(payload, applied=True)
         if self._timer is None:  # every write comes here, so it spares a call
             self._tidy_later()
 
-    def send_anchor(self) -> Tag:
+    def send_anchor(self, note: bytes = ANCHOR) -> Tag:
         """Send an empty batch that stands for all that is applied here."""
-        self.document.send_empty(ANCHOR)
+        self.document.send_empty(note)
         assert self.last_write is not None
         return self.last_write
 
@@ -207,12 +233,22 @@ class GroupHost:
         self.document = Document(self.group.identity, self.group.state, self, self._history)
         self.document.versions.group, self.document.storage.defers = self.group_id, True
         self._replayer = Replayer(self.document)
-        self._comparer = Comparer(self.group, self.document.comparison, self._end_batch, _shown, _REMEDY)
-        self._comparer.interval = self._compare_every
+        self._comparer = self.comparer_of(self.document.comparison)
         self.document.comparison.send = self._send_note
         self._announcer = presence.Announcer(
             self.presence, self.group, self.loop, self.check_read, self.now_us, self._send_note
         )
+        self.holder.load()
+
+    def comparer_of(self, comparison: Comparison) -> Comparer:
+        """Return a comparer for the values that all members keep, or for those of a held name."""
+        comparer = Comparer(self.group, comparison, self._end_batch, _shown, _REMEDY)
+        comparer.interval, comparer.tell = self._compare_every, partial(self._alarm, comparer)
+        return comparer
+
+    def _alarm(self, comparer: Comparer, text: str) -> None:
+        self._alarms = {each: its for each, its in (self._alarms | {comparer: text}).items() if its}
+        self.group.difference = "; ".join(self._alarms.values())
 
     def _flush(self) -> None:
         self.document.storage.save()
@@ -228,10 +264,16 @@ class GroupHost:
 
     def _apply(self, message: Message) -> None:
         try:
-            note = self.document.receive(message.tag, message.payload)
-            if note.startswith(presence.MARK):
+            if not (name := message.topic) or name in self.document.holdings.held:
+                note = self.document.receive(message.tag, message.payload, name)
+            else:
+                note = b""
+                self.document.skip(message.tag)
+            if name and note:
+                self.holder.hear(message.tag, name, note)
+            elif note.startswith(presence.MARK):
                 self._announcer.hear(message.tag.origin, note)
-            elif note and note != ANCHOR:
+            elif note and note != ANCHOR and not note.startswith(PLACES):
                 self._comparer.hear(message.tag, note)
         except VersionError:
             raise  # the member stops, and gets the batch again after its upgrade
@@ -242,10 +284,19 @@ class GroupHost:
 
     def _observe(self, event: Event) -> None:
         if type(event) is Stable:
-            if self.document.stable((event.tag.origin, event.tag.counter)):
+            origin, counter = event.tag.origin, event.tag.counter
+            if origin == self.document.origin:
+                self.holder.stable = counter
+            if self.document.stable((origin, counter)):
                 self._tidy_later()
             return
-        if type(event) is Lost:
+        if type(event) in _OF_MULTICASTS:
+            self.holder.observe(event)
+            self.progress.set()
+            self._tidy_later()
+            if type(event) is Skipped:
+                return
+        elif type(event) is Lost:
             self._note_loss(event)
         elif type(event) is MembershipChanged and event.joined:
             self._has_joined |= self.group.identity in event.joined
@@ -339,6 +390,7 @@ class GroupHost:
         self.finished.set()
         if self._comparing is not None:
             self._comparing.cancel()
+        self.holder.stop()
         for iterator in () if self.reopens else self.feed.iterators:
             iterator.end(failure or StopAsyncIteration())
 

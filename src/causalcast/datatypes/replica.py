@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import ChainMap
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, Unpack, cast
@@ -13,11 +14,12 @@ from causalcast.datatypes.comparing.digests import path_of
 from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.documents.tokens import TOKEN_CHARACTERS, expanded, shortened
 from causalcast.datatypes.documents.versions import token_of
-from causalcast.datatypes.errors import BatchError, HistoryError
+from causalcast.datatypes.errors import BatchError, HistoryError, NotHeldError
 from causalcast.datatypes.expiring import ExpiringMap
 from causalcast.datatypes.export import Load, exported
 from causalcast.datatypes.feed import Changes
 from causalcast.datatypes.files import write_lines
+from causalcast.datatypes.holder import checked_name, names_to_hold
 from causalcast.datatypes.host import GroupHost
 from causalcast.datatypes.options import check_options, require_plain
 from causalcast.datatypes.presence import Presence
@@ -54,6 +56,7 @@ def open(  # noqa: PLR0913 - all but the first by name
     history: int = 0,
     observe: Callable[[Event], object] | None = None,
     compare_every: float = COMPARE_S,
+    holds: Iterable[str] = (),
     **options: Unpack[GroupOptions],
 ) -> Replica:
     """The replica at the member `name`. Use it with `async with`, which founds its group, joins it or comes back.
@@ -67,8 +70,9 @@ def open(  # noqa: PLR0913 - all but the first by name
         journal: A file with which this replica comes back after a crash or a `close`.
         timeout: Seconds that entering may take.
         history: `Replica.clone` can go back at least so many batches.
-        observe: A plain function, called with each `MembershipChanged` and `Lost` event of the group.
+        observe: A plain function, called with each event of the group that is about members, losses or held names.
         compare_every: Seconds between two comparisons of the values with the other members'; 0 turns them off here.
+        holds: Top-level names for which entering calls `Replica.hold`.
         **options: The others of `causalcast.open`, such as `durability`, `group` and `tls`.
 
     Raises:
@@ -79,7 +83,7 @@ def open(  # noqa: PLR0913 - all but the first by name
     """
     check_options(history, observe, compare_every, timeout, options)
     place = {"listen": listen, "join": join, "peers": peers or {}, "advertise": advertise, "journal": journal}
-    return Replica(GroupHost(name, history, observe, compare_every, **place, **options), timeout)
+    return Replica(GroupHost(name, history, observe, compare_every, names_to_hold(holds), **place, **options), timeout)
 
 
 class NotEntered:
@@ -134,8 +138,41 @@ class Replica(SharedMap):
         It is empty unless memory was damaged or causalcast has a defect. A path has one name, or two within a map.
         """
         self._host.check_thread()
-        found = self._document.comparison.differences
-        return {member_name(peer): sorted(names(path_of(name)) for name in found[peer]) for peer in found}
+        document, found = self._document, dict[str, list[tuple[str, ...]]]()
+        for comparison in (document.comparison, *(each.comparison for each in document.holdings.held.values())):
+            for peer, differing in comparison.differences.items():
+                found.setdefault(member_name(peer), []).extend(names(path_of(name)) for name in differing)
+        return {peer: sorted(paths) for peer, paths in found.items()}
+
+    @property
+    def held(self) -> frozenset[str]:
+        """The top-level names that this replica holds."""
+        return frozenset(self._document.holdings.held)
+
+    async def hold(self, name: str, *, anew: bool = False) -> None:
+        """Keep the value of a top-level name, which from then on reaches only the replicas that hold it.
+
+        The first holder waits until every member knows. Later ones copy the value from a holder. With a journal the
+        name stays held after a restart. A batch that writes it can write no other name.
+
+        Raises:
+            InvalidValueError: If the name has a value that every member keeps.
+            TopicError: If all its holders are gone, unless it is to begin `anew` without a value.
+            UnsupportedByStackError: While a member runs a release that cannot hold names.
+        """
+        self._require_no_batch("hold")
+        self._host.check_open()
+        await self._host.holder.hold(checked_name(name), anew=anew)
+
+    async def drop(self, name: str, *, force: bool = False) -> None:
+        """Hold a name no longer, and forget its value here.
+
+        It waits until another holder has all that this one has, and raises `LastHolderError` if there is none. With
+        `force` it does neither.
+        """
+        self._require_no_batch("drop")
+        self._host.check_open()
+        await self._host.group.drop(checked_name(name), force=force)
 
     @property
     def lost(self) -> list[LostBatch]:
@@ -232,6 +269,7 @@ class Replica(SharedMap):
     async def replicated(self, members: int = 1, timeout: float | None = None) -> None:
         """Wait until this member's writes are in its journal, if it has one, and applied at so many members.
 
+        For a held name only holders count. An earlier write to one with fewer holders counts once all of them have it.
         Raises `TimeoutError` after `timeout` seconds; the writes stay, and go on spreading.
         """
         self._require_no_batch("replicated")
@@ -305,7 +343,9 @@ class Replica(SharedMap):
             origins |= lives
         if (at is not None or origins) and not storage.history:
             raise HistoryError(f"{self.group.name} keeps no earlier batches; open it with history=, such as 10_000")
-        return storage.clone(cut, origins, None if since is None else expanded(self._cut(since), storage)).read()
+        kept = None if since is None else expanded(self._cut(since), storage)
+        values = [each.clone(cut, origins, kept).read() for each in self._document.holdings.storages()]
+        return dict(sorted(ChainMap(*reversed(values)).items()))
 
     async def export(self, file: str | os.PathLike[str]) -> int:
         """Write all values with their types to a file of JSON lines, and return how many there are.
@@ -313,7 +353,7 @@ class Replica(SharedMap):
         The values are read in one step of the event loop, so they are of one moment. Raises `OSError`.
         """
         self._require_no_batch("export")
-        lines = exported(self)
+        lines = exported(self, self.held)
         await asyncio.to_thread(write_lines, Path(file), lines)
         return len(lines) - 2
 
@@ -321,10 +361,12 @@ class Replica(SharedMap):
         """Write the values of an export, in many batches, and return how many there are.
 
         They replace the top-level values of the same names, so a load that was interrupted can be repeated. Raises
-        `OSError`, and `FormatError` with nothing changed.
+        `OSError`; and with nothing changed `FormatError`, and `NotHeldError` for a held name that is not held here.
         """
         self._require_no_batch("load")
         load, limit = Load(await asyncio.to_thread(Path(file).read_bytes), str(file)), self.group.payload_limit
+        if lacking := sorted({*load.held} - self.held):
+            raise NotHeldError(f"{file} has {lacking[0]!r:.80}, which only its holders kept: hold it first")
         for _ in load.trial(limit):
             await asyncio.sleep(0)
         for _ in load.batches(self, limit):
@@ -335,11 +377,14 @@ class Replica(SharedMap):
         """Close as `Group.close` does: with a journal the others expect this member back. Values can still be read."""
         await self._host.stop(timeout, leave=False)
 
-    async def leave(self, timeout: float | None = None) -> None:
-        """Leave the group for good, and close."""
+    async def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
+        """Leave the group for good, and close. Without `force` it first calls `drop` for each held name."""
+        if not force:
+            await self._host.holder.drop_all(timeout)
         await self._host.stop(timeout, leave=True)
 
     async def _replicated(self, members: int) -> None:
+        await self._host.holder.replicated(members, self._host.last_write.counter if self._host.last_write else 0)
         while self._host.last_write is None:  # those before a restart have no tag at hand; a later batch implies them
             await self.wait_for_room()
             self._host.send_anchor()

@@ -220,6 +220,19 @@ class SyncReplica(SharedMap):
         """See `Replica.differences`."""
         return self.call(lambda: self._inner.differences)
 
+    @property
+    def held(self) -> frozenset[str]:
+        """See `Replica.held`."""
+        return self.call(lambda: self._inner.held)
+
+    def hold(self, name: str, *, anew: bool = False) -> None:
+        """See `Replica.hold`."""
+        self._runner.wait(lambda: self._inner.hold(name, anew=anew))
+
+    def drop(self, name: str, *, force: bool = False) -> None:
+        """See `Replica.drop`."""
+        self._runner.wait(lambda: self._inner.drop(name, force=force))
+
     def status(self) -> Status:
         """The status of the member beneath."""
         return self.call(lambda: self._inner.group.status())  # noqa: PLW0108 - there is no group before
@@ -248,9 +261,11 @@ class SyncReplica(SharedMap):
         """Close the replica and end its thread. Every later call raises `GroupClosedError`."""
         self._runner.close(lambda: self._inner.close(timeout))
 
-    def leave(self, timeout: float | None = None) -> None:
-        """Leave the group for good, and close."""
-        self.start()._runner.close(lambda: self._inner.leave(timeout))
+    def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
+        """See `Replica.leave`."""
+        if not force and self.held:  # a refusal must leave the replica open
+            self._runner.wait(lambda: self._inner._host.holder.drop_all(timeout))
+        self.start()._runner.close(lambda: self._inner.leave(timeout, force=force))
 
     def _carry(self, function: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
         result: _T = _carried(self._runner, function, args, kwargs)

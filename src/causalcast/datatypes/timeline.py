@@ -215,7 +215,7 @@ class Timeline:
         if epoch == self.epoch and origin in self.awaited:
             return
         self.recent[origin] = epoch
-        if context.counter == 1:
+        if context.counter == 1 and context.clock:
             self.began[origin] = context.clock
         if epoch > self.epoch:
             self._enter(epoch)
@@ -226,6 +226,24 @@ class Timeline:
     def skip(self, origin: ProcessId, counter: int) -> None:
         """Count a batch of which this member gets only the tag. Its epoch is at most the next."""
         self.seen[origin], self.recent[origin] = counter, self.epoch + 1
+
+    def record_multicast(self, context: Context) -> None:
+        """Count a batch that not all members get, and whose stability therefore ends no epoch.
+
+        One that this member has skipped has the clock 0 and this member's epoch. Its own is at most one more.
+        """
+        origin = context.origin
+        was_awaited = origin in self.awaited and context.epoch <= self.epoch
+        self.record(context)
+        if not was_awaited:
+            self.awaited.pop(origin, None)
+        self.recent[origin] = max(self.recent.get(origin, 0), context.epoch + (not context.clock))
+
+    def follow(self, other: Timeline) -> None:
+        """Become no earlier than the timeline of skipped batches whose effects are now known."""
+        self.clock = max(self.clock, other.clock)
+        if other.epoch > self.epoch:
+            self._enter(other.epoch)
 
     def stable(self, dot: RawDot) -> bool:
         """Note that a batch is stable, and return whether the horizon has moved."""

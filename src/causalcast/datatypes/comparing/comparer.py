@@ -48,6 +48,9 @@ class Comparer:
         """The members that have this data, unless all do."""
         self.tell: Callable[[str], object] = partial(setattr, group, "difference")
         """It takes the text of the alarm."""
+        self.sharing = 1
+        """So many comparers share `interval`."""
+        self.poll = POLL_S
         self._group, self._prepare, self._show, self._remedy = group, prepare, show, remedy
         self._reported: dict[str, set[str]] = {}
 
@@ -63,8 +66,8 @@ class Comparer:
         comparison, clock = self.comparison, asyncio.get_running_loop().time
         ended, took = clock(), 0.0
         while True:
-            await asyncio.sleep(POLL_S)
-            if self.interval and not comparison.active and clock() >= ended + max(self.interval, took):
+            await asyncio.sleep(self.poll)
+            if self.interval and not comparison.active and clock() >= ended + max(self.interval * self.sharing, took):
                 ended = clock()
                 if self._present():
                     comparison.begin()
@@ -76,6 +79,11 @@ class Comparer:
                 comparison.abandon()
                 ended, took = clock(), clock() - began
             self._report()
+
+    def forget(self) -> None:
+        """Take back the alarm about data that this member has no longer."""
+        self.comparison.differences.clear()
+        self._report()
 
     def _present(self) -> list[str]:
         status = self._group.status()
@@ -104,7 +112,7 @@ class Comparer:
         self.tell(text := "; ".join(self._describe(peer, sorted(names)) for peer, names in sorted(differences.items())))
         if grown:
             _log.error("%s: after the same writes, %s. %s", group.name, text, self._remedy)
-        elif not differences:
+        elif not group.difference:
             _log.warning("%s knows of no difference from the others any more", group.name)
 
     def _describe(self, peer: str, names: list[str]) -> str:

@@ -22,7 +22,7 @@ from causalcast.datatypes.crdts.register import MultiValueRegister
 from causalcast.datatypes.crdts.sequence import Sequence, Text
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from causalcast.datatypes.shared import Path
 
@@ -39,14 +39,19 @@ def path_of(name: str) -> Path:
 
 
 class Digests:
-    """The `Data` of a document's root. A digest depends on what a value reads as, never on its stamps."""
+    """The `Data` of a document's root. A digest depends on what a value reads as, never on its stamps.
 
-    def __init__(self, root: Map) -> None:
-        self._root = root
+    It has only the values whose top-level keys it `covers`.
+    """
+
+    def __init__(self, root: Map, covers: Callable[[str], bool]) -> None:
+        self._root, self._covers = root, covers
 
     def names(self) -> Iterator[list[str]]:
         root, names = self._root, []
         for count, top in enumerate([*root.plain, *root.tagged], 1):
+            if not self._covers(top):
+                continue
             inner = root.peek(top) if top[0] == Map.code else None
             for field in [""] if inner is None else inner.held():
                 names.append(_name(top, field))
@@ -59,6 +64,8 @@ class Digests:
 
     def digest(self, name: str, seed: int) -> Iterator[int]:
         path = path_of(name)
+        if not self._covers(path[0]):
+            return
         waiting = [(self._root.peek(path[0]) if path[1:] else self._root, [path[-1]], seed)]
         total = steps = 0
         while waiting:

@@ -12,11 +12,12 @@ from contextvars import ContextVar
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Protocol
 
-from causalcast.datatypes.batch import Batch, parse
+from causalcast.datatypes.batch import MULTICAST, VERSION_AT, Batch, parse
 from causalcast.datatypes.changes import ChangeRecorder
 from causalcast.datatypes.comparing.comparison import Comparison
 from causalcast.datatypes.comparing.digests import Digests
 from causalcast.datatypes.crdts.map import Map
+from causalcast.datatypes.documents.holdings import PLACES, Holdings
 from causalcast.datatypes.documents.storage import Storage, top_keys
 from causalcast.datatypes.documents.undo import Undo
 from causalcast.datatypes.documents.versions import Versions
@@ -48,14 +49,17 @@ class Host(Protocol):
     def check_write(self) -> None:
         """Raise if a batch could not be sent now; this spares undoing it."""
 
-    def send(self, payload: bytes, /) -> None:
-        """Broadcast at once, after all that was received and nothing else; or raise, having sent nothing."""
+    def send(self, payload: bytes, name: str, /) -> None:
+        """Send at once, after all that was received and nothing else; or raise, having sent nothing.
+
+        With a `name` the message goes to its holders, and otherwise to all.
+        """
 
 
 class _Draft:
     """A batch of this member that is not sent yet."""
 
-    __slots__ = ("batch", "context", "ended", "recorder", "targets", "undo", "version")
+    __slots__ = ("batch", "context", "ended", "name", "recorder", "targets", "undo", "version")
 
     def __init__(self, context: Context, recorder: ChangeRecorder | None, undo: Undo) -> None:
         self.context = context
@@ -68,6 +72,8 @@ class _Draft:
         Operations on different values commute.
         """
         self.version = 1
+        self.name = ""
+        """The held name to whose holders it goes, if any."""
         self.ended = False
 
 
@@ -82,8 +88,11 @@ class Document:
         self.on_change: Callable[[Change], None] | None = None
         self.utf16 = False
         """Whether changes carry their edits in UTF-16 too, at the cost of reading each edited text."""
-        self.versions = Versions(origin, self.storage)
-        self.comparison = Comparison(origin, Digests(self.root), self.timeline, self.send_empty)
+        self.holdings = Holdings(origin, self.storage)
+        self.versions = Versions(origin, self.storage, self.holdings.storage_of)
+        digests = Digests(self.root, self.holdings.is_shared)
+        self.comparison = Comparison(origin, digests, self.timeline, self.send_empty)
+        self._placed = self.storage.placed
         self._host = host
         self._draft: _Draft | None = None
         self._callers_draft: ContextVar[_Draft | None] = ContextVar("batch", default=None)
@@ -110,6 +119,8 @@ class Document:
             self._host.check_read()
         elif (target := draft.targets.get(path)) is not None:
             return target[0]
+        if self._placed and path:
+            self.holdings.require(path[0], reading=True)
         value: Any = self.root
         for key in path:
             value = value.tagged[key] if key in value.opened else value.peek(key)
@@ -132,12 +143,16 @@ class Document:
                 draft.version = max(draft.version, version)
             return
         host.check_write()
+        name = ""
+        if self._placed:
+            self.holdings.require(path[0], reading=False)
+            name = "" if self.holdings.is_shared(path[0]) else path[0][1:]
         context = self.timeline.begin(self.origin, host.now_us())
         value = self._open(path)
         batch = Batch(context.clock, context.epoch, self.storage.serial, [(path, [operation])])
         payload = batch.payload(version)
         try:
-            host.send(payload)  # first, so that a refusal leaves nothing to undo
+            host.send(payload, name)  # first, so that a refusal leaves nothing to undo
         except BaseException:
             self._settled_to = None
             raise
@@ -145,11 +160,13 @@ class Document:
         if recorder:
             recorder.writing(path, value)
         value.apply(operation, context)
-        self._record(context, batch, payload, recorder)
+        self._record(context, batch, payload, recorder, name)
 
     def reset(self, path: Path) -> None:
         """Remove what is at a path, in the caller's batch or in one of its own."""
         parent = self.read(path[:-1])
+        if self._placed:
+            self.holdings.require(path[0], reading=True)
         if not parent.holds(path[-1]):
             return
         draft = self._draft or self._begin()
@@ -164,7 +181,7 @@ class Document:
         else:
             payload = self._send(draft)
             self._apply([step], draft.context, draft.recorder)
-            self._record(draft.context, draft.batch, payload, draft.recorder)
+            self._record(draft.context, draft.batch, payload, draft.recorder, draft.name)
 
     def close_steps(self) -> None:
         """Note that an operation may have removed values that the caller's batch has opened."""
@@ -198,8 +215,8 @@ class Document:
             draft, self._draft = self._draft, None
             self._undo(draft)
 
-    def receive(self, tag: Tag, payload: bytes) -> bytes:
-        """Apply another member's batch, and return its note for the comparison.
+    def receive(self, tag: Tag, payload: bytes, name: str = "") -> bytes:
+        """Apply another member's batch, to all or to the holders of `name`, and return its note for the comparison.
 
         Raises `FormatError` with no value changed. A malformed message counts as an empty batch, as it does at every
         member. After a `VersionError` the document must not go on, since other members may have applied the batch.
@@ -210,10 +227,14 @@ class Document:
         try:
             batch = parse(payload)
             context = self.timeline.context(tag, batch.clock, batch.epoch)
+            if name and any(key[1:] != name for key in top_keys(batch)):
+                raise FormatError(f"a batch for the holders of {name!r:.80} writes other names; check {tag.origin}")
+            if self._placed and not name and batch is not (batch := self.holdings.without_held(batch)):
+                payload = batch.payload(payload[VERSION_AT])
             try:
                 self._apply(batch.steps, context, recorder)
             except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
-                self.storage.restore(top_keys(batch))
+                (self.holdings.held[name].storage if name else self.storage).restore(top_keys(batch))
                 self._settled_to = None
                 raise FormatError(
                     f"batch {context.origin}:{context.counter} has an operation that no replica sends "
@@ -222,11 +243,29 @@ class Document:
         except VersionError:
             raise
         except FormatError:
-            empty = Batch(0, self.timeline.recent.get(tag.origin, 0), 0, [])
-            self.storage.append(self.timeline.context(tag, empty.clock, empty.epoch), empty, empty.payload())
+            epoch = min(self.timeline.recent.get(tag.origin, 0), self.timeline.epoch)
+            self._record_empty(tag, Batch(0, self.timeline.epoch, 0, [], MULTICAST) if name else Batch(0, epoch, 0, []))
             raise
-        self._record(context, batch, payload, recorder)
+        self._record(context, batch, payload, recorder, name)
         return batch.note
+
+    def skip(self, tag: Tag) -> None:
+        """Count a multicast whose batch this member does not get."""
+        self.interrupt()
+        self._record_empty(tag, Batch(0, self.timeline.epoch, 0, [], MULTICAST))
+
+    def attach(self, name: str, rows: MutableMapping[str, bytes], send: Callable[[bytes], None]) -> None:
+        """See `Holdings.attach`."""
+        self.interrupt()
+        self.holdings.attach(name, rows, send)
+        self.versions.forget_clones()
+        self._settled_to = None
+
+    def detach(self, name: str) -> None:
+        """See `Holdings.detach`."""
+        self.interrupt()
+        self.holdings.detach(name)
+        self._settling = self._settled_to = None
 
     def stable(self, dot: RawDot) -> bool:
         """Note that a batch is stable, and return whether `tidy` may have new work."""
@@ -240,7 +279,8 @@ class Document:
         Call it some time after anything has happened. Raises what the host's `send` raises.
         """
         self.interrupt()
-        if self.storage.decode_piece():
+        storages = self.holdings.storages()
+        if any(each.decode_piece() for each in storages):
             return True
         root, horizon = self.root, self.timeline.horizon
         if self._settling is None and self._settled_to != horizon:
@@ -249,19 +289,20 @@ class Document:
         if len(steps) < SETTLED_AT_ONCE:
             self._settling = None
         for key in filter(None, steps):
-            self.storage.settled(key)
-        self.storage.checkpoint_if_due(at_rest=not root.tagged)
-        if self.storage.merge() or self._settling is not None or self._settled_to != horizon:
+            self.holdings.storage_of(key).settled(key)
+        for each in storages:
+            each.checkpoint_if_due(at_rest=not root.tagged)
+        if any(each.merge() for each in storages) or self._settling is not None or self._settled_to != horizon:
             return True
         if root.tagged and self.timeline.idle:
             self.send_empty()
         return False
 
-    def send_empty(self, note: bytes = b"") -> None:
-        """Send a batch without operations."""
+    def send_empty(self, note: bytes = b"", name: str = "") -> None:
+        """Send a batch without operations, to all or to the holders of `name`."""
         self.interrupt()
         draft = self._begin()
-        draft.batch.note = note
+        draft.batch.note, draft.name = note, name
         self._commit(draft)
 
     def _current(self) -> _Draft | None:
@@ -300,6 +341,8 @@ class Document:
     def _add_step(self, draft: _Draft, path: Path, operation: Any) -> tuple[DataType, list[Any], bool]:
         if not draft.batch.steps:
             self._host.check_write()
+        if self._placed:
+            self.holdings.require(path[0], reading=False)
         value = self._open(path, draft.undo)
         if draft.recorder:
             draft.recorder.writing(path, value)
@@ -312,21 +355,38 @@ class Document:
         return target
 
     def _commit(self, draft: _Draft) -> None:
-        self._record(draft.context, draft.batch, self._send(draft), draft.recorder)
+        payload = self._send(draft)
+        self._record(draft.context, draft.batch, payload, draft.recorder, draft.name)
 
     def _send(self, draft: _Draft) -> bytes:
         draft.batch.serial = self.storage.serial
         try:
+            if self._placed and draft.batch.steps:
+                draft.name = self.holdings.name_of(draft.batch)
             payload = draft.batch.payload(draft.version)
-            self._host.send(payload)
+            self._host.send(payload, draft.name)
         except BaseException:
             self._undo(draft)
             raise
         return payload
 
-    def _record(self, context: Context, batch: Batch, payload: bytes, recorder: ChangeRecorder | None) -> None:
-        self.storage.append(context, batch, payload)
-        self.comparison.record(context.origin, context.counter, payload)
+    def _record_empty(self, tag: Tag, empty: Batch) -> None:
+        self.storage.append(self.timeline.context(tag, empty.clock, empty.epoch), empty, empty.payload())
+
+    def _record(
+        self, context: Context, batch: Batch, payload: bytes, recorder: ChangeRecorder | None, name: str
+    ) -> None:
+        if name:
+            storage, comparison = self.holdings.held[name]
+            if batch.steps:
+                storage.append(context, batch, payload)
+            self.storage.append(context, Batch(batch.clock, batch.epoch, batch.serial, [], MULTICAST), b"")
+        else:
+            comparison = self.comparison
+            self.storage.append(context, batch, payload)
+            if batch.note and batch.note.startswith(PLACES):
+                self.storage.place(batch.note.removeprefix(PLACES).decode(errors="replace"))
+        comparison.record(context.origin, context.counter, payload)
         if recorder and batch.steps:
             change = recorder.finish(Dot(context.origin, context.counter), local=context.origin == self.origin)
             if self.on_change:

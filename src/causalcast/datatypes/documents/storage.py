@@ -11,6 +11,7 @@ serve restarts, joiners, clones, and the undoing of a malformed batch.
 | `#PIECE:GENERATION:WEIGHT:KEY` | instead, from format 2 on: a layer of a top-level map in pieces |
 | `&NROW` | the Nth continuation of a long row |
 | `+N` | a `Record` of the log |
+| `placed` | the names that only their holders get, if there are any. Each has rows of its own, laid out as these |
 | `end` | the number of the next record, if any follows the checkpoint |
 | `previous` | with history: the values at the checkpoint before, where they differ by more than new layers |
 """
@@ -23,7 +24,7 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from causalcast.datatypes.base import VERSION, encode
-from causalcast.datatypes.batch import ANCHOR, VERSION_AT, parse
+from causalcast.datatypes.batch import ANCHOR, MULTICAST, VERSION_AT, parse
 from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.crdts.pieces import PiecedMap
 from causalcast.datatypes.documents.rows import LARGE_BYTES, LAYER, Layers, Rows, checksum_of
@@ -58,6 +59,7 @@ MERGED_AT_ONCE = 4096
 """The weight of the layers that one call of `merge` takes, or that of one piece."""
 
 _HEAD, _END, _PREVIOUS, _PLAIN, _TAGGED, _LOG = "head", "end", "previous", "=", "~", "+"
+_PLACED = "placed"
 _T = TypeVar("_T")
 
 
@@ -91,7 +93,7 @@ class Record(msgspec.Struct, array_like=True, gc=False):
 class Storage:
     """The values and timeline that `rows` stand for. Raises `FormatError`, and then leaves the rows as they were."""
 
-    def __init__(self, rows: MutableMapping[str, bytes], history: int) -> None:
+    def __init__(self, rows: MutableMapping[str, bytes], history: int, root: Map | None = None) -> None:
         self._rows = rows
         self.history = history
         self._head = _read_head(rows) if rows else Head()
@@ -112,7 +114,10 @@ class Storage:
         self._writes = 0
         self._operations = 0
         self._due_at = MIN_LOG_BYTES
-        self.root = Map()
+        self.root = Map() if root is None else root
+        """It may also have the values of other storages."""
+        self.placed: set[str] = set()
+        """The names that only their holders get."""
         self.timeline = Timeline.load(self._head.position.timeline)
         self._epoch, self._epoch_began = self.timeline.epoch, 0
         """The epoch at the last look, and `_log_bytes` when it was first seen; negative before the checkpoint."""
@@ -125,6 +130,10 @@ class Storage:
 
     def append(self, context: Context, batch: Batch, payload: bytes) -> None:
         """Record a batch that has been applied."""
+        if batch.steps:
+            self.timeline.record(context)
+        else:
+            self._count(context, batch)
         if batch.steps or batch.note == ANCHOR:
             if self._empty_rows:
                 self._empty_rows.clear()
@@ -132,20 +141,14 @@ class Storage:
                 self._version = payload[VERSION_AT]
                 self._write_head()
         else:
-            payload = msgspec.structs.replace(batch, note=b"").payload()
-            if earlier := self._empty_rows.get(context.origin):
-                self.save()
-                self._rows[earlier] = encode((context.origin, context.counter, context.missed, payload))
-                self.timeline.record(context)
+            payload = msgspec.structs.replace(batch, note=MULTICAST if batch.note == MULTICAST else b"").payload()
+            if self._replace_empty(context, payload):
                 return
-            if context.counter > 1:  # the first tells when its origin began
-                self._empty_rows[context.origin] = f"{_LOG}{self._end}"
         self._unsaved.append((context.origin, context.counter, context.missed, payload))
         self._end += 1
         if not self.defers:
             self.save()
         self._log_bytes += len(payload) + ROW_OVERHEAD_BYTES
-        self.timeline.record(context)
         for path, operations in batch.steps:
             self._operations += len(operations)
             self._dirty.add(key := path[0] if path else operations[0][0])
@@ -159,6 +162,32 @@ class Storage:
             self.root.compact()
         if self._log_bytes >= self._due_at:
             self.checkpoint_if_due(at_rest=False)
+
+    def _replace_empty(self, context: Context, payload: bytes) -> bool:
+        """Put an empty batch in the place of its origin's last one, if there is such; returns whether there was."""
+        if earlier := self._empty_rows.get(context.origin):
+            self.save()
+            self._rows[earlier] = encode((context.origin, context.counter, context.missed, payload))
+        elif context.counter > 1:  # the first tells when its origin began
+            self._empty_rows[context.origin] = f"{_LOG}{self._end}"
+        return bool(earlier)
+
+    def _count(self, context: Context, batch: Batch) -> None:
+        (self.timeline.record_multicast if batch.note == MULTICAST else self.timeline.record)(context)
+
+    def place(self, name: str) -> None:
+        """Record that only its holders get a name from now on."""
+        self.placed.add(name)
+        self._checked.put(_PLACED, encode(sorted(self.placed)))
+        self._write_head()
+
+    def release(self, keys: list[str]) -> None:
+        """Forget what is left of removed top-level values, so that another storage can have their keys."""
+        if left := [key for key in keys if key in self._dirty or self.root.holds(key)]:
+            for key in left:
+                self.root.drop(key)
+            self._dirty.update(left)
+            self.checkpoint()
 
     def save(self) -> None:
         """Write the rows of the records that were deferred."""
@@ -308,6 +337,8 @@ class Storage:
                 checksum ^= checksum_of(row, content)
         if checksum != self._head.checksum:
             raise _damaged("its checksum is wrong")
+        self.placed.update(_decoded(self._checked.get(_PLACED) or encode([]), list[str]))
+        self.root.codes = None
         for row in self._rows:
             if row.startswith((_PLAIN, _TAGGED)):
                 table = self.root.plain if row[0] == _PLAIN else self.root.tagged
@@ -327,7 +358,7 @@ class Storage:
             raise _damaged("a part of its log is missing")
         for context, batch in self._log(self._head.position.first):
             _replay(self.root, context, batch)
-            self.timeline.record(context)
+            self._count(context, batch)
             self._writes += bool(batch.steps)
             self._dirty |= top_keys(batch)
             self.serial = max(self.serial, batch.serial)

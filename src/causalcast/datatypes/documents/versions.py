@@ -23,6 +23,8 @@ from causalcast.datatypes.timeline import Token
 from causalcast.datatypes.values import checked_integer, refusal
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.datatypes.crdts.map import Map
     from causalcast.datatypes.crdts.sequence import Identifier, Sequence, Span
     from causalcast.datatypes.documents.storage import Storage
@@ -136,10 +138,10 @@ class Outline:
 class Versions:
     """The versions of the texts at one member."""
 
-    def __init__(self, origin: ProcessId, storage: Storage) -> None:
+    def __init__(self, origin: ProcessId, storage: Storage, storage_of: Callable[[str], Storage]) -> None:
         self.group = ""
         """As tokens name it."""
-        self._origin, self._storage = origin, storage
+        self._origin, self._storage, self._storage_of = origin, storage, storage_of
         self._outlines: OrderedDict[str, bytes] = OrderedDict()
         self._bytes = 0
         self._clones: OrderedDict[str, tuple[Map, int, int]] = OrderedDict()
@@ -187,7 +189,7 @@ class Versions:
             raise HistoryError(f"that version of {shown} has not arrived here yet; await wait_for(version)")
         try:
             base = Token.parse(rest.base, self.group) if rest.base else token
-            outline = self.of(_at(storage.clone(base, (), None, path[0]), path))
+            outline = self.of(_at(self._storage_of(path[0]).clone(base, (), None, path[0]), path))
         except HistoryError:
             raise HistoryError(
                 f"that version of {shown} is older than the last {storage.history:,} batches; let the client load the "
@@ -207,11 +209,15 @@ class Versions:
             return None
         return min(int(clone.runs.index(run)), text.runs.size)
 
+    def forget_clones(self) -> None:
+        """Note that a value has got another log."""
+        self._clones.clear()
+
     def _clone(self, key: str) -> Map:
-        storage = self._storage
+        storage = self._storage_of(key)
         root, made, updated = self._clones.pop(key, (None, 0, 0))
         if root is None or made < storage.records.start:  # it never drops a tombstone
-            root, made = storage.clone(storage.timeline.token(self.group), (), None, key), storage.records.stop
+            root, made = storage.clone(self._storage.timeline.token(self.group), (), None, key), storage.records.stop
         else:
             storage.advance(root, key, updated)
         self._clones[key] = root, made, storage.records.stop

@@ -210,6 +210,10 @@ class Caretaker:
             if host.ended or heir.ended:
                 return False
         await heir.group.replicated(heir.last_write or heir.send_anchor(), 1)
+        for name in host.document.holdings.held.keys() - heir.document.holdings.held.keys():
+            if len(host.group.holdings[name]) == 1:
+                await heir.holder.hold(name, anew=False)
+        await host.holder.drop_all(None)
         self._own.answer_for(slot.identities)
         slot.mark_leaving()
         await host.stop(None, leave=True)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, Unpack, cast
 from causalcast.datatypes.changes import Change
 from causalcast.datatypes.comparing.comparer import COMPARE_S
 from causalcast.datatypes.errors import TokenError
+from causalcast.datatypes.holder import names_to_hold
 from causalcast.datatypes.options import check_options
 from causalcast.datatypes.replica import NotEntered, Replica
 from causalcast.datatypes.termination import GRACE_S, entering
@@ -19,7 +20,7 @@ from causalcast.runtime import JoinError, JournalError
 
 if TYPE_CHECKING:
     import os
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
 
     from causalcast.datatypes.documents.document import Document
     from causalcast.datatypes.host import GroupHost
@@ -45,6 +46,7 @@ def worker(  # noqa: PLR0913 - all but the first by name
     history: int = 0,
     observe: Callable[[Event], object] | None = None,
     compare_every: float = COMPARE_S,
+    holds: Iterable[str] = (),
     **options: Unpack[GroupOptions],
 ) -> Worker:
     """The replica of one worker of a web server. Use it with `async with`, or give it to `SyncReplica`.
@@ -59,7 +61,7 @@ def worker(  # noqa: PLR0913 - all but the first by name
         advertise: Where others reach slot 0, if not at `listen`. If that is every interface, the host name is taken.
         machine: The first part of the members' names. By default it is the host name and the port at the first start.
         timeout: Seconds that entering may take.
-        history: As for `open`, and so are `observe`, `compare_every` and `options`.
+        history: As for `open`, and so are `observe`, `compare_every`, `holds` and `options`.
 
     Raises:
         GroupClosedError: On entering, if it still waits 5 s after the program has caught SIGTERM or SIGINT.
@@ -73,7 +75,7 @@ def worker(  # noqa: PLR0913 - all but the first by name
     if machine is not None:
         Roster((f"{machine}-255+00000000",))  # raises for a name that is too long
     others = [join] if isinstance(join, str) else join
-    settings = {"history": history, "compare_every": compare_every, **options}
+    settings = {"history": history, "compare_every": compare_every, "holds": names_to_hold(holds), **options}
     return Worker(Machine(folder, machine, listen, advertise, list(filter(None, others)), settings), observe, timeout)
 
 
@@ -152,8 +154,14 @@ class Worker(Replica):
         await self._stop(timeout, leave=False)
         self._forget_presence()
 
-    async def leave(self, timeout: float | None = None) -> None:
+    async def hold(self, name: str, *, anew: bool = False) -> None:
+        """As `Replica.hold`, for this slot's present member alone. For all workers, give `holds` to `worker`."""
+        await super().hold(name, anew=anew)
+
+    async def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
         """Leave the group, and free the slot. The next worker that takes it joins afresh."""
+        if not force and (host := self._open_host()) is not None:
+            await host.holder.drop_all(timeout)
         await self._stop(timeout, leave=True)
         self._forget_presence()
 

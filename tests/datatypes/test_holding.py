@@ -1,0 +1,201 @@
+"""Top-level names that only their holders get, between real replicas on the network of `causalcast.testing`."""
+
+import asyncio
+import contextlib
+import os
+from collections import Counter
+
+import pytest
+
+from causalcast import LastHolderError, TopicError, Voided
+from causalcast.datatypes import BatchError, InvalidValueError, NotHeldError
+from causalcast.datatypes.crdts.register import Register
+from causalcast.testing import Cluster
+
+MARKER = "stays-in-europe"
+SEEDS = int(os.environ.get("CAUSALCAST_SEEDS", "2"))
+
+
+@pytest.fixture
+def cluster():
+    with Cluster() as cluster:
+        cluster.record()
+        cluster.replica("paris", holds=["eu"], history=100, compare_every=1)
+        cluster.replica("london", holds="eu", history=100, compare_every=1)
+        cluster.replica("tokyo", compare_every=1)
+        yield cluster
+
+
+def test_a_held_value_reaches_no_other_member_through_a_restart_a_join_and_an_eviction(cluster):
+    cluster["paris"].map("eu")[MARKER] = MARKER
+    cluster["tokyo"]["all"] = 1
+    cluster.settle()
+    cluster.restart("tokyo"), cluster.restart("london"), cluster.replica("lima")
+    cluster.partition("london")
+    cluster["paris"].map("eu").text("note").append(MARKER)
+    cluster.advance(1)
+    cluster["paris"].group.evict("london")
+    cluster.heal(), cluster.advance(10), cluster.restart("london"), cluster.advance(20)
+    assert cluster["london"] == cluster["paris"].value == {"all": 1, "eu": {MARKER: MARKER, "note": MARKER}}
+    assert cluster["tokyo"] == cluster["lima"].value == {"all": 1}
+    assert cluster.exposed(MARKER.encode()) == ["london", "paris"]
+    assert not any(cluster[name].differences for name in cluster.running)
+
+
+def test_a_name_that_is_not_held_can_be_neither_read_nor_written(cluster):
+    for _ in range(2):
+        tokyo = cluster["tokyo"]
+        with pytest.raises(NotHeldError, match="hold"):
+            len(tokyo.map("eu"))
+        with pytest.raises(NotHeldError):
+            tokyo["eu"] = 1
+        with pytest.raises(NotHeldError), tokyo.batch():
+            tokyo["other"] = tokyo["eu"] = 1
+        assert tokyo == {}
+        cluster.advance(1), cluster.restart("tokyo")
+
+
+def test_a_batch_on_a_held_name_writes_no_other(cluster):
+    paris = cluster["paris"]
+    with pytest.raises(BatchError, match="'eu' cannot also write 'all'"), paris.batch():
+        paris.map("eu")["a"] = paris["all"] = 1
+    assert paris == {}
+    with paris.batch():
+        paris.map("eu").update({"a": 1, "b": 2})
+    cluster.settle()
+    assert cluster["london"] == {"eu": {"a": 1, "b": 2}}
+
+
+def test_tokens_and_order_pass_through_a_member_that_holds_nothing(cluster):
+    cluster.partition("london")
+    cluster["paris"].counter("eu").increment()
+    cluster.run(cluster["tokyo"].wait_for(cluster["paris"].token()))
+    token = cluster["tokyo"].token()
+    with pytest.raises(TimeoutError):
+        cluster.run(cluster["london"].wait_for(token, 1))
+    cluster.heal()
+    cluster.run(cluster["london"].wait_for(token))
+    assert cluster["london"]["eu"] == 1
+
+
+def test_replicated_counts_holders_and_covers_earlier_writes(cluster):
+    paris = cluster["paris"]
+    cluster.partition("london")
+    paris["eu"] = 1
+    for _ in range(2):
+        with pytest.raises(TimeoutError):
+            cluster.run(paris.replicated(2, timeout=2))
+        paris["all"] = 1
+    cluster.heal()
+    cluster.run(paris.replicated(3))
+    assert cluster["london"]["eu"] == 1
+
+
+def test_a_name_with_a_value_at_all_members_cannot_be_held_until_that_is_deleted(cluster):
+    cluster.partition("tokyo")
+    cluster["tokyo"]["late"] = "public"
+
+    async def race():
+        holding = asyncio.create_task(cluster["paris"].hold("late"))
+        await asyncio.sleep(1)
+        cluster.heal()
+        await holding
+
+    with pytest.raises(InvalidValueError, match="every member keeps"):
+        cluster.run(race())
+    assert cluster["paris"]["late"] == "public"
+    del cluster["paris"]["late"], cluster["tokyo"]["late"]
+    cluster.run(cluster["paris"].hold("late"))
+    cluster["paris"]["late"] = MARKER
+    cluster.advance(10), cluster.restart("paris"), cluster.replica("lima")
+    assert (cluster["paris"]["late"], cluster.exposed(MARKER.encode())) == (MARKER, ["paris"])
+
+
+def test_the_last_holder_neither_drops_nor_leaves_unawares(cluster):
+    paris = cluster["paris"]
+    paris["eu"] = 1
+    cluster.run(cluster["london"].leave())
+    for step in (paris.drop("eu"), paris.leave()):
+        with pytest.raises(LastHolderError):
+            cluster.run(step)
+    paris["eu"] = 2
+    cluster.run(paris.drop("eu", force=True))
+    assert paris == {}
+    with pytest.raises(TopicError, match="anew"):
+        cluster.run(cluster["tokyo"].hold("eu"))
+    cluster.run(cluster["tokyo"].hold("eu", anew=True))
+    assert cluster["tokyo"].held == {"eu"}
+
+
+def test_a_write_whose_holders_are_gone_is_told_and_stops_nobody(cluster):
+    events = []
+    cluster.replica("rome", holds=["eu"], observe=events.append)
+    cluster.partition(["paris", "tokyo"])
+    cluster["paris"]["eu"] = "lost"
+    cluster.advance(1)
+    cluster["tokyo"]["all"] = 1
+    cluster.advance(1), cluster.kill("paris"), cluster.heal()
+    cluster["tokyo"].group.evict("paris")
+    cluster.advance(30)
+    assert cluster["rome"] == cluster["london"].value == {"all": 1}
+    assert any(isinstance(event, Voided) for event in events)
+
+
+def test_holders_compare_what_they_hold(cluster):
+    cluster["paris"].map("eu")["a"] = 1
+    cluster.advance(5)
+    cluster["london"]._document.root.open("meu").drop(Register.code + "a")
+    cluster.advance(30)
+    assert (cluster["paris"].differences, cluster["tokyo"].differences) == ({"london": [("eu", "a")]}, {})
+    assert "eu/a" in cluster["paris"].group.status().difference
+
+
+def test_clones_versions_and_exports_have_held_names(cluster, tmp_path):
+    paris, file = cluster["paris"], tmp_path / "export"
+    paris.text("eu").append("one")
+    paris["all"] = paris["zero"] = 0
+    token = paris.token()
+    paris.text("eu").append(" two")
+    assert paris.clone(token) == {"all": 0, "eu": "one", "zero": 0}
+    cluster.run(paris.export(file))
+    with pytest.raises(NotHeldError, match="hold it first"):
+        cluster.run(cluster["tokyo"].load(file))
+    paris.text("eu").append(" three")
+    cluster.settle(), cluster.run(cluster["london"].load(file)), cluster.settle()
+    assert paris == {"all": 0, "eu": "one two", "zero": 0}
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_holders_agree_and_lose_nothing_while_names_change_hands(seed):
+    names, members = ["a", "b"], ["paris", "london", "tokyo"]
+    with Cluster(seed) as cluster:
+        for member in members:
+            cluster.replica(member, holds=names if member == "paris" else [], compare_every=2)
+        rng, counts = cluster.random, Counter()
+        for _ in range(120):
+            replica, name, draw = cluster[rng.choice(members)], rng.choice([*names, "all"]), rng.random()
+            if draw < 0.3:
+                cluster.shake()
+            elif draw < 0.42 and name != "all":
+                with contextlib.suppress(TimeoutError, LastHolderError):
+                    cluster.run(replica.drop(name) if name in replica.held else replica.hold(name), 3)
+            elif name == "all" or name in replica.held:
+                values = replica.map(name)
+                with replica.batch():
+                    values.counter("count").increment()
+                    values.text("text").insert(rng.randint(0, len(values.text("text"))), "x")
+                    values["last"] = draw
+                    (values.set("set").add if rng.random() < 0.6 else values.set("set").discard)(rng.randrange(3))
+                cluster.run(replica.replicated())
+                counts[name] += 1
+        cluster.heal(), cluster.advance(30)
+        for name in [*names, "all"]:
+            holders = [cluster[each] for each in members if name == "all" or name in cluster[each].held]
+            assert holders
+            for holder in holders:
+                values = holder.get(name, {})
+                assert values == holders[0].get(name, {})
+                assert (values.get("count", 0), len(values.get("text", ""))) == (counts[name], counts[name])
+        for member in members:
+            assert not cluster[member].differences
+            assert not cluster[member]._document.root.tagged
