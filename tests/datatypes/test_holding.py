@@ -78,6 +78,18 @@ def test_tokens_and_order_pass_through_a_member_that_holds_nothing(cluster):
     assert cluster["london"]["eu"] == 1
 
 
+def test_multicasts_alone_never_put_a_member_two_epochs_ahead(cluster):
+    cluster.advance(1)
+    for _ in range(8):
+        cluster["paris"].counter("eu").increment()
+        cluster["paris"].counter("eu").increment()
+        cluster.run(cluster["paris"].replicated(2))
+        for _ in range(20):
+            cluster.advance(0.01)
+            epochs = [cluster[name]._document.timeline.epoch for name in cluster.running]
+            assert max(epochs) - min(epochs) <= 1
+
+
 def test_replicated_counts_holders_and_covers_earlier_writes(cluster):
     paris = cluster["paris"]
     cluster.partition("london")

@@ -130,10 +130,7 @@ class Storage:
 
     def append(self, context: Context, batch: Batch, payload: bytes) -> None:
         """Record a batch that has been applied."""
-        if batch.steps:
-            self.timeline.record(context)
-        else:
-            self._count(context, batch)
+        self._count(context, batch)
         if batch.steps or batch.note == ANCHOR:
             if self._empty_rows:
                 self._empty_rows.clear()
