@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import itertools
 
 import pytest
 
 from causalcast.store.engine import tracking
 from causalcast.store.engine.client import Client
+from causalcast.store.errors import ReplyError
 from causalcast.store.resp import encode, words
 from causalcast.store.table import find
 from tests.store.data.test_convergence import GROUPS, draw, worlds
@@ -57,7 +59,7 @@ class Cache(Listener):
     def replied(self, args, reply):
         if args == [b"ping"]:
             for read, value in self.entries.items():
-                assert encode(find(list(read)).run(self, list(read))) == value, (self.mode, read)
+                assert self.shown(read) == value, (self.mode, read)
                 self.counts["hits"] += 1
         elif self.reading and args[0] == self.reading[0]:
             value = reply[0] if args[0] == b"exec" else reply
@@ -88,9 +90,15 @@ class Cache(Listener):
         return None
 
     def wrote_keys(self, line):
-        if "noloop" in self.mode:
-            args = words(line.encode())
-            self.drop(find(args).keys(args))
+        """With NOLOOP a client knows what its own writes have made of its entries."""
+        keys = find(args := words(line.encode())).keys(args)
+        for read in [each for each in self.entries if each[1] in keys and "noloop" in self.mode]:
+            del self.entries[read]
+            with contextlib.suppress(ReplyError):
+                self.entries[read] = self.shown(read)
+
+    def shown(self, read):
+        return encode(find(list(read)).run(self, list(read)))
 
 
 def test_whatever_changes_the_shown_value_invalidates_it_before_any_later_reply(limits):
@@ -101,7 +109,9 @@ def test_whatever_changes_the_shown_value_invalidates_it_before_any_later_reply(
         caches = {}
         for _ in range(150):
             node, step = world.nodes[rng.choice((0, rng.randrange(len(world.nodes))))], rng.random()
-            if node.engine not in caches:  # a restart has closed the connections
+            if node.engine not in caches or rng.random() < 0.04:  # a restart has closed the connections
+                for each in caches.get(node.engine, ()):
+                    node.engine.release(each)
                 caches[node.engine] = [Cache(node, mode, counts) for mode in rng.sample(MODES, 2)]
                 node(f"config set tracking-table-max-keys {rng.choice((0, 0, 1))}")
             cache, write = rng.choice(caches[node.engine]), draw(rng, writes)
@@ -114,8 +124,10 @@ def test_whatever_changes_the_shown_value_invalidates_it_before_any_later_reply(
                 node(write)
             elif step < 0.7:
                 node.skew += rng.choice((-5, 2, 5, 20))
-            elif step < 0.71:
-                node("config set maxmemory-policy allkeys-random maxmemory 1")
+            elif step < 0.72:
+                node.engine.config.update({"maxmemory-policy": "allkeys-random", "maxmemory": "1100"})
+                node.engine.configure()
+                cache("set m 1")
                 node("config set maxmemory 0")
             else:
                 world.disturb(rng)
