@@ -35,6 +35,7 @@ _REMOVALS: Final = frozenset(
         "del", "unlink", "getdel", "flushdb", "flushall", "hdel", "srem", "spop", "lpop", "rpop", "lmpop", "blpop",
         "brpop", "blmpop", "lrem", "ltrim", "zrem", "zremrangebyrank", "zremrangebyscore", "zremrangebylex", "zpopmin",
         "zpopmax", "zmpop", "bzpopmin", "bzpopmax", "bzmpop", "xdel", "xtrim", "function|delete", "function|flush",
+        "xack", "xgroup|destroy", "xgroup|delconsumer",
     )
 )  # fmt: skip
 _CONTENDING: Final = frozenset(

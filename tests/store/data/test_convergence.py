@@ -27,6 +27,9 @@ GROUPS = [
     "zadd K 0.N F;zincrby K N F;zincrby K 0.N F;zrem K F;zpopmin K",
     "rpush K F N;lpush K F;lpop K;linsert K after F N;lset K 0 N;lmove K K left right;ltrim K 1 -1",
     "xadd K * F N;xtrim K maxlen 1",
+    "xadd K N-N F N;xadd K * F N;xgroup create K F 0 mkstream;xgroup create K a $ mkstream;xgroup destroy K F;"
+    "xreadgroup group a F count 1 streams K >;xreadgroup group F F streams K >;xack K a 1-1 2-2 3-3 4-4 N-N;"
+    "xautoclaim K a F 0 0 count 1;xgroup delconsumer K a F;xgroup setid K a N;xtrim K maxlen 2;xsetid K N-9",
     "rename k l;copy l k replace;flushall;move K 1",
 ]
 

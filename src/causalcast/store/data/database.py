@@ -223,6 +223,7 @@ class Database:
         elif kind == Stream.kind:
             items = {field: msgspec.msgpack.encode(entry) for field, entry in content[1] if any(field)}
             items[Stream.top_field(self.replica.identity)] = content[0]
+            items.update(*content[2:])  # the fields of groups
         else:
             items = dict(content)
         self.replace(key, KINDS[kind], items, deadline)

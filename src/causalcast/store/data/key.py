@@ -12,6 +12,7 @@ The state is a function of the writes and of happens-before:
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,8 +21,9 @@ import msgspec
 from causalcast.datatypes.timeline import Context, context_of, epoch_of, label_of
 from causalcast.store.data.collector import hide
 from causalcast.store.data.disposal import STEP_ELEMENTS, cells_of
+from causalcast.store.data.groups import GROUPS
 from causalcast.store.data.operations import NEVER, Name
-from causalcast.store.data.values import KINDS, String, Value
+from causalcast.store.data.values import KINDS, Stream, String, Value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -178,6 +180,8 @@ class Key(msgspec.Struct, eq=False, gc=False):
                 cell = part.cell(field)
                 cell.discard(ended)
                 part.show_rest(field, cell)
+        if isinstance(part, Stream):
+            part.prune(GROUPS, partial(changing, self, part))
 
     def _edit(self, write: Write, void: bool, observed: dict[bytes, Any], context: Context, changing: Changing) -> None:
         part = self.part(write.kind)
@@ -185,6 +189,10 @@ class Key(msgspec.Struct, eq=False, gc=False):
             for field, value in write.assign.items():
                 changing(self, part, field)
                 part.assign(field, None if void else value, observed.get(field), context)
+        elif write.patch and isinstance(part, Stream):  # XGROUP DESTROY, which names the lease of the group
+            changing(self, part, lease := write.patch[0])
+            part.assign(lease, None, None, context)
+            part.prune(lease[:-1], partial(changing, self, part))
         elif not void and (edit := write.add or write.patch):
             field, change = edit
             changing(self, part, field, None if write.add else (change, context))

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast.datatypes.timeline import dot_of
 from causalcast.store.data import rows
 from causalcast.store.data.disposal import cells_of, drained
-from causalcast.store.data.values import KINDS, Value
+from causalcast.store.data.values import KINDS, Stream, Value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -115,6 +115,8 @@ class LargeKeys:
             value.revert(field, *remembered)
             if moved is not None:
                 value.assign(field, moved, observed.get(field), context)
+        if isinstance(value, Stream):  # every write to a group depends on its lease
+            self._stamp(key, value, value.leases())
         keyspace.unsettled.add(source.name)
         self._show(key)
         self._show(source)
@@ -178,6 +180,8 @@ class LargeKeys:
 
 def _depending(key: Key, part: Value, write: Write, context: Context, *, clears: bool) -> Iterable[bytes]:
     """Return the fields whose fate under a write depends on the stamp of the move that has brought them."""
+    if write.patch and isinstance(part, Stream):
+        clears = True  # XGROUP DESTROY
     if not clears and (edit := write.add or write.patch):
         return edit[:1]  # it makes a cell, which a concurrent write may meet later
     if context.saw(key.adopted):

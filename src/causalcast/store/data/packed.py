@@ -20,6 +20,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from causalcast.datatypes.timeline import EPOCH_AT, ORIGIN_AT
+from causalcast.store.data.groups import is_of_group
 from causalcast.store.data.key import Deadline, Key
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import KINDS, Value
@@ -181,6 +182,8 @@ class Packer:
             if number(row, at + EPOCH_AT, at + ORIGIN_AT) != number(stamp, EPOCH_AT, ORIGIN_AT):
                 row = self._without_stable_stamps(row, horizon)  # at most once in an epoch
         for field, value in changes.items():
+            if row[_KIND] == _STREAM and is_of_group(field):
+                return None
             changed = self._assigned(row, field, value, stamp)
             if changed is None:
                 return None

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.store.data.values import KINDS
-from causalcast.store.rdb.model import HASH, SET, STRING, ZSET, Value
+from causalcast.store.data.portable_groups import exported_groups, imported_stream
+from causalcast.store.data.values import KINDS, Stream
+from causalcast.store.rdb.model import HASH, SET, STREAM, STRING, ZSET, Value
 
 if TYPE_CHECKING:
     from causalcast.store.data import values
@@ -13,7 +14,6 @@ if TYPE_CHECKING:
 
 UNKEPT: Final = {
     "field_deadlines": "deadlines of fields",
-    "groups": "consumer groups",
     "producers": "record of idempotent producers",
 }
 """The parts of a `Value` that the store has no place for, each with its name in messages. Once it has a place for one,
@@ -31,11 +31,15 @@ def as_value(found: bytes | values.Value) -> Value:
     """Return what `Database.get` has found as a value. O(elements)."""
     if isinstance(found, bytes):
         return Value(STRING, found)
+    if isinstance(found, Stream):
+        return Value(STREAM, found.plain(), groups=exported_groups(found) or None)
     return Value(found.title, dict(found.plain()) if found.title in {HASH, SET, ZSET} else found.plain())
 
 
 def plain_of(value: Value) -> tuple[str, Any]:
     """Return kind and content for `Database.restore`. The value must have no `obstacle`."""
+    if value.groups:
+        return Stream.kind, imported_stream(value)
     return _LETTERS[value.kind], value.content.items() if value.kind in {HASH, SET, ZSET} else value.content
 
 

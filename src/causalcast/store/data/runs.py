@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 RUN_ELEMENTS: Final = 128
-MAX_OPEN_RUNS: Final = 3
-"""Of one value. A queue is written at both ends, and a stream also at the field of its last ID."""
+MAX_OPEN_RUNS: Final = 8
+"""Of one value. A queue is written at both ends, a stream also at its tops, and each of its groups in three places."""
 MAX_CLOSED_BYTES: Final = 64 * 1024
 """A run with more in its values stays open: objects add little to such values, and copying them would cost much."""
 _READ_RUNS: Final = 16
@@ -128,6 +128,15 @@ class Runs:
         """Yield the elements above `low` and up to `high`, the first in O(log n). Nothing may be written meanwhile."""
         for index in range(self._run_of(low), len(self._runs)):
             fields, values = _columns(self._runs[index])
+            for at in range(bisect_right(fields, low), len(fields)):
+                if high is not None and fields[at] > high:
+                    return
+                yield fields[at], values[at]
+
+    def after(self, low: bytes, high: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the elements above `low` and up to `high`, the first in O(log n). Nothing may be written meanwhile."""
+        for number in range(self._run_of(low), len(self._runs)):
+            fields, values = self._runs[number].columns()
             for at in range(bisect_right(fields, low), len(fields)):
                 if high is not None and fields[at] > high:
                     return

@@ -12,8 +12,10 @@ import msgspec
 from sortedcontainers import SortedList
 
 from causalcast.datatypes.crdts.cell import Cell
-from causalcast.datatypes.timeline import Stamp, epoch_of
+from causalcast.datatypes.timeline import Stamp, dot_of, epoch_of
+from causalcast.store.data import groups
 from causalcast.store.data.cells import BytesCell, ScoreCell
+from causalcast.store.data.groups import NO_ID, Group
 from causalcast.store.data.runs import Runs
 from causalcast.store.primitives import number
 
@@ -273,35 +275,54 @@ class List(Ordered):
 
 
 class Stream(Ordered):
-    """Entries are fields of 16 bytes, their IDs. Each site also keeps the last ID it gave in a longer field.
+    """Entries are fields of 16 bytes, their IDs. Longer fields sort before them: each site's *top*, and `groups`.
 
-    Those fields keep an emptied stream alive and its IDs from being given again. They sort before all entries.
+    A top keeps an emptied stream alive and its IDs from being given again. It is the last ID that its site gave. In
+    format 2 there follow how many entries the site has added (8 bytes), the greatest ID that it has deleted, and its
+    lane. An entry is its words in MessagePack, after `LANE_MARK` and its lane if it has one.
     """
 
     kind, title = "x", "stream"
-    ID_BYTES: ClassVar[int] = 16
+    ID_BYTES: ClassVar[int] = groups.ID_BYTES
 
     first: int = 0
     """The rank of the first entry."""
+    tops: dict[bytes, bytes] = {}
+    by_name: dict[bytes, Group] = {}
+    """The groups."""
+    laneless_end: bytes = NO_ID
+    """No entry without a lane lies above it."""
+    _lanes: dict[bytes, Runs] | None = {}
 
     @classmethod
     def of(cls, items: dict[bytes, Any], size: int) -> Self:
         runs = Runs(items)
-        return cls(runs, size=size, first=runs.rank(_FIRST_ID))
+        tops = dict(runs.between(0, runs.rank(groups.GROUPS)))
+        return cls(runs, size=size, first=len(tops), tops=tops, _lanes=None)
 
     def clear(self) -> None:
         Value.clear(self)
-        self.first = 0
+        self.first, self.tops, self.by_name, self.laneless_end, self._lanes = 0, {}, {}, NO_ID, {}
 
     @staticmethod
     def text(field: bytes) -> bytes:
         """An ID as clients write it."""
         return b"%d-%d" % (number(field, 0, 8), number(field, 8, 16))
 
+    @staticmethod
+    def words(entry: bytes) -> list[bytes]:
+        """The fields and values of an entry, in turn."""
+        return _decode_words(entry[1 + LANE_BYTES :] if entry[0] == _LANE_MARK else entry)
+
     @classmethod
     def top_field(cls, site: str) -> bytes:
         """The field for the last ID that `site` gave."""
-        return bytes(cls.ID_BYTES) + site.encode()
+        return NO_ID + site.encode()
+
+    @staticmethod
+    def top_value(last: bytes, added: int, deleted: bytes, lane: bytes = b"") -> bytes:
+        """A top of format 2."""
+        return b"".join((last, added.to_bytes(8), deleted, lane))
 
     @property
     def length(self) -> int:
@@ -313,29 +334,142 @@ class Stream(Ordered):
         """The greatest ID ever given."""
         return top_of(self.items.at, len(self.items))
 
+    @property
+    def added(self) -> int:
+        """How many entries were ever added. Those of format 1 count while they are here."""
+        added = 0
+        for top in self.tops.values():
+            added += int.from_bytes(top[16:24])
+        return max(added, self.length)
+
+    @property
+    def deleted(self) -> bytes:
+        """The greatest ID that XDEL has removed."""
+        deleted = NO_ID
+        for top in self.tops.values():
+            deleted = max(deleted, top[24:40])
+        return deleted
+
+    def lanes(self) -> dict[bytes, Runs]:
+        """The IDs of the entries of each lane but `NO_LANE`."""
+        if self._lanes is None:  # the view of a packed row
+            self._lanes = {}
+            for field, entry in self.items.after(groups.BEFORE_ENTRIES):
+                self._index(field, None, entry)
+        return self._lanes
+
     def plain(self) -> Any:
-        entries = self.items.between(self.first, len(self.items))
-        return self.top, [(field, msgspec.msgpack.decode(entry)) for field, entry in entries]
+        return self.top, [(field, self.words(entry)) for field, entry in self.items.after(groups.BEFORE_ENTRIES)]
+
+    def shown_groups(self) -> list[tuple[bytes, Group]]:
+        """The groups with their names, in order."""
+        return [(name, self.by_name[name]) for name in sorted(self.by_name) if self.by_name[name].exists]
+
+    def leases(self) -> list[bytes]:
+        """The fields of the groups' leases."""
+        return [group.prefix + groups.LEASE for _, group in self.shown_groups()]
+
+    def cell(self, field: bytes) -> Cell:
+        if groups.is_of_group(field):
+            found = self.unsettled.get(field)
+            if found is None or isinstance(found, bytes):
+                value = self.items.get(field)
+                self.unsettled[field] = groups.cell_type_of(field)(value, [(found, value)] if found else [])
+        return Value.cell(self, field)
+
+    def restore(self, field: bytes, row: bytes, horizon: int) -> None:
+        if groups.is_of_group(field) and (stored := msgspec.msgpack.decode(row))[0] is None:
+            cell = groups.cell_type_of(field).load(stored[1])
+            self.revert(field, cell.value, cell)
+        else:
+            Value.restore(self, field, row, horizon)
+
+    def assign(self, field: bytes, value: Any, observed: Any, context: Context) -> None:
+        if value is not None and groups.is_of_group(field) and (lease := groups.lease_of(field)) != field:
+            seen = []
+            if lease in self.unsettled:
+                seen = list(filter(context.saw, self._stamps(lease)))
+                value = value if seen else None
+                seen = [stamp for stamp in seen if dot_of(stamp)[0] != context.origin]
+            elif context.missed and lease not in self.items:
+                value = None
+            if seen or value == groups.ACKNOWLEDGED:
+                cell = self.cell(field)
+                cell.assign([value, *seen] if seen else value, None, context)
+                self.show(field, cell.value)
+                return
+        Value.assign(self, field, value, observed, context)
+
+    def _stamps(self, field: bytes) -> list[Stamp]:
+        found = self.unsettled.get(field)
+        return [] if found is None else [found] if isinstance(found, bytes) else found.stamps()
+
+    def prune(self, prefix: bytes, changing: Callable[[bytes], None]) -> None:
+        """Drop from the fields with this prefix what has no lease left, after a write has removed those it saw."""
+        fields = {field for field in self.unsettled if field.startswith(prefix)}
+        fields.update([field for field, _ in self.items.after(prefix, prefix + b"\xff")])
+        for field in sorted(fields):
+            if (lease := groups.lease_of(field)) == field:
+                continue
+            changing(field)
+            if field in self.unsettled and (leases := self._stamps(lease)):
+                cell: Any = self.cell(field)
+                cell.keep(leases)
+                self.show_rest(field, cell)
+            else:
+                self.revert(field, None, None)
 
     def _swap(self, field: bytes, value: Any) -> Any:
         items: Runs = self.items
         old = items.swap(field, value)
-        if len(field) != len(_NO_ID):
+        if len(field) == len(NO_ID):
+            self._index(field, old, value)
+        elif old is not value:
             self.first += (value is not None) - (old is not None)
+            if groups.is_of_group(field):
+                name, sort, subject = groups.parse(field)
+                group = self.by_name.get(name) or self.by_name.setdefault(name, groups.Group(name))
+                group.swap(sort, subject, old, value)
+                if not group.fields:
+                    del self.by_name[name]
+            elif value is None:
+                del self.tops[field]
+            else:
+                self.tops[field] = value
         return old
+
+    def _index(self, field: bytes, old: bytes | None, new: bytes | None) -> None:
+        lanes = self._lanes
+        assert lanes is not None
+        if old is not None and old[0] == _LANE_MARK:
+            lane = old[1 : 1 + LANE_BYTES]
+            lanes[lane].swap(field, None)
+            if not lanes[lane]:
+                del lanes[lane]
+        if new is not None and new[0] == _LANE_MARK:
+            lane = new[1 : 1 + LANE_BYTES]
+            if lane not in lanes:
+                lanes[lane] = Runs()
+            lanes[lane].swap(field, b"")
+        elif new is not None and field > self.laneless_end:
+            self.laneless_end = field
 
 
 def top_of(element: Callable[[int], tuple[bytes, bytes]], length: int) -> bytes:
     """The greatest ID ever given in a stream, of which `element` gives the field and value at a rank."""
-    top = _NO_ID
+    top = NO_ID
     for rank in range(length):
         field, value = element(rank)
-        if len(field) == len(_NO_ID):
-            return max(top, element(length - 1)[0])
-        top = max(top, value)
+        if len(field) == len(NO_ID) or groups.is_of_group(field):
+            field = element(length - 1)[0]
+            return max(top, field) if len(field) == len(NO_ID) else top
+        top = max(top, value[: len(NO_ID)])
     return top
 
 
-_NO_ID: Final = bytes(Stream.ID_BYTES)
-_FIRST_ID: Final = (1).to_bytes(Stream.ID_BYTES)
+LANE_MARK: Final = b"\xc1"
+"""MessagePack never uses this byte."""
+LANE_BYTES: Final = 4
+_LANE_MARK: Final = LANE_MARK[0]
+_decode_words: Final = msgspec.msgpack.Decoder(list[bytes]).decode
 KINDS: Final[dict[str, type[Value]]] = {each.kind: each for each in (String, Hash, Set, SortedSet, List, Stream)}

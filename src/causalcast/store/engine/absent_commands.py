@@ -23,9 +23,7 @@ _NAMES: Final = """
     hotkeys|start hotkeys|stop hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl increx latency|doctor
     latency|graph memory|doctor msetex pfadd pfcount pfdebug pfmerge pfselftest restore-asking
     script|debug script|show stralgo trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange
-    vrem vsetattr vsim waitaof xack xackdel xautoclaim xcfgset xclaim xdelex xgroup xgroup|create
-    xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|help xgroup|setid xidmprecord xinfo|consumers
-    xinfo|groups xnack xpending xreadgroup xsetid
+    vrem vsetattr vsim waitaof xackdel xcfgset xdelex xidmprecord xnack
     @array @bloom @cms @cuckoo @json @search @tdigest @timeseries @topk
 """
 _ABSENT: Final = frozenset(_NAMES.split())

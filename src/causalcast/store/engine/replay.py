@@ -40,7 +40,9 @@ MAX_REMEMBERED: Final = 500_000
 """Values that replays have written, and that later entries may therefore overwrite."""
 MAX_TRACED_BYTES: Final = 64 * 1024
 """A larger collection is not known as a whole to come from replays, but only field by field."""
-_ON_A_KEY: Final = frozenset(("set", "del", "rename", "setrange", "bitfield", "pexpireat", "persist"))
+_ON_A_KEY: Final = frozenset(
+    ("set", "del", "rename", "setrange", "bitfield", "pexpireat", "persist", "xgroup|setid", "xgroup|destroy")
+)
 _ON_A_LIBRARY: Final = frozenset(("function|load", "function|delete"))
 _ON_ALL: Final = frozenset(("flushdb", "function|flush"))
 _FIELD_AT: Final = {
@@ -55,7 +57,7 @@ _FIELD_AT: Final = {
 }
 _MERGING: Final = frozenset(
     ("incrby", "incrbyfloat", "hincrby", "hincrbyfloat", "zincrby", "append", "sadd", "lpush", "rpush", "xadd", "xdel")
-)
+) | {"xack", "xgroup|create"}
 """These go together with any other write, as they would have if the batch had only been late."""
 _ALLOWED: Final = {*_ON_A_KEY, *_ON_A_LIBRARY, *_ON_ALL, *_FIELD_AT, *_MERGING, "exists"}
 
@@ -156,7 +158,7 @@ class Replayer:
             return FAILED  # the file has these in place of what no command can say
         if command in _ON_ALL:
             return MAYBE_NEWER if db.values else b""
-        key = _library(args) if command in _ON_A_LIBRARY else args[2 if command == "rename" else 1]
+        key = _library(args) if command in _ON_A_LIBRARY else args[2 if command.startswith(("rename", "xgroup")) else 1]
         name = db.name(key)
         if command in {"set", "del", "rename"}:
             stopped.pop(name, None)
@@ -170,7 +172,7 @@ class Replayer:
         of_key = self._age(db, key, None, clock)
         of_field = of_key and self._age(db, key, field, clock)
         reason = stopped.get(name) or (b"" if command in _MERGING or _keeps(db, key, command, args) else of_field)
-        if reason and field is None:
+        if reason and field is None and not command.startswith("xgroup"):
             stopped[name] = reason
         if reason or isinstance(engine.call(client, entry, args), ReplyError):
             return reason or FAILED

@@ -17,7 +17,7 @@ from causalcast.store.data.disposal import groups_of
 from causalcast.store.data.keyspace import TRANSFERS
 from causalcast.store.data.operations import Move, Name, Write, key_of
 from causalcast.store.data.replica import BATCH_BYTES
-from causalcast.store.data.values import String, Value
+from causalcast.store.data.values import Stream, String, Value
 from causalcast.store.engine.client import Wait
 from causalcast.store.errors import ReplyError
 
@@ -85,6 +85,8 @@ class Transfer:
 
     def _write(self, fields: Iterable[bytes]) -> None:
         self.value.refresh()
+        if isinstance(self.value, Stream):  # the other fields of a group need its lease before them
+            fields = [*self.value.leases(), *fields]
         self._hidden.update(self.key, type(self.value), {field: self.value.items.get(field) for field in fields})
 
 

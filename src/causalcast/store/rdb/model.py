@@ -43,7 +43,11 @@ class Group(NamedTuple):
     last_id: bytes
     pending: dict[bytes, Pending]
     consumers: dict[bytes, list[bytes]]
-    """By name, the pending IDs of each."""
+    """By name, the pending IDs of each. Those that no consumer has belong to the empty name."""
+    served_ms: dict[bytes, int]
+    """By name, when each consumer was last seen."""
+    read: int | None = None
+    """Redis's `entries-read`, which is -1 if that is unknown. Files before version 10 have none."""
 
 
 class Value(msgspec.Struct, gc=False):
@@ -62,6 +66,8 @@ class Value(msgspec.Struct, gc=False):
     content: Any
     field_deadlines: dict[bytes, int] | None = None
     groups: list[Group] | None = None
+    counters: tuple[int, bytes] | None = None
+    """Of a stream with groups, whose lag they tell: how many entries were ever added, and the greatest deleted ID."""
     producers: int = 0
     """How many producers a stream remembers, to drop entries that they repeat."""
 

@@ -199,8 +199,13 @@ def _stream(cursor: _Cursor, version: int) -> Value:
     ids = [stream_id for stream_id, _ in entries]
     if length != len(ids) or ids != sorted(set(ids)) or (ids and not bytes(ID_BYTES) < ids[0] <= ids[-1] <= top):
         raise ValueError("the IDs of a stream are out of order")
-    cursor.skip_lengths(5 if version >= 2 else 0)  # the first and the last deleted ID, and a count
-    value = Value(STREAM, (top, entries), groups=[_group(cursor, version) for _ in cursor.times()] or None)
+    counters = None
+    if version >= 2:
+        cursor.stream_id()  # the first
+        deleted = cursor.stream_id()
+        counters = cursor.length(), deleted
+    groups = [_group(cursor, version) for _ in cursor.times()]
+    value = Value(STREAM, (top, entries), groups=groups or None, counters=counters if groups else None)
     if version >= 4:
         cursor.skip_lengths(2)  # for how long, and how many, entries of producers are remembered
         value.producers = cursor.length()
@@ -244,17 +249,23 @@ def _stream_node(cursor: _Cursor) -> list[tuple[bytes, list[bytes]]]:
 
 
 def _group(cursor: _Cursor, version: int) -> Group:
-    group = Group(cursor.string(), cursor.stream_id(), {}, {})
-    cursor.skip_lengths(version >= 2)  # entries read
+    name, last_id, read = cursor.string(), cursor.stream_id(), cursor.length() if version >= 2 else None
+    group = Group(name, last_id, {}, {}, {}, read and (read if read < 2**63 else -1))
     for _ in cursor.times():
         stream_id = cursor.take(ID_BYTES)
-        group.pending[stream_id] = Pending(cursor.milliseconds(), cursor.length())
+        group.pending[stream_id] = Pending(
+            min(max(cursor.milliseconds(), 0), 2**63 - 1), min(cursor.length(), 2**63 - 1)
+        )
     for _ in cursor.times():
         name = cursor.string()
-        cursor.take(16 if version >= 3 else 8)  # when it was last seen, and last active
+        group.served_ms[name] = max(cursor.milliseconds(), 0)
+        cursor.take(8 if version >= 3 else 0)  # when it was last active
         group.consumers[name] = [cursor.take(ID_BYTES) for _ in cursor.times()]
-    if version >= 5:
-        cursor.take(ID_BYTES * cursor.length())  # the pending entries that no consumer has
+    if version >= 5 and (released := [cursor.take(ID_BYTES) for _ in cursor.times()]):
+        group.consumers[b""] = sorted(group.consumers.get(b"", []) + released)
+        group.served_ms.setdefault(b"", 0)
+    if sorted(chain.from_iterable(group.consumers.values())) != sorted(group.pending):
+        raise ValueError("the pending entries of a group are not those of its consumers")
     return group
 
 

@@ -47,11 +47,24 @@ def _content(value: Value) -> bytes:
     if kind == STREAM:
         top, entries = content
         nodes = [_string(node[0][0]) + _string(as_listpack(_node(node))) for node in _nodes(entries)]
-        return b"".join([_length(len(nodes)), *nodes, *map(_length, (len(entries), *_halves(top), 0))])
+        groups = value.groups or []
+        counts = map(_length, (len(entries), *_halves(top), len(groups)))
+        return b"".join([_length(len(nodes)), *nodes, *counts, *chain.from_iterable(map(_group, groups))])
     if kind == ZSET:
         return _length(len(content)) + b"".join([_string(member) + _double(at) for member, at in content.items()])
     elements = chain.from_iterable(content.items()) if kind == HASH else content
     return _length(len(content)) + b"".join(map(_string, elements))
+
+
+def _group(group: model.Group) -> Iterator[bytes]:
+    yield _string(group.name)
+    yield from map(_length, (*_halves(group.last_id), len(group.pending)))
+    for stream_id, (delivered_ms, deliveries) in group.pending.items():
+        yield stream_id + delivered_ms.to_bytes(8, "little") + _length(deliveries)
+    yield _length(len(group.consumers))
+    for name, ids in group.consumers.items():
+        yield _string(name) + group.served_ms[name].to_bytes(8, "little") + _length(len(ids))
+        yield from ids
 
 
 def _halves(stream_id: bytes) -> tuple[int, ...]:

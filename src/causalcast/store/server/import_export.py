@@ -111,7 +111,7 @@ def _copy_keys(source: _Server, target: _Server, keys: Arguments, complain: Call
         if isinstance(content, Exception):
             failures[key] = content
         elif deadline != -2 and content is not None:
-            writes += _stream(source, key, content, complain) if kind == b"stream" else _writes(key, kind, content)
+            writes += _stream(source, key, content) if kind == b"stream" else _writes(key, kind, content)
             writes += [("PEXPIREAT", key, deadline)] * (deadline > 0)
     for write, reply in zip(writes, target.run(writes), strict=True):
         if isinstance(reply, Exception):
@@ -145,11 +145,12 @@ def _writes(key: bytes, kind: bytes, content: Any) -> Iterator[tuple[Any, ...]]:
             start, size = stop, 0
 
 
-def _stream(source: _Server, key: bytes, entries: Any, complain: Callable[[str], None]) -> Iterator[tuple[Any, ...]]:
+def _stream(source: _Server, key: bytes, entries: Any) -> Iterator[tuple[Any, ...]]:
     words = source.ask("XINFO", "STREAM", key)
     about = dict(zip(words[::2], words[1::2], strict=True))
     if about[b"groups"]:
-        complain(f"{quoted([key[:128]])} is copied without its consumer groups")
+        yield "RESTORE", key, 0, source.ask("DUMP", key), "REPLACE"
+        return
     yield "DEL", key
     for number, fields in entries:
         yield "XADD", key, number, *fields

@@ -15,8 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
-import msgspec
-
+from causalcast.store.data import groups
 from causalcast.store.data.cells import ADD_FLOAT, APPEND, SET_RANGE
 from causalcast.store.data.keyspace import LIBRARIES, TRANSFERS
 from causalcast.store.data.operations import NEVER, Flush, Move, Operation, Put, Write, database_of, key_of, unpack
@@ -101,9 +100,9 @@ class LostWrites:
 
     async def entries(self) -> AsyncIterator[Entries]:
         """Yield the whole entries in groups, which another thread reads. Raises `ReplyError`."""
-        groups, nothing = self._read(), cast("Entries", [])
+        pieces, nothing = self._read(), cast("Entries", [])
         try:
-            while group := await asyncio.to_thread(next, groups, nothing):
+            while group := await asyncio.to_thread(next, pieces, nothing):
                 yield group
         except OSError as error:
             raise ReplyError(f"ERR cannot read {self.path}: {error.strerror}") from None
@@ -224,7 +223,9 @@ def _commands(operation: Put | Write | Flush | Move) -> Iterator[Arguments]:
         elif operation.lease:
             yield [b"EXISTS", key]  # the write ends with its lease, or it would make a key that never expires
         yield from _assignments(key, operation)
-        if edit := operation.add or operation.patch:
+        if operation.patch and operation.kind == Stream.kind:
+            yield [b"XGROUP", b"DESTROY", key, groups.parse(operation.patch[0])[0]]
+        elif edit := operation.add or operation.patch:
             yield _edit(key, operation.kind, *edit)
         elif operation.deadline == NEVER and not operation.assign:
             yield [b"PERSIST", key]
@@ -252,10 +253,25 @@ def _assignments(key: bytes, write: Write) -> Iterator[Arguments]:
                 yield [b"SREM" if value is None else b"SADD", key, field]
             case SortedSet.kind:
                 yield [b"ZREM", key, field] if value is None else [b"ZADD", key, b"%r" % value, field]
-            case Stream.kind if value is None:
-                yield [b"XDEL", key, Stream.text(field)]
+            case Stream.kind if groups.is_of_group(field):
+                yield from _on_group(key, field, value, write.assign or {})
             case Stream.kind if len(field) == Stream.ID_BYTES:
-                yield [b"XADD", key, b"*", *msgspec.msgpack.decode(value)]
+                yield (
+                    [b"XDEL", key, Stream.text(field)] if value is None else [b"XADD", key, b"*", *Stream.words(value)]
+                )
+
+
+def _on_group(key: bytes, field: bytes, value: bytes | None, changes: dict[bytes, Any]) -> Iterator[Arguments]:
+    """Yield what says a change to a group again. Deliveries are left out, so their entries are delivered again."""
+    name, sort, subject = groups.parse(field)
+    if sort == groups.PENDING and not value:
+        yield [b"XACK", key, name, Stream.text(subject)]
+    elif sort == groups.POSITION and value:
+        position = groups.decode_position(value)
+        if groups.lease_of(field) in changes:
+            yield [b"XGROUP", b"CREATE", key, name, Stream.text(position.last), b"MKSTREAM"]
+        elif position.generation and all(len(bounds) == 1 for bounds in position.lanes.values()):
+            yield [b"XGROUP", b"SETID", key, name, Stream.text(position.last)]
 
 
 def _edit(key: bytes, kind: str, field: bytes, change: Any) -> Arguments:

@@ -55,8 +55,8 @@ _REMOVALS: Final = {b"del", b"unlink"}
 _RELATIVE: Final = {b"expire", b"pexpire", b"setex", b"psetex"}
 """Redis 6 passes these on as they came, and they would give later deadlines."""
 _GIVING_DEADLINES: Final = {b"expireat", b"pexpireat", b"getex", b"restore", b"rename", b"renamenx", b"set"}
-_ONLY_OF_GROUPS: Final = {b"xack", b"xclaim", b"xnack", b"xidmprecord"}
-"""While the store has no such commands, nothing that it keeps changes by them."""
+_OF_PRODUCERS: Final = b"xidmprecord"
+"""Nothing that the store keeps changes by this command."""
 
 
 class _Step(NamedTuple):
@@ -221,7 +221,7 @@ class _Shard:
         try:
             keys = find(command).keys(command)
         except ReplyError:
-            if name in _ONLY_OF_GROUPS:
+            if name == _OF_PRODUCERS:
                 return [], None
             (keys,) = self.master.run([[b"COMMAND", b"GETKEYS", *command]])
             return [(database, key) for key in keys] if isinstance(keys, list) else [], False

@@ -19,7 +19,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from causalcast.store.errors import ReplyError, StoreError
-from causalcast.store.rdb.model import HASH, LIST, SET, STREAM, STRING, ZSET, Entry, Group, Library, Value
+from causalcast.store.rdb.model import HASH, LIST, SET, STREAM, STRING, ZSET, Entry, Library, RdbError, Value
+from causalcast.store.rdb.reading import read_payload
 from causalcast.store.resp import Arguments, encode
 
 if TYPE_CHECKING:
@@ -226,11 +227,25 @@ class Server:
                 found.append(str(kind))
             else:
                 found.append(None if kind == "none" else Entry(database, key, Value(kind, None)))
+        self._with_groups(database, found)
         return self._with_field_deadlines(database, found) if self._has_field_deadlines else found
 
     def deadline_request(self, key: bytes) -> Arguments:
         """Return the command that gives a deadline, or without `has_exact_deadlines` the time until then."""
         return [b"PEXPIRETIME" if self.has_exact_deadlines else b"PTTL", key]
+
+    def _with_groups(self, database: int, found: list[Found]) -> None:
+        """Read the streams that have groups again, by DUMP, which gives entries and groups of the same moment."""
+        asked = {at: each for at, each in enumerate(found) if isinstance(each, Entry) and each.value.groups is not None}
+        dumps = self.run([[b"DUMP", each.key] for each in asked.values()], database) if asked else []
+        for (at, entry), dump in zip(asked.items(), dumps, strict=True):
+            if not isinstance(dump, bytes):
+                found[at] = dump and str(dump)
+                continue
+            try:
+                entry.value = read_payload(dump)
+            except RdbError as error:
+                found[at] = f"its DUMP {error}"
 
     def _with_field_deadlines(self, database: int, found: list[Found]) -> list[Found]:
         asked = []
@@ -278,6 +293,6 @@ def _entry(database: int, key: bytes, kind: str, now: int, content: Any, deadlin
     elif kind == STREAM:
         facts = dict(zip(about[::2], about[1::2], strict=True))
         value.content = _id(facts[b"last-generated-id"]), [(_id(text), words) for text, words in content]
-        value.groups = [Group(b"", b"", {}, {})] * facts[b"groups"] or None  # no more is read while they are not kept
+        value.groups = [] if facts[b"groups"] else None  # for `_with_groups`
         value.producers = facts.get(b"pids-tracked", 0)
     return Entry(database, key, value, None if deadline < 0 else now + deadline)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from itertools import chain
+from itertools import chain, groupby, islice
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.data.portable import obstacle, unkept
@@ -96,10 +96,33 @@ def _stream(key: bytes, value: Value) -> Iterator[Arguments]:
     if top == bytes(ID_BYTES):  # only XGROUP makes such a stream
         yield [b"RESTORE", key, b"0", payload(value)]
         return
-    yield from ([b"XADD", key, *words] for words in _elements(value))
-    if not entries or top != entries[-1][0]:  # so that a deleted ID is not given again
-        yield [b"XADD", key, id_text(top), b"", b""]
-        yield [b"XDEL", key, id_text(top)]
+    # A deleted ID must not be given again, and only an entry can become pending.
+    present = dict(entries)
+    deleted = sorted({top, *(each for group in value.groups or () for each in group.pending)} - present.keys())
+    for stream_id in sorted([*present, *deleted]):
+        yield [b"XADD", key, id_text(stream_id), *present.get(stream_id, (b"", b""))]
+    for group in value.groups or ():
+        read = [] if group.read is None else [b"ENTRIESREAD", b"%d" % group.read]
+        yield [b"XGROUP", b"CREATE", key, group.name, id_text(group.last_id), *read]
+        for name, ids in group.consumers.items():
+            if not ids:
+                yield [b"XGROUP", b"CREATECONSUMER", key, group.name, name]
+            for pending, some in groupby(ids, group.pending.__getitem__):
+                options = b"TIME %d RETRYCOUNT %d FORCE JUSTID" % pending
+                while texts := list(map(id_text, islice(some, ELEMENTS_AT_ONCE))):
+                    yield [b"XCLAIM", key, group.name, name, b"0", *texts, *options.split()]
+    yield from ([b"XDEL", key, id_text(each)] for each in deleted)
+    if value.counters:
+        added, last_deleted = b"%d" % value.counters[0], id_text(min(value.counters[1], top))
+        yield [b"XSETID", key, id_text(top), b"ENTRIESADDED", added, b"MAXDELETEDID", last_deleted]
+
+
+def _work_of(value: Value) -> list[tuple[bytes, bytes, dict[bytes, list[bytes]]]]:
+    """Return what a copy must have of a stream's groups. Times and counts change without reaching a replica."""
+    return [
+        (group.name, group.last_id, {name: ids for name, ids in group.consumers.items() if ids})
+        for group in value.groups or ()
+    ]
 
 
 def atomically(made: list[Arguments]) -> list[Arguments]:
@@ -142,6 +165,8 @@ def difference(original: Found, copy: Found, slack_ms: int = 0) -> str:
         return "is missing from the copy: it was refused, evicted or removed there, or is new at the source"
     if (original.value.kind, original.value.content) != (copy.value.kind, copy.value.content):
         return problem or "differs from its copy: it was written at one side since"
+    if _work_of(original.value) != _work_of(copy.value):
+        return problem or "has other consumer groups than its copy: they were used at one side since"
     if abs((original.deadline or 0) - (copy.deadline or 0)) > slack_ms:
         return "has another deadline than its copy"
     return problem

@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.commands.common import timeout_seconds
+from causalcast.store.commands.stream_groups import Awaited, awaited
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward
 from causalcast.store.data.values import List, SortedSet
 from causalcast.store.engine.client import Block, Wait
@@ -55,12 +56,15 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
     if client.queued is None and steps[0][0].name in _POPS:
         if (block := _block_despite_elements(client, *steps[0])) is None:
             return None
-        if engine.draining.begun:
-            return block
-        if not (engine.homes.reachable(home) and (claim := _unclaimed(client, block))):
-            return _until_return(client, home, block)
+        claim = _unclaimed(client, block)
+    elif client.queued is None and steps[0][0].name == "xreadgroup" and (wait := awaited(client, steps[0][1])):
+        if not wait.requests(1):
+            return wait.block
+        block, claim = wait.block, _unclaimed_group(client, wait)
     elif not engine.homes.reachable(home) and not engine.homes.expected(home):
         raise ReplyError(f"HOMEDOWN {engine.homes.absence(home)}")
+    if block and (engine.draining.begun or not (claim and engine.homes.reachable(home))):
+        return block if engine.draining.begun else _until_return(client, home, block)
     engine.require_writable()
     sources: dict[bytes, bytes] = {}
     commands, watched = _prepare(client, steps, sources), None
@@ -123,6 +127,13 @@ def _unclaimed(client: Client, block: Block) -> Name | None:
         if (kind := db.kind(key)) and (kind.kind not in _LENGTHS or _length(client, kind.kind, key) > claims):
             return name
     return None
+
+
+def _unclaimed_group(client: Client, wait: Awaited) -> Name | None:
+    """As `_unclaimed`. Each group has claims of its own, since all get the same entries."""
+    name = client.db.name(b"%b\0%b" % (wait.block.keys[0], wait.group))
+    claims = sum(each in client.engine.clients for each in client.engine.waiting.claims.get(name, ()))
+    return name if wait.requests(claims + 1) > claims else None
 
 
 def _length(client: Client, kind: str, key: bytes) -> int:
