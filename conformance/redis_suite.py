@@ -21,6 +21,7 @@ from harness.store_sites import Cluster
 FOLDER: Final = Path("build/conformance").resolve()
 UNITS: Final = (
     *(f"type/{name}" for name in ("string", "incr", "hash", "set", "zset", "list", "list-3")),
+    *("type/stream", "type/stream-cgroups"),
     *("sort", "keyspace", "scan", "expire", "multi", "pubsub", "quit", "scripting"),
     *("tracking", "functions", "bitops", "bitfield", "pubsubshard", "introspection"),
 )

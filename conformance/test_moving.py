@@ -148,7 +148,7 @@ def test_what_the_store_cannot_keep_is_named_on_every_way(name, sites, tmp_path)
         *(f"hset large a 1 b {'x' * 99}", f"hpexpireat large {FAR_MS} fields 1 a"),
         *("xadd grouped 1-1 f v", "xgroup create grouped g 0", "xreadgroup group g c streams grouped >"),
     ]
-    named = {"small": "deadlines of fields", "large": "deadlines of fields", "grouped": "consumer groups"}
+    named = {"small": "deadlines of fields", "large": "deadlines of fields"}
     if name == "redis-8":
         lines += ["xnack grouped g FAIL IDS 1 1-1", "xadd once IDMP p i * f v", "vadd vectors values 2 1 2 e"]
         lines += ["arset array 0 x 5 1.5", f"arinsert array {'y' * 30}"]
@@ -160,6 +160,7 @@ def test_what_the_store_cannot_keep_is_named_on_every_way(name, sites, tmp_path)
         for key, reason in named.items():
             assert [line for line in text.splitlines() if f'"{key}"' in line and reason in line], text
         assert paris.client.hgetall("small") == ({} if expected == 2 else {b"a": b"1", b"b": b"2"})
+        assert expected == 2 or paris.client.xpending("grouped", "g")["pending"] == 1
         paris.client.flushall()
 
     paris = sites.add("paris")

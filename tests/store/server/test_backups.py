@@ -155,7 +155,7 @@ def test_a_store_is_founded_from_a_backup_and_from_a_killed_journal_which_stay_a
 
     line = ["store", "export", str(tmp_path / "out.rdb"), f"--from-journal={tmp_path / 'paris.journal'}"]
     paris = cluster.add("paris", f"--restore={FILES['redis-7']}", "--partial", "--home=large*=paris,a,b")
-    assert '"grouped" (db 1) would be copied without its consumer groups' in paris.log.read_text()
+    assert connect(paris.port, db=1).xpending("grouped", "g")["pending"] == 2
     paris.client.set("later", 1)
     expected = contents(paris.port)
     assert len(expected) == len(KEPT) + 5

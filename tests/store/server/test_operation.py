@@ -275,9 +275,17 @@ def test_export_and_import_keep_all_types_and_deadlines(cluster, capsys):
         feed(site.port, "flushall\nfunction flush\nrpush long stale\n")
         assert _run(["store", "import", *line]) == 0
         assert (cluster.converge(), capsys.readouterr().out) == (digest, "exported 12 keys\nimported 12 keys\n")
-        connect(port, db=3).xgroup_create("s", "group")
-        assert _run(["store", "import", *line]) == 1
-    assert '"s" (db 3) is copied without its consumer groups' in capsys.readouterr().err
+        source, copy = connect(port, db=3), connect(site.port, db=3)
+        source.xgroup_create("s", "group", 0)
+        source.xadd("s", {"f": "deleted while it is pending"})
+        source.xdel("s", source.xreadgroup("group", "worker", {"s": ">"})[0][1][-1][0])
+        source.xgroup_createconsumer("s", "group", "idle")
+        expected = source.xinfo_groups("s"), source.xpending("s", "group")
+        assert _run(["store", "import", *line]) == 0
+        assert (copy.xinfo_groups("s"), copy.xpending("s", "group")) == expected
+        source.flushall()
+        assert _run(["store", "export", *line]) == 0
+        assert source.xpending("s", "group") == expected[1]
     assert _run(["store", "import", site.url, "--site", site.url]) == 2
 
 

@@ -213,7 +213,7 @@ def _sources(client: Client, request: Request) -> list[tuple[bytes, bytes | None
 
 @command("xreadgroup", -7, "write blocking @stream", read_keys)
 def _xreadgroup(client: Client, args: Arguments) -> Reply:
-    if client.woken_by:
+    if client.woken_by and client.last:
         client.engine.statistics.commands[client.last].calls -= 1  # it was counted when it blocked
     request = Request(client, args, True)
     sources = _sources(client, request)

@@ -48,7 +48,7 @@ def unread(stream: Stream, position: Position, count: int) -> list[tuple[bytes, 
 def first_id(stream: Stream) -> bytes:
     """Return the ID of the first entry, or `NO_ID`."""
     for field, _ in stream.items.after(BEFORE_ENTRIES):
-        return field  # type: ignore[no-any-return]
+        return field
     return NO_ID
 
 
