@@ -8,6 +8,8 @@ import time
 
 JOB_S = 0.3
 """Otherwise the worker that is nearest to the home would get all jobs."""
+ABANDONED_MS = 5000
+"""A job of a consumer group that is pending for so long is claimed."""
 
 
 def work(number):

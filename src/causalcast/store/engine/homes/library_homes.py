@@ -20,6 +20,7 @@ PATTERNS: Final = {
     "rq": ("rq:*",),
     "sidekiq": ("queue:*", "queues", "schedule", "retry", "dead"),
     "socket.io": ("socket.io", "socket.io-*", "sio:session:*"),
+    "taskiq": ("taskiq", "autoclaim:taskiq:*"),
 }
 SCRIPTED: Final = (b"bull:", b"dramatiq")
 """How the first keys of those libraries' scripts begin that number and hand out jobs by script."""
