@@ -42,6 +42,7 @@ nav:
       - A Redis at several sites: store/index.md
       - Commands and concurrent writes: store/store.md
       - Exact locks and queues: store/homes.md
+      - Streams and consumer groups: store/streams.md
       - Clients: store/clients.md
       - Moving in and out: store/moving-in.md
       - Deploying: store/deploy.md

@@ -21,13 +21,19 @@ def test_the_surviving_site_runs_the_jobs_of_a_killed_one(library, home, tmp_pat
         return paris.client.xinfo_groups(library)[0]
 
     def pending_for(consumers):
-        return sum(each["pending"] for each in paris.client.xinfo_consumers(library, library) if each["name"] in consumers)
+        return sum(
+            each["pending"] for each in paris.client.xinfo_consumers(library, library) if each["name"] in consumers
+        )
 
     options = ["--home-for=taskiq=paris", "--home=faststream=paris"] if home else []
     with Cluster(tmp_path, *options, one_way_s=0.01) as cluster, contextlib.ExitStack() as stack:
         paris, tokyo = cluster.add("paris"), cluster.add("tokyo")
         producers = [stack.enter_context(Program(tmp_path, library, "producer", each.port)) for each in cluster.sites]
-        doomed, numbers, ran = stack.enter_context(Program(tmp_path, library, "worker", tokyo.port)), itertools.count(), []
+        doomed, numbers, ran = (
+            stack.enter_context(Program(tmp_path, library, "worker", tokyo.port)),
+            itertools.count(),
+            [],
+        )
         until(lambda: paris.client.exists(library) and paris.client.xinfo_groups(library))
         for producer in producers * (JOBS // 2):
             assert float(producer.ask(next(numbers), 1))

@@ -16,7 +16,10 @@ from harness.processes import ROOT
 _HERE = Path(__file__).parent
 _LINES = {
     **{name: ["node", str(_HERE / f"{name}.js")] for name in ("bullmq", "cache", "sentinel", "sockets")},
-    **{name: [sys.executable, "-m", f"{__name__}.{name}_queue"] for name in ("arq", "celery", "faststream", "rq", "taskiq")},
+    **{
+        name: [sys.executable, "-m", f"{__name__}.{name}_queue"]
+        for name in ("arq", "celery", "faststream", "rq", "taskiq")
+    },
     "sidekiq": ["ruby", str(_HERE / "sidekiq_queue.rb")],
 }
 

@@ -39,15 +39,19 @@ def replies(site, database, lines):
     client = connect(site.port, db=database, protocol=2, decode_responses=True)
     client.response_callbacks.clear()
     found = [client.execute_command(*line.split()) for line in lines]
-    return [" ".join(each) if isinstance(each, list) else str(each) for each in found]
+    return list(map(as_text, found))
 
 
-@pytest.mark.parametrize("half", [0, 1])
+def as_text(reply):
+    return " ".join(map(as_text, reply)) if isinstance(reply, list) else str(reply)
+
+
+@pytest.mark.parametrize("third", [0, 1, 2])
 @pytest.mark.usefixtures("clients")
-def test_every_row_of_the_manuals_table(pair, half):
+def test_every_row_of_the_manuals_table(pair, third):
     lines = MANUAL.read_text().partition("| Before |")[2].partition("\n\n")[0].splitlines()[2:]
-    rows = [[re.findall("`(.*?)`", cell) for cell in line.split("|")[1:-1]] for line in lines[half::2]]
-    assert len(rows) > 10
+    rows = [[re.findall("`(.*?)`", cell) for cell in line.split("|")[1:-1]] for line in lines[third::3]]
+    assert len(rows) >= 10
     paris, tokyo = pair.sites
     for database, row in enumerate(rows):
         replies(paris, database, row[0])
