@@ -43,6 +43,8 @@ _WRITES: Final = """set K V; set K V px 30; set K V ex 5000; set K V xx keepttl;
     hdel K V; sadd K V V; spop K; smove K K V; sunionstore K K K; rpush K V V; lpush K V; lpop K; ltrim K 0 5;
     lmove K K left right; linsert K before V V; sort K alpha store K; zadd K 1.5 V; zincrby K 0.1 V; zpopmin K;
     zunionstore K 2 K K; xadd K * f V; xadd K maxlen ~ 2 * f V; xtrim K maxlen 1; pfadd K V; geoadd K 13.4 38.1 V;
+    xgroup create K g 0 mkstream; xreadgroup group g V count 1 streams K >; xautoclaim K g V 0 0 count 1;
+    xreadgroup group g V noack streams K >; xgroup delconsumer K g V; xgroup setid K g 0; xgroup destroy K g;
     publish K V; hsetex K fields 1 V V; hgetdel K fields 1 V; msetex 2 K V K V ex 5000;
     delifeq K V"""
 
@@ -87,6 +89,9 @@ def random_key(rng: random.Random, key: bytes, most: int = 600) -> list[tuple[An
             # Versions of Redis disagree on how a stream holds a value of this size, so no file suits them all.
             values = [word + b"!" * (len(word) == 16_378) for word in words]
             made = [("XADD", key, text, *("f", rng.choice(values)) * rng.choice((1, 1, 2))) for text in texts]
+            if rng.random() < 0.5:
+                made += [("XGROUP", "CREATE", key, name, rng.choice(("0", "0", "$"))) for name in sorted({*words[:2]})]
+                made += [("XREADGROUP", "GROUP", words[0], word, "COUNT", 3, "STREAMS", key, ">") for word in words[:3]]
             made += [("XDEL", key, text) for text in texts if rng.random() < 0.2]
     return made + [("PEXPIREAT", key, FAR_MS + rng.randrange(10**9))] * (rng.random() < 0.3)
 
@@ -129,10 +134,19 @@ def contents(*ports: int) -> dict[Any, Any]:
                     words = dict(zip(words[::2], map(float if kind == b"zset" else bytes, words[1::2]), strict=True))
                 elif kind == b"stream":
                     about = client.execute_command("XINFO", "STREAM", key)
-                    words = about[about.index(b"last-generated-id") + 1], words
+                    words = about[about.index(b"last-generated-id") + 1], words, _groups(client, key)
                 found[database, key] = kind, set(words) if kind == b"set" else words, _deadline(client, key)
         with contextlib.suppress(redis.ResponseError):
             found |= {each[1]: each[-1] for each in raw(port).execute_command("FUNCTION", "LIST", "WITHCODE")}
+    return found
+
+
+def _groups(client: Any, key: bytes) -> dict[bytes, Any]:
+    """Return the last delivered ID of each group, and its pending entries with their consumers."""
+    found = {}
+    for group in client.execute_command("XINFO", "GROUPS", key):
+        pending = client.execute_command("XPENDING", key, group[1], "-", "+", 10**6)
+        found[group[1]] = group[group.index(b"last-delivered-id", 2) + 1], [each[:2] for each in pending]
     return found
 
 

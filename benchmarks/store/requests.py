@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+import re
 import socket
 import statistics
 import subprocess
@@ -42,6 +43,8 @@ class Workload:
     policy: str = ""
     plain: str = ""
     """The row whose speed this one should keep."""
+    prepare: Callable[[Server, int], None] | None = None
+    """What else a server gets before a round of so many requests."""
 
 
 def _transactions(port: int, depth: int, count: int) -> None:
@@ -51,15 +54,39 @@ def _transactions(port: int, depth: int, count: int) -> None:
             for link in links:
                 link.sendall(b"".join(map(_transaction, random.choices(range(KEYS), k=depth))))
             for link in links:
-                lines = 6 * depth  # OK, QUEUED twice, and an array of two numbers
-                while lines:
-                    replies = link.recv(1 << 16)
-                    assert replies, "the server has closed the connection"
-                    lines -= replies.count(b"\n")
+                _lines(link, 6 * depth)  # OK, QUEUED twice, and an array of two numbers
 
 
 def _transaction(number: int) -> bytes:
     return wire("MULTI") + wire("INCR", f"mc:{number}") + wire("HSET", f"mh:{number}", "name", number) + wire("EXEC")
+
+
+def _add_entries(server: Server, count: int) -> None:
+    server.client.delete("group")
+    server.client.xgroup_create("group", "g", mkstream=True)
+    fill(server, lambda number: wire("XADD", "group", f"1-{number + 1}", "name", _SHORT), count // 2)
+
+
+def _consume(port: int, depth: int, count: int) -> None:
+    """Consumers read one entry with each request, and then acknowledge one with each."""
+    with contextlib.ExitStack() as stack:
+        links = [stack.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(CLIENTS)]
+        for _ in range(count // depth // CLIENTS // 2):
+            for name, link in enumerate(links):
+                link.sendall(wire("XREADGROUP", "GROUP", "g", name, "COUNT", 1, "STREAMS", "group", ">") * depth)
+            read = [re.findall(r"1-\d+", _lines(link, 13 * depth).decode()) for link in links]
+            for link, ids in zip(links, read, strict=True):
+                link.sendall(b"".join(wire("XACK", "group", "g", each) for each in ids))
+            for link in links:
+                assert _lines(link, depth) == b":1\r\n" * depth
+
+
+def _lines(link: socket.socket, count: int) -> bytes:
+    found = b""
+    while found.count(b"\n") < count:
+        found += (replies := link.recv(1 << 16))
+        assert replies, "the server has closed the connection"
+    return found
 
 
 def _jobs(port: int, depth: int, count: int) -> None:
@@ -102,6 +129,7 @@ WORKLOADS: Final = {
     "lpush": Workload("LPUSH", 32_000, ("LPUSH", f"l:{_N}", _SHORT)),
     "lpop": Workload("LPOP", 32_000, ("LPOP", f"p:{_N}"), before=f"LPUSH p:{_N} {_SHORT}"),
     "xadd": Workload("XADD", 16_000, ("XADD", f"x:{_N}", "*", "name", _SHORT)),
+    "xreadgroup": Workload("XREADGROUP, then XACK", 16_000, send=_consume, prepare=_add_entries),
     "multi": Workload("MULTI of two", 12_800, send=_transactions),
     "script": Workload("a rate limiter's script", 12_800, ("EVALSHA", _LIMITER, "1", f"r:{_N}", "600")),
     "set-ex": Workload("SET EX", 96_000, ("SET", f"e:{_N}", _LONG, "EX", "600"), plain="set"),
@@ -122,6 +150,8 @@ def _prepare(workload: Workload, servers: Sequence[Server], count: int) -> None:
             words += words[2:] * (2 * count // KEYS + 1)
         request = wire(*words)
         fill(servers[0], lambda number: request.replace(_N.encode(), b"%012d" % number), KEYS)
+    if workload.prepare:
+        workload.prepare(servers[0], count)
     rest(servers)
 
 
@@ -138,7 +168,7 @@ def _send(workload: Workload, server: Server, depth: int, count: int) -> None:
 
 def _round(workload: Workload, servers: Sequence[Server], depth: int, scale: float) -> tuple[float, float]:
     """Microseconds of CPU for a request to the first server, at that one and at the last, with the clean-up."""
-    unit = depth * (1 if workload.send is _jobs else CLIENTS)
+    unit = depth * (1 if workload.send is _jobs else 2 * CLIENTS if workload.send is _consume else CLIENTS)
     count = max(round(workload.count * scale / (1 if depth > 1 else UNPIPELINED_SHARE) / unit), 1) * unit
     _prepare(workload, servers, count)
     first, last = cpu(servers[0]), cpu(servers[-1])

@@ -1,0 +1,51 @@
+"""Consumers at two sites, on a stream that has a home."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from tests.store.server.nearby import ROUND_TRIP_S, run
+
+
+@pytest.fixture(params=["paris", "paris,tokyo"])
+def at_two_sites(request, tmp_path):
+    return lambda scenario: run(tmp_path, scenario, homes=[(b"q*", request.param)])
+
+
+def test_each_entry_is_delivered_once_and_idle_consumers_ask_only_for_what_there_is(at_two_sites):
+    @at_two_sites
+    async def _(sites):
+        paris, workers = await sites.dial("paris"), {}
+        for group in "gh":
+            await paris(f"xgroup create q {group} $ mkstream")
+        await (await sites.dial("tokyo")).until("xlen q", 0)
+        await asyncio.sleep(5 * ROUND_TRIP_S)
+        for group, number in [(group, number) for group in "gh" for number in range(6)]:
+            workers[group, number] = await sites.dial("paris" if number == 5 else "tokyo")
+            workers[group, number].send(f"xreadgroup group {group} {number} count 1 block 0 streams q >")
+            await asyncio.sleep(0.01)
+        for number in range(1, 7):
+            await paris(f"xadd q {number} f v")
+            await asyncio.sleep(5 * ROUND_TRIP_S)
+        got = sorted([(group, (await each.read())[0][1][0][0]) for (group, _), each in workers.items()])
+        assert got == [(group, f"{number}-0") for group in "gh" for number in range(1, 7)]
+        tokyo = sites.engine("tokyo")
+        assert (tokyo.statistics.events["forwarded_commands"] <= 12, tokyo.waiting.claims) == (True, {})
+        assert await workers["g", 0].pipeline("xack q g 1 2 3 4 5 6", "xpending q g") == [6, [0, None, None, None]]
+        assert await workers["g", 0]("xreadgroup group g 0 block 50 streams q >") is None
+
+
+@pytest.mark.parametrize("ending", ["del q", "xgroup destroy q g", "rename q q2"])
+def test_a_blocked_consumer_learns_that_its_group_has_gone(at_two_sites, ending):
+    @at_two_sites
+    async def _(sites):
+        paris, tokyo = await sites.dial("paris"), await sites.dial("tokyo")
+        assert (await tokyo("xreadgroup group g c block 0 streams q >")).startswith("-NOGROUP")
+        await paris("xgroup create q g $ mkstream")
+        tokyo.send("xreadgroup group g c block 0 streams q >")  # before the group has arrived
+        await asyncio.sleep(5 * ROUND_TRIP_S)
+        assert any(each.block for each in sites.engine("tokyo").clients.values())
+        await paris(ending)
+        assert (await tokyo.read()).startswith("-NOGROUP")
