@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
+from causalcast.store.commands import stream_groups
 from causalcast.store.data.groups import is_of_group
 from causalcast.store.data.rows import parse_field_row
 from causalcast.store.data.runs import Runs
@@ -269,3 +270,13 @@ def test_no_command_walks_over_what_is_pending_or_read(sites, monkeypatch):
     for line in [*lines.split(";"), f"xack k g {late.decode()}", "xgroup setid k g $", "xgroup delconsumer k g few"]:
         assert not isinstance(first(line), ReplyError)
     assert 0 < len(walked) < 100
+
+
+def test_a_read_without_a_count_takes_a_backlog_in_parts_that_fit_a_message(limits):
+    limits(stream_groups, MAX_DELIVERED_BYTES=1000)
+    node = World().nodes[0]
+    node("xgroup create k g 0 mkstream")
+    for number in range(40):
+        node(f"xadd k * f {number}")
+    parts = [words_of(node("xreadgroup group g c streams k >")) for _ in range(3)]
+    assert (max(map(len, parts)), list(map(int, itertools.chain(*parts)))) == (16, list(range(40)))

@@ -9,6 +9,7 @@ import pytest
 
 from causalcast import Gap, Lost
 from causalcast.model import Dot
+from causalcast.store.engine.formats import Formats
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import words
 from causalcast.store.server import lost_replay
@@ -67,6 +68,17 @@ def test_a_replay_into_untouched_keys_gives_what_the_site_had_however_often_it_r
         loss.pipe()
         assert set(loss.replay()) == {"replayed-before"}, seed
         assert loss.site.content() == loss.had, seed
+
+
+def test_a_replay_makes_groups_and_acknowledges_but_leaves_deliveries_to_be_made_again(tmp_path):
+    before = ["xadd k 1 f v", "xadd k 2 f v", "xgroup create k g 0", "xreadgroup group g c count 1 streams k >"]
+    lost = ["xack k g 1", "xreadgroup group g c streams k >", "xgroup create k h 1", "xgroup setid k g 0"]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Formats, "lagging", lambda *_: [])
+        loss = Loss(tmp_path, before, [*lost, "xgroup destroy k g"])
+    assert loss.replay() == {"replayed": 4, "withheld-maybe-newer": 2}
+    found = [(each[b"name"], each[b"pending"], each[b"last-delivered-id"]) for each in loss.site("xinfo groups k")]
+    assert found == [(b"g", 0, b"1-0"), (b"h", 0, b"1-0")]
 
 
 def test_every_site_and_joiner_knows_what_was_replayed_even_after_flushall(tmp_path):

@@ -9,6 +9,7 @@ from causalcast.store.commands.common import Options
 from causalcast.store.commands.streams import (
     FORMAT,
     Request,
+    by_key,
     is_shared,
     parse_bound,
     parse_id,
@@ -50,6 +51,9 @@ SERVED_MS: Final = 100
 """The time at which a consumer was last served is written at most this often, so its idle time may be so much more."""
 REMOVED_AT_ONCE: Final = 2000
 """Pending entries in one write of XGROUP DELCONSUMER."""
+MAX_DELIVERED_BYTES: Final = 2**21
+"""A read or XAUTOCLAIM gives no more entries of a stream than make a write of this size: about 30,000."""
+_DELIVERY_BYTES: Final = 40
 _SECOND: Final = (2, 2, 1)
 _ATTEMPTS_PER_CLAIM: Final = 10
 
@@ -72,6 +76,10 @@ def _pending(stream: Stream, group: Group, low: bytes, high: bytes, consumer: by
     elif consumer in group.owned:
         for field, _ in group.owned[consumer].after(below, high):
             yield field, *parse_delivery(stream.items[prefix + field])
+
+
+def _bounded(count: int, group: Group, consumer: bytes) -> int:
+    return min(count, MAX_DELIVERED_BYTES // (len(group.prefix) + len(consumer) + _DELIVERY_BYTES) + 1)
 
 
 def _acknowledgement(client: Client, key: bytes) -> bytes | None:
@@ -223,7 +231,7 @@ def _xreadgroup(client: Client, args: Arguments) -> Reply:
         with client.engine.atomic():
             found = _read(client, request, sources)
     if found:
-        return dict(found) if client.resp3 else found
+        return by_key(client, found)
     return NULL_ARRAY if request.timeout is None else Block(request.keys, Stream.kind, request.timeout)
 
 
@@ -235,7 +243,7 @@ def _read(client: Client, request: Request, sources: list[tuple[bytes, bytes | N
             found.append((key, _history(client, request, key, stream, group, after)))
             continue
         position = group.position()
-        if entries := positions.unread(stream, position, request.count):
+        if entries := positions.unread(stream, position, _bounded(request.count, group, request.consumer)):
             ids = [entry[0] for entry in entries]
             positions.deliver(stream, position, ids)
             changes = {group.prefix + POSITION: encode(position)}
@@ -251,9 +259,9 @@ def _read(client: Client, request: Request, sources: list[tuple[bytes, bytes | N
 def _history(client: Client, request: Request, key: bytes, stream: Stream, group: Group, after: bytes) -> Reply:
     found, changes = [], {}
     pending = (each for each in _pending(stream, group, after, LAST_ID, request.consumer) if each[0] != after)
-    for field, _, count, consumer in islice(pending, request.count):
+    for field, _, count, consumer in islice(pending, _bounded(request.count, group, request.consumer)):
         if (entry := stream.items.get(field)) is not None:
-            changes[group.prefix + PENDING + field] = delivery(client.db.replica.now, count + 1, consumer)
+            changes[group.prefix + PENDING + field] = delivery(client.db.replica.now, min(count + 1, INT_MAX), consumer)
         found.append([Stream.text(field), NULL_ARRAY if entry is None else Stream.words(entry)])
     _serve(client, key, group, request.consumer, changes)
     return found
@@ -358,7 +366,7 @@ class _Claims:
         at_ms, count, _ = parse_delivery(value) if value else (0, 1, b"")
         if (self._idle and self._client.db.replica.now - at_ms < self._idle) if value else not self.forces:
             return
-        count = self.deliveries if self.deliveries >= 0 else count + (not self.only_ids)
+        count = self.deliveries if self.deliveries >= 0 else min(count + (not self.only_ids), INT_MAX)
         self.changes[field] = delivery(self.at_ms, count, self._consumer)
         self.claimed.append(Stream.text(entry_id) if self.only_ids else replies([(entry_id, entry)])[0])
 
@@ -428,7 +436,7 @@ def _xautoclaim(client: Client, args: Arguments) -> Reply:
         elif (count := integer(options.value(), "ERR COUNT must be > 0", 1)) > INT_MAX // 16:
             raise ReplyError("ERR COUNT must be > 0")
     claims, following = _Claims(client, args, idle), NO_ID
-    claims.only_ids = only_ids
+    claims.only_ids, count = only_ids, _bounded(count, claims.group, args[3])
     for attempts, pending in enumerate(_pending(claims.stream, claims.group, start, LAST_ID, None)):
         if attempts == _ATTEMPTS_PER_CLAIM * count or len(claims.changes) == count:
             following = pending[0]
@@ -488,7 +496,7 @@ def _xinfo_stream(client: Client, args: Arguments) -> Reply:
         b"recorded-first-entry-id": Stream.text(positions.first_id(stream)),
     }
     if not words:
-        ends = replies([stream.items.at(stream.first), stream.items.at(len(stream) - 1)]) if stream.length else None
+        ends = stream.length and replies([next(stream.items.after(BEFORE_ENTRIES)), stream.items.at(len(stream) - 1)])
         about[b"groups"] = len(stream.shown_groups())
         about[b"first-entry"], about[b"last-entry"] = ends or (None, None)
         return about

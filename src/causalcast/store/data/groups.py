@@ -27,6 +27,7 @@ import msgspec
 from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.timeline import dot_of
 from causalcast.store.data.runs import Runs
+from causalcast.store.primitives import big_endian, joined, number, part
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Stamp
@@ -60,18 +61,16 @@ def prefix_for(name: bytes) -> bytes:
 def parse(field: bytes) -> tuple[bytes, bytes, bytes]:
     """Return the name of a field's group, its sort, and the consumer or ID."""
     at = _sort_at(field)
-    return field[_NAME_AT:at], field[at : at + 1], field[at + 1 :]
+    return part(field, _NAME_AT, at), part(field, at, at + 1), part(field, at + 1, len(field))
 
 
 def lease_of(field: bytes) -> bytes:
     """Return the field of the lease that a field of a group depends on."""
-    return field[: _sort_at(field)] + LEASE
+    return joined(part(field, 0, _sort_at(field)), LEASE)
 
 
 def _sort_at(field: bytes) -> int:
-    return _NAME_AT + (
-        field[_NAME_AT - 4] << 24 | field[_NAME_AT - 3] << 16 | field[_NAME_AT - 2] << 8 | field[_NAME_AT - 1]
-    )
+    return _NAME_AT + number(field, _NAME_AT - 4, _NAME_AT)
 
 
 def preceding(entry_id: bytes) -> bytes:
@@ -81,12 +80,12 @@ def preceding(entry_id: bytes) -> bytes:
 
 def delivery(at_ms: int, count: int, consumer: bytes) -> bytes:
     """Return the value of a pending entry."""
-    return at_ms.to_bytes(8) + count.to_bytes(8) + consumer
+    return joined(joined(big_endian(at_ms, 8), big_endian(count, 8)), consumer)
 
 
 def parse_delivery(value: bytes) -> tuple[int, int, bytes]:
     """The inverse of `delivery`."""
-    return int.from_bytes(value[:8]), int.from_bytes(value[8:16]), value[16:]
+    return number(value, 0, 8), number(value, 8, 16), value[16:]
 
 
 class Position(msgspec.Struct, array_like=True, gc=False):
@@ -107,7 +106,7 @@ class Position(msgspec.Struct, array_like=True, gc=False):
         bounds = self.lanes.get(lane)
         if bounds is None:
             return [(self.floor, LAST_ID)]
-        gaps = [(bounds[at], bounds[at + 1]) for at in range(0, len(bounds) - 1, 2) if bounds[at] < bounds[at + 1]]
+        gaps = [(bounds[at], bounds[at + 1]) for at in range(0, len(bounds) - 1, 2) if bounds[at] != bounds[at + 1]]
         gaps.append((bounds[-1], LAST_ID))
         return gaps
 
@@ -118,7 +117,7 @@ class Position(msgspec.Struct, array_like=True, gc=False):
             bounds, high = self.lanes.get(lane) or [self.floor], min(to, end)
             if high > bounds[-1]:
                 bounds = [bounds[0], bounds[0], high]
-            elif high > bounds[0]:
+            elif high > bounds[0] and (bounds[1] != bounds[0] or high > bounds[2]):
                 bounds = _united(bounds[0], [bounds, [bounds[0], bounds[0], high]])
             lanes[lane] = bounds
         self.lanes, self.last = lanes, max(self.last, to)
@@ -144,11 +143,11 @@ def _joined(positions: list[Position]) -> Position:
     generation = max([each.generation for each in positions])
     positions = [each for each in positions if each.generation == generation]
     last, read = max([(each.last, each.read) for each in positions])
-    joined = Position(generation, last, read, min([each.floor for each in positions]))
+    result = Position(generation, last, read, min([each.floor for each in positions]))
     for lane in sorted({lane for each in positions for lane in each.lanes}):
         several = [each.lanes.get(lane) or [each.floor] for each in positions]
-        joined.lanes[lane] = _united(min([bounds[0] for bounds in several]), several)
-    return joined
+        result.lanes[lane] = _united(min([bounds[0] for bounds in several]), several)
+    return result
 
 
 class GroupCell(Cell):
@@ -160,7 +159,7 @@ class GroupCell(Cell):
     def _start(self) -> Any:
         if not self.assigned:
             return self.base
-        ordered = sorted(self.assigned, key=itemgetter(0))
+        ordered = self.assigned if len(self.assigned) == 1 else sorted(self.assigned, key=itemgetter(0))
         return self.merged([value if type(value) is bytes else value[0] for _, value in ordered])
 
     def merged(self, values: list[bytes]) -> bytes | None:
@@ -233,13 +232,15 @@ class Group:
             if before == after:
                 return
             if before is not None:
-                self.owned[before].swap(subject, None)
-                if not self.owned[before]:
+                ids = self.owned[before]
+                ids.swap(subject, None)
+                if not len(ids):
                     del self.owned[before]
             if after is not None:
                 if after not in self.owned:
                     self.owned[after] = Runs()
-                self.owned[after].swap(subject, b"")
+                ids = self.owned[after]
+                ids.swap(subject, b"")
         elif sort == POSITION:
             self._position = new
         elif sort == LEASE:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import TYPE_CHECKING
 
 from causalcast.store.data.groups import BEFORE_ENTRIES, LAST_ID, NO_ID, NO_LANE, UNKNOWN, Position
@@ -30,17 +29,22 @@ def ends_of(stream: Stream) -> dict[bytes, bytes]:
 
 def unread(stream: Stream, position: Position, count: int) -> list[tuple[bytes, bytes]]:
     """Return the first `count` new entries, in O(lanes * (log n + count))."""
-    ids: list[bytes] = []
+    items, ids, end = stream.items, [], stream.laneless_end
     for lane, index in stream.lanes().items():
         for low, high in position.gaps(lane):
-            ids += [field for field, _ in islice(index.after(low, high), count)]
+            ids += index.fields_after(low, high, count)
     ids.sort()
-    found = [(field, stream.items[field]) for field in ids[:count]]
-    end = min(stream.laneless_end, ids[count - 1]) if len(ids) >= count else stream.laneless_end
+    found = [(field, items.get(field)) for field in ids[:count]]
+    if len(found) == count:
+        end = min(end, ids[count - 1])
     for low, high in position.gaps(NO_LANE):
-        if low < end:
-            entries = stream.items.after(max(low, BEFORE_ENTRIES), min(high, end))
-            found += islice((each for each in entries if not each[1].startswith(LANE_MARK)), count)
+        left = count
+        for field, entry in items.after(max(low, BEFORE_ENTRIES), min(high, end)) if low < end else ():
+            if not entry.startswith(LANE_MARK):
+                found.append((field, entry))
+                left -= 1
+                if not left:
+                    break
     found.sort()
     return found[:count]
 

@@ -17,6 +17,8 @@ cdef class Runs:
     cpdef Py_ssize_t rank(self, bytes field) except -1
     @cython.locals(fields=list, values=list, index=Py_ssize_t, at=Py_ssize_t)
     cpdef tuple at(self, Py_ssize_t rank)
+    @cython.locals(found=list, fields=list, index=Py_ssize_t, start=Py_ssize_t)
+    cpdef list fields_after(self, bytes low, bytes high, Py_ssize_t count)
     @cython.locals(fields=list, values=list, index=Py_ssize_t, at=Py_ssize_t, count=Py_ssize_t)
     cpdef bytes swap(self, bytes field, bytes value)
     @cython.locals(runs=list)

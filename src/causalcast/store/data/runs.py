@@ -133,14 +133,16 @@ class Runs:
                     return
                 yield fields[at], values[at]
 
-    def after(self, low: bytes, high: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the elements above `low` and up to `high`, the first in O(log n). Nothing may be written meanwhile."""
-        for number in range(self._run_of(low), len(self._runs)):
-            fields, values = self._runs[number].columns()
-            for at in range(bisect_right(fields, low), len(fields)):
-                if high is not None and fields[at] > high:
-                    return
-                yield fields[at], values[at]
+    def fields_after(self, low: bytes, high: bytes, count: int) -> list[bytes]:
+        """Return the first `count` fields of `after`."""
+        found: list[bytes] = []
+        for index in range(self._run_of(low), self._run_of(high) + 1):
+            fields = _columns(self._runs[index])[0]
+            start = bisect_right(fields, low)
+            found += fields[start : start + min(count - len(found), bisect_right(fields, high, start) - start)]
+            if len(found) == count:
+                break
+        return found
 
     def swap(self, field: bytes, value: bytes | None) -> bytes | None:
         """Set a field, or remove it if `value` is `None`; returns the value that it had."""

@@ -15,7 +15,7 @@ from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.timeline import Stamp, dot_of, epoch_of
 from causalcast.store.data import groups
 from causalcast.store.data.cells import BytesCell, ScoreCell
-from causalcast.store.data.groups import NO_ID, Group
+from causalcast.store.data.groups import NO_ID, Group, cell_type_of, is_of_group, lease_of
 from causalcast.store.data.runs import Runs
 from causalcast.store.primitives import number
 
@@ -332,7 +332,10 @@ class Stream(Ordered):
     @property
     def top(self) -> bytes:
         """The greatest ID ever given."""
-        return top_of(self.items.at, len(self.items))
+        top = self.items.at(len(self.items) - 1)[0] if self.length else NO_ID
+        for each in self.tops.values():
+            top = max(top, each[:16])
+        return top
 
     @property
     def added(self) -> int:
@@ -370,22 +373,22 @@ class Stream(Ordered):
         return [group.prefix + groups.LEASE for _, group in self.shown_groups()]
 
     def cell(self, field: bytes) -> Cell:
-        if groups.is_of_group(field):
+        if is_of_group(field):
             found = self.unsettled.get(field)
             if found is None or isinstance(found, bytes):
                 value = self.items.get(field)
-                self.unsettled[field] = groups.cell_type_of(field)(value, [(found, value)] if found else [])
+                self.unsettled[field] = cell_type_of(field)(value, [(found, value)] if found else [])
         return Value.cell(self, field)
 
     def restore(self, field: bytes, row: bytes, horizon: int) -> None:
-        if groups.is_of_group(field) and (stored := msgspec.msgpack.decode(row))[0] is None:
-            cell = groups.cell_type_of(field).load(stored[1])
+        if is_of_group(field) and (stored := msgspec.msgpack.decode(row))[0] is None:
+            cell = cell_type_of(field).load(stored[1])
             self.revert(field, cell.value, cell)
         else:
             Value.restore(self, field, row, horizon)
 
     def assign(self, field: bytes, value: Any, observed: Any, context: Context) -> None:
-        if value is not None and groups.is_of_group(field) and (lease := groups.lease_of(field)) != field:
+        if value is not None and is_of_group(field) and (lease := lease_of(field)) != field:
             seen = []
             if lease in self.unsettled:
                 seen = list(filter(context.saw, self._stamps(lease)))
@@ -394,11 +397,19 @@ class Stream(Ordered):
             elif context.missed and lease not in self.items:
                 value = None
             if seen or value == groups.ACKNOWLEDGED:
-                cell = self.cell(field)
-                cell.assign([value, *seen] if seen else value, None, context)
-                self.show(field, cell.value)
+                self._assign_in_cell(field, [value, *seen] if seen else value, context)
                 return
         Value.assign(self, field, value, observed, context)
+
+    def _assign_in_cell(self, field: bytes, value: Any, context: Context) -> None:
+        found = self.unsettled.get(field)
+        if type(value) is bytes and (found is None or (type(found) is bytes and context.saw(found))):
+            # The usual acknowledgement replaces all.
+            cell = self.unsettled[field] = cell_type_of(field)(None, [(context.stamp, value)])
+        else:
+            cell = self.cell(field)
+            cell.assign(value, None, context)
+        self.show(field, cell.value)
 
     def _stamps(self, field: bytes) -> list[Stamp]:
         found = self.unsettled.get(field)
@@ -409,7 +420,7 @@ class Stream(Ordered):
         fields = {field for field in self.unsettled if field.startswith(prefix)}
         fields.update([field for field, _ in self.items.after(prefix, prefix + b"\xff")])
         for field in sorted(fields):
-            if (lease := groups.lease_of(field)) == field:
+            if (lease := lease_of(field)) == field:
                 continue
             changing(field)
             if field in self.unsettled and (leases := self._stamps(lease)):
@@ -426,9 +437,9 @@ class Stream(Ordered):
             self._index(field, old, value)
         elif old is not value:
             self.first += (value is not None) - (old is not None)
-            if groups.is_of_group(field):
+            if is_of_group(field):
                 name, sort, subject = groups.parse(field)
-                group = self.by_name.get(name) or self.by_name.setdefault(name, groups.Group(name))
+                group = self.by_name.get(name) or self.by_name.setdefault(name, Group(name))
                 group.swap(sort, subject, old, value)
                 if not group.fields:
                     del self.by_name[name]
@@ -453,18 +464,6 @@ class Stream(Ordered):
             lanes[lane].swap(field, b"")
         elif new is not None and field > self.laneless_end:
             self.laneless_end = field
-
-
-def top_of(element: Callable[[int], tuple[bytes, bytes]], length: int) -> bytes:
-    """The greatest ID ever given in a stream, of which `element` gives the field and value at a rank."""
-    top = NO_ID
-    for rank in range(length):
-        field, value = element(rank)
-        if len(field) == len(NO_ID) or groups.is_of_group(field):
-            field = element(length - 1)[0]
-            return max(top, field) if len(field) == len(NO_ID) else top
-        top = max(top, value[: len(NO_ID)])
-    return top
 
 
 LANE_MARK: Final = b"\xc1"
