@@ -1,10 +1,11 @@
-"""taskiq's stream broker and FastStream at two sites, of which one is killed while its worker has jobs."""
+"""Libraries on streams at two sites: taskiq and FastStream while a site is killed, and Socket.IO without a home."""
 
 from __future__ import annotations
 
 import contextlib
 import itertools
 import signal
+import time
 
 import pytest
 
@@ -66,3 +67,14 @@ def test_the_surviving_site_runs_the_jobs_of_a_killed_one(library, home, tmp_pat
         cluster.converge()
         assert tokyo.client.xinfo_groups(library) == [group()]
         assert "errorstat_CROSSHOME" not in paris.client.info("errorstats")
+
+
+def test_socket_io_loses_no_broadcast_on_a_stream_without_a_home(tmp_path):
+    with Cluster(tmp_path, one_way_s=0.03) as cluster:
+        ports = [cluster.add(name).port for name in ("paris", "tokyo")]
+        with Program(tmp_path, "sockets", "streams", *ports) as servers:
+            until(lambda: servers.ask() == "2 2")
+            for _ in range(100):
+                servers.ask("broadcast")
+                time.sleep(0.005)  # so that entries cross on the link
+            until(lambda: servers.ask("count") == "200 200")
