@@ -24,7 +24,11 @@ SHARED = [
 LAST_ENTRY = "xadd K 3-*|9-* V V; xadd K D V V; xdel K D|9-0|9-1; xread streams K +; xread count N streams K K +|D +|$"
 """Valkey gives nothing for `+` once the last entry that was added is deleted."""
 GROUPS = {
-    "redis-8": [LAST_ENTRY, *SHARED, "set K V; set K V ifne V ?get; delex K; delex K ifeq|ifne V; delex K V; get K; sadd K V"],
+    "redis-8": [
+        LAST_ENTRY,
+        *SHARED,
+        "set K V; set K V ifne V ?get; delex K; delex K ifeq|ifne V; delex K V; get K; sadd K V",
+    ],
     "valkey": [*SHARED, "set K V; delifeq K V ?V; set K V ifeq V nx|xx; get K; sadd K V"],
 }
 NEWER_VALUES = VALUES | {}
