@@ -47,6 +47,8 @@ class Node:
     def departed(self, link: Link) -> None:
         self.gone.append(link.peer)
 
+    is_member = False
+
     def expelled(self, link: MemberLink) -> None:
         self.out.append(link.peer)
 

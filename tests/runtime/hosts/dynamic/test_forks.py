@@ -323,6 +323,31 @@ async def evict_while_away(fleet, service):
     await fleet.equal()
 
 
+@pytest.mark.parametrize("names", ["ab", "abc"])
+@pytest.mark.parametrize("let_go", [0.01, 3600])
+def test_the_restored_disk_of_a_member_that_has_left_joins_afresh_and_evicts_nobody(tmp_path, limits, names, let_go):
+    limits(LET_GO_S=let_go)
+
+    async def main():
+        async with Fleet(tmp_path, names) as fleet:
+            a, b, *_ = fleet.all
+            await fleet.stop(b)
+            files = b.backup()
+            await fleet.start(b)
+            await until(lambda: b.serves)
+            await b.group.leave()
+            await fleet.stop(b)
+            a.write("precious")
+            await asyncio.sleep(1)
+            b.restore(files)
+            await fleet.start(b)
+            await until(lambda: b.serves and b.group.identity != "b")
+            assert {*names} - {"b"} < {*b.group.members}
+            assert await fleet.equal() == a.keys == {"precious"}
+
+    run(main())
+
+
 def test_a_copy_of_an_evicted_member_that_has_said_goodbye_learns_of_the_eviction(tmp_path, limits):
     limits(LET_GO_S=3600)
 
