@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any
 import causalcast
 from benchmarks.report import Case, write
 from causalcast.protocols import STACKS
+from causalcast.runtime.limits import RESTING_S
 from harness.ports import free_address
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ MESHES = (
     "vcube-ps",
 )
 LARGEST_MESH = 100
-"""These stacks connect every pair of members: 300 would need 44,850 connections."""
+"""Members of these stacks list all others, and most connect to all: 300 would need 44,850 connections."""
 SPARSE = ("pc", "prc", "cptcast", "locamu")
 SIZES = (5, 50, 300)
 PROCESSES = 2
@@ -91,7 +92,7 @@ class Worker:
     async def subscribe(self) -> None:
         """Wait for the links of a mesh, and for subscriptions where the stack needs them."""
         for group in self._groups.values():
-            while self._stack in MESHES and group.status().connected < len(self._addresses) - 1:
+            while self._stack in MESHES and not all(link.connected for link in group.links()):
                 await asyncio.sleep(0.1)
             if self._topic:
                 self._due += 1
@@ -242,7 +243,7 @@ def measure(wanted: Sequence[tuple[str, int]]) -> list[Case]:
             if each not in clusters:
                 clusters[each] = ending.enter_context(closing(Cluster(*each)))
                 time.sleep(IDLE_S / 2)
-                rest([clusters[each]], IDLE_S, "idle_%_of_a_core")
+                rest([clusters[each]], RESTING_S if each[0] == "locamu" else IDLE_S, "idle_%_of_a_core")
             clusters[each].load()
             clusters[each].close()
     return [clusters[each].case for each in wanted]

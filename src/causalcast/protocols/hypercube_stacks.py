@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from causalcast.protocols.dissemination.aggregating_repair import RepairedAggregatingTree
 from causalcast.protocols.dissemination.aggregating_tree import AggregatingSingleTree, Packet
 from causalcast.protocols.dissemination.bundling_tree import BundlingTree
 from causalcast.protocols.dissemination.repaired_tree import (
     Complete,
+    Known,
     RepairedSingleTree,
     RepairedTree,
     TreeAck,
@@ -17,6 +18,7 @@ from causalcast.protocols.dissemination.repaired_tree import (
 )
 from causalcast.protocols.dissemination.single_tree import SingleTree
 from causalcast.protocols.dissemination.vcube_tree import VCubeTree
+from causalcast.protocols.hypercube_state import CubeStack
 from causalcast.protocols.membership.diagnosis import DiagnosedVCube
 from causalcast.protocols.membership.vcube import VCube
 from causalcast.protocols.ordering.aggregation import CausalMessage, ChangedVector, DirectBarrier
@@ -43,7 +45,7 @@ class TaggedCopy(TreeCopy, frozen=True, array_like=True, gc=False, tag=53):
 class CausalTree(RepairedTree):
     """Repaired trees that carry vectors."""
 
-    wire_types = (CausalCopy, TreeAck, Complete)
+    wire_types = (CausalCopy, TreeAck, Complete, Known)
     copy = CausalCopy
     __slots__ = ()
 
@@ -51,7 +53,7 @@ class CausalTree(RepairedTree):
 class CausalSingleTree(RepairedSingleTree):
     """One repaired tree that carries vectors."""
 
-    wire_types = (CausalCopy, TreeAck, Complete)
+    wire_types = (CausalCopy, TreeAck, Complete, Known)
     copy = CausalCopy
     __slots__ = ()
 
@@ -59,7 +61,7 @@ class CausalSingleTree(RepairedSingleTree):
 class TaggedTree(RepairedTree):
     """Repaired trees that carry dots."""
 
-    wire_types = (TaggedCopy, TreeAck, Complete)
+    wire_types = (TaggedCopy, TreeAck, Complete, Known)
     copy = TaggedCopy
     __slots__ = ()
 
@@ -121,10 +123,15 @@ _repaired = partial(
     source="de Araujo 2019, section 6.2.2.1",
 )
 
+
+def _deployable(kind: partial[Any], **fields: Any) -> Stack:
+    return CubeStack(**kind.keywords | fields, sockets="fixed", recovers=True)
+
+
 HYPERCUBE_STACKS: Final = (
-    _aggregating(
+    _deployable(
+        _aggregating,
         name="causal-aggregation",
-        sockets="fixed",
         summary="causal order by vectors over VCube trees, messages sent with those they wait for",
     ),
     _causal(
@@ -156,9 +163,9 @@ HYPERCUBE_STACKS: Final = (
         summary="causal aggregation, unrelated messages bundled while others wait",
         dissemination=BundlingTree,
     ),
-    _topics(
+    _deployable(
+        _topics,
         name="vcube-ps",
-        sockets="fixed",
         summary="topics in causal order, over one tree of subscribers per publisher",
         dissemination=VCubePS,
         wire_types=VCubePS.wire_types,
@@ -190,9 +197,9 @@ HYPERCUBE_STACKS: Final = (
 )
 
 REPAIRED_STACKS: Final = (
-    _repaired(
+    _deployable(
+        _repaired,
         name="vcube-tree",
-        sockets="fixed",
         summary="causal order by vectors over VCube trees that are repaired when members crash",
         dissemination=CausalTree,
         ordering=ChangedVector,
@@ -207,9 +214,9 @@ REPAIRED_STACKS: Final = (
         wire_types=(*CausalSingleTree.wire_types, *DiagnosedVCube.wire_types),
         promises=_ORDER,
     ),
-    _repaired(
+    _deployable(
+        _repaired,
         name="vcube-tree-tcb",
-        sockets="fixed",
         summary="tagged causal delivery over VCube trees that are repaired when members crash",
         dissemination=TaggedTree,
         ordering=TCB,

@@ -54,7 +54,7 @@ def test_a_restarted_fixed_member_is_told_whichever_side_dials(stack, name):
             await until(lambda: all(app.group.status().connected == 2 for app in apps.values()))
             await apps.pop(name).group.close()
             async with causalcast.open(name, stack=stack, **settings(name)) as again:
-                if STACKS[stack].recovers:
+                if not STACKS[stack].suspects:
                     await until(lambda: again.evicted)
                 with pytest.raises(EvictedError, match=rf"{name} was started again.* all members"):
                     await again.broadcast(b"x")

@@ -44,7 +44,8 @@ if TYPE_CHECKING:
     from causalcast.simulation.world.steps import LogEntry, Step
 
 MS = NS_PER_MS
-RECOVERING = [name for name, entry in STACKS.items() if entry.recovers and not entry.fifo_links]
+RECOVERING = [name for name, entry in STACKS.items() if entry.recovers and not entry.suspects]
+"""Trees and hypercubes, whose timers come again and again, are tried in tests/protocols."""
 NAMES = ("ann", "bob", "cat", "dan", "eve")
 TOPICS = ("", "news", "weather")
 

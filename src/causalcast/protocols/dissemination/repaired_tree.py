@@ -11,6 +11,9 @@ Keeps P1, and P2 under crashes in any number and under wrong suspicions, if thos
 broadcast n-1 copies and n-1 acknowledgements, n-1 short messages per burst; per suspected member one copy more. Per
 process: a count per member, and the messages that are not known to be everywhere.
 
+With `sparse` that number goes down the source's tree, so that no member speaks to all. Who suspects a child tells
+the next of its cluster all numbers that it knows.
+
 `RepairedSingleTree` has one tree for all sources: every source hands its messages to the first trusted member.
 """
 
@@ -21,11 +24,11 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from causalcast.model import ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
 from causalcast.protocols.membership.hypercube import everyone, first_child
-from causalcast.protocols.membership.waves import Wave, Waves
+from causalcast.protocols.membership.waves import Wave, Waves, members_of
 from causalcast.protocols.port import BroadcastMessage, WireMessage
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     from causalcast.model import ProcessId
     from causalcast.protocols.membership.diagnosis import DiagnosedVCube
@@ -60,6 +63,12 @@ class Complete(WireMessage, frozen=True, array_like=True, gc=False, tag=49):
     number: int
 
 
+class Known(WireMessage, frozen=True, array_like=True, gc=False, tag=61):
+    """`Complete` on its way down a tree, of any members: their slots and numbers."""
+
+    numbers: tuple[tuple[int, int], ...]
+
+
 class RepairedTree(Dissemination):
     """Acknowledged waves over the tree of each source."""
 
@@ -78,11 +87,13 @@ class RepairedTree(Dissemination):
         "_number",
         "_port",
         "_received",
+        "_sparse",
         "_told",
         "waves",
     )
 
-    def __init__(self, port: Port, membership: DiagnosedVCube) -> None:
+    def __init__(self, port: Port, membership: DiagnosedVCube, *, sparse: bool = False) -> None:
+        self._sparse = sparse
         self._port = port
         self._membership = membership
         membership.on_round = self._tell
@@ -135,6 +146,13 @@ class RepairedTree(Dissemination):
                 self._acknowledged(peer, origin, number, handed)
             case Complete(number):
                 self._known_complete(peer, number)
+            case Known(numbers):
+                for slot, number in numbers:
+                    if not 0 <= slot < len(self._received):
+                        raise ProtocolViolationError(f"{sender!r} speaks of member {slot}, which there is not")
+                    if slot != self._membership.slot:
+                        self._known_complete(slot, number)
+                self._pass_down(message, range(1, self._membership.cluster(peer)))
             case _:
                 raise ProtocolViolationError(f"{sender!r} sent {type(message).__name__} outside of a copy")
 
@@ -232,9 +250,22 @@ class RepairedTree(Dissemination):
         """A round begins, and no message came to tell it with."""
         if self._complete > self._told:
             self._told = self._complete
-            others = self._membership.roster.others(self._membership.name)
-            if others:
+            membership = self._membership
+            if self._sparse:
+                self._pass_down(Known(((membership.slot, self._told),)), range(1, membership.dimension + 1))
+            elif others := membership.roster.others(membership.name):
                 self._port.send(others, Complete(self._complete))
+
+    def _pass_down(self, known: Known, clusters: Iterable[int]) -> None:
+        """Send to the first member of each cluster, or to all of it if none is trusted."""
+        membership = self._membership
+        children, names = membership.children(), membership.roster.names
+        for s in clusters:
+            slots = (
+                [children[s - 1]] if children[s - 1] >= 0 else members_of(membership.block(s) & everyone(len(names)))
+            )
+            if slots:
+                self._port.send([names[slot] for slot in slots], known)
 
     def _known_complete(self, slot: int, number: int) -> None:
         if not 0 <= number < NUMBER_LIMIT:
@@ -256,6 +287,10 @@ class RepairedTree(Dissemination):
     def neighbour_down(self, peer: ProcessId) -> None:
         slot = self._membership.roster.slot(peer)
         self.waves.suspected(slot)
+        membership, cluster = self._membership, self._membership.cluster(slot)
+        was_child = self._sparse and first_child(membership.slot, cluster, membership.correct | 1 << slot) == slot
+        if was_child and (self._known or self._told):
+            self._pass_down(Known(((membership.slot, self._told), *self._known.items())), (cluster,))
         for key in [key for key in self._kept if key[0] == slot or self._handed.get(key) == slot]:
             self._hand(key)
         self._watch()

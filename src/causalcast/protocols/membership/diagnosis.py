@@ -66,6 +66,11 @@ class DiagnosedVCube(VCube):
         self.on_round: Callable[[], None] | None = None
         """Called when a round begins."""
 
+    def start(self) -> None:
+        """Go on with the rounds that a snapshot has interrupted."""
+        if self._watching:
+            self._port.set_timer(ROUND_NS, "vcube-round")
+
     def watch(self, wanted: bool) -> None:
         """Whether this process needs to know who crashes."""
         if wanted != self._watching and self.dimension:

@@ -48,7 +48,7 @@ class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
     rows: tuple[tuple[str, str, int], ...]
 
 
-class Children(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=94):
+class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
     """Neighbours of the sender that are near the receiver. Without any, it greets a node just learnt of.
 
     The later fields serve the replacement of an inner node. Release 9a7142a ignores them.

@@ -1,0 +1,238 @@
+"""The hosts of the VCube stacks: fixed members that come back with a journal, and in large groups connect to few.
+
+A member of a large group keeps connections to its neighbours, the first trusted member of each cluster, and to others
+while it has something to say to them. What it would have learnt from a connection to each member is flooded along the
+neighbours as a `Rumour`. A rumour of silence is never believed: who hears it calls that member, and judges for itself.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from dataclasses import replace
+from typing import TYPE_CHECKING, Annotated, cast
+
+import msgspec
+
+from causalcast.model import EvictedError, ProtocolViolationError
+from causalcast.protocols import WireMessage
+from causalcast.protocols.dissemination.repaired_tree import Known
+from causalcast.protocols.membership.hypercube import everyone
+from causalcast.protocols.membership.waves import members_of
+from causalcast.protocols.parameters import configured
+from causalcast.runtime.hosts.fixed import FixedHost
+from causalcast.runtime.hosts.suspicion import Detector
+from causalcast.runtime.limits import ASK_S, DETECTIONS, LINGER_S, SUSPECT_S, UNUSED_S
+from causalcast.runtime.links.sparse_mesh import SparseMesh
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Mapping, Sequence
+
+    from causalcast.model import ProcessId, Roster
+    from causalcast.protocols import Stack
+    from causalcast.protocols.membership.vcube import VCube
+    from causalcast.protocols.stack import StackProcess
+    from causalcast.runtime.journal.journal import Journal
+    from causalcast.runtime.links.link import Link
+    from causalcast.runtime.transport.address import Address
+    from causalcast.runtime.transport.identity import Identity
+    from causalcast.runtime.transport.tls import Tls
+
+
+class Rumour(WireMessage, frozen=True, array_like=True, gc=False, tag=62):
+    """What a member has seen or heard of others."""
+
+    lives: dict[str, Annotated[int, msgspec.Meta(gt=0)]]
+    """The incarnations of members that were there."""
+    silent: list[str]
+    left: list[str]
+    """Those who have closed for good."""
+
+
+class CubeHost(FixedHost):
+    """The host of a member of a VCube stack."""
+
+    _one_roster = True
+
+    @property
+    def _cube(self) -> VCube:
+        return cast("VCube", cast("StackProcess", self._process).membership)
+
+    async def start(self) -> None:
+        # The process comes back with its suspicions, and only the detector takes them back.
+        names, now = self._members.names, self._loop.time()
+        suspects = (names[slot] for slot in members_of(everyone(len(names)) & ~self._cube.correct))
+        self._detector.silent.update((peer, now) for peer in suspects if not self._links[peer].departed)
+        await super().start()
+
+    def eviction(self) -> EvictedError:
+        return EvictedError(
+            f"{self.ending}; a group of {self._stack.name!r} takes a member back only with its latest journal, and "
+            "before it is given up: start all members afresh, or take 'tcb-dynamic' or 'pc', which need neither"
+        )
+
+
+class SparseCubeHost(CubeHost):
+    """The host of a member of a large group; see the module."""
+
+    _mesh: SparseMesh
+
+    def __init__(
+        self,
+        me: Identity,
+        roster: Roster,
+        stack: Stack,
+        listen: Address,
+        peers: Mapping[ProcessId, Address],
+        tls: Tls | None,
+        journal: Journal | None,
+    ) -> None:
+        stack = configured(stack, {"sparse": True}) if Known in stack.wire_types else stack
+        super().__init__(
+            me, roster, replace(stack, wire_types=(*stack.wire_types, Rumour)), listen, peers, tls, journal
+        )
+        self._lives: dict[ProcessId, int] = {}
+        self._left: dict[ProcessId, None] = {}
+        self._news = Rumour({}, [], [])
+        """What the neighbours were not told yet."""
+        self._told: set[ProcessId] = set()
+        """The neighbours that were told all else."""
+        self._doubted: dict[ProcessId, float] = {}
+        """When a rumour of silence was passed on last."""
+        self._census = -math.inf
+        """When all members were called, to count who is there."""
+        self._ticking: asyncio.TimerHandle | None = None
+        """Set from `start` to `close`."""
+        self._listen()
+
+    def _make_mesh(
+        self, me: Identity, listen: Address, peers: Mapping[ProcessId, Address], tls: Tls | None
+    ) -> SparseMesh:
+        mesh = SparseMesh(self, me, listen, peers, tls)
+        self._detector = Detector(mesh.heard)
+        mesh.silent = self._detector.silent
+        return mesh
+
+    def _listen(self) -> None:
+        cast("StackProcess", self._process).route(Rumour, self._hear)
+
+    def _restore(self, snapshot: bytes) -> int:
+        rows = super()._restore(snapshot)
+        self._listen()
+        return rows
+
+    async def start(self) -> None:
+        self._lives = {peer: link.incarnation for peer, link in self._links.items() if link.incarnation}
+        self._mesh.neighbours = self._cube.neighbours
+        self._ticking = self._loop.call_later(SUSPECT_S / DETECTIONS, self._look)
+        await super().start()
+
+    async def finish(self) -> None:
+        self._look()
+        await super().finish()
+
+    async def close(self, timeout: float = LINGER_S) -> None:
+        if self._ticking is not None:
+            self._ticking.cancel()
+            self._ticking = None
+        await super().close(timeout)
+
+    def send(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
+        super().send(destinations, message)
+        for peer in destinations:
+            if peer in self._links and not self._links[peer].departed:
+                self._mesh.need(peer)
+
+    # ------------------------------------------------------------------ rumours
+
+    def met(self, link: Link) -> None:
+        super().met(link)
+        self._lived(link.peer, link.incarnation)
+        # It may have been restarted before it could act on a rumour.
+        self._told.discard(link.peer)
+
+    def departed(self, link: Link) -> None:
+        super().departed(link)
+        self._mesh.need(link.peer)
+        # One that was silent is given up, which is for each member to decide.
+        if link.peer not in self._detector.silent:
+            self._gone(link.peer)
+
+    def _suspicion_changed(self, peer: ProcessId) -> None:
+        super()._suspicion_changed(peer)
+        if peer in self._detector.silent:
+            self._pass_on_silence(peer)
+
+    def _hear(self, sender: ProcessId, rumour: Rumour) -> None:
+        if strangers := {*rumour.lives, *rumour.silent, *rumour.left} - self._members.slots.keys():
+            raise ProtocolViolationError(f"{sender!r} speaks of {min(strangers)!r}, which is no member")
+        for peer in rumour.lives.keys() - {self.name}:
+            self._lived(peer, rumour.lives[peer])
+        for peer in rumour.left:
+            if peer != self.name:
+                self._gone(peer)
+        for peer in rumour.silent:
+            if peer != self.name:
+                self._mesh.doubt(peer)
+                self._pass_on_silence(peer)
+
+    def _lived(self, peer: ProcessId, incarnation: int) -> None:
+        self._mesh.links[peer].heard_of(incarnation)
+        if peer not in self._lives:
+            self._lives[peer] = self._news.lives[peer] = incarnation
+        elif self._lives[peer] != incarnation:
+            self.log(logging.ERROR, f"members have met two lives of {peer}, and may differ: start all members afresh")
+
+    def _gone(self, peer: ProcessId) -> None:
+        if peer not in self._left:
+            self._left[peer] = None
+            self._news.left.append(peer)
+            self._look_in(0)
+
+    def _pass_on_silence(self, peer: ProcessId) -> None:
+        """Tell the neighbours, unless a connection shows that it is wrong, or this rumour has been here."""
+        now = self._loop.time()
+        may_be_true = peer in self._detector.silent or not self._links[peer].connected
+        if may_be_true and now - self._doubted.get(peer, -math.inf) > SUSPECT_S:
+            self._doubted[peer] = now
+            self._news.silent.append(peer)
+            self._look_in(0)
+
+    def _look_in(self, seconds: float) -> None:
+        if self._ticking is not None:
+            self._ticking.cancel()
+            self._ticking = self._loop.call_later(seconds, self._look)
+
+    def _look(self) -> None:
+        """Act on departures, keep the right connections, and tell the neighbours."""
+        mesh, silent = self._mesh, self._detector.silent
+        for peer in [*self._left]:
+            mesh.has_left(peer)
+        mesh.neighbours = self._cube.neighbours
+        mesh.review()
+        news, self._news = self._news, Rumour({}, [], [])
+        there = [peer for peer in mesh.neighbours if self._links[peer].connected]
+        if fresh := [peer for peer in there if peer not in self._told]:
+            self.say(fresh, Rumour(self._lives, [*silent, *news.silent], [*self._left]))
+        if (news.lives or news.silent or news.left) and (others := [peer for peer in there if peer in self._told]):
+            self.say(others, news)
+        self._told = set(there)
+        self._look_in(SUSPECT_S / DETECTIONS)
+        self._ran_out()
+
+    # ------------------------------------------------------------------ giving up
+
+    def _knows_who_is_there(self) -> bool:
+        """Call all members first: one that is cut off has missed only its neighbours so far."""
+        now = self._loop.time()
+        if now - self._census > UNUSED_S / 2:
+            self._census = now
+            for peer in self._links:
+                self._mesh.doubt(peer)
+        return now - self._census > ASK_S + 2 * SUSPECT_S / DETECTIONS
+
+    def _is_in_minority(self) -> bool:
+        silent = self._detector.silent
+        heard = [self.name, *(peer for peer, link in self._links.items() if link.connected and peer not in silent)]
+        return len(heard) < len(silent) or (len(heard) == len(silent) and min(silent) < min(heard))

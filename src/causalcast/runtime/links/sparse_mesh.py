@@ -1,0 +1,163 @@
+"""A mesh of fixed members whose links have a connection only while one is needed.
+
+Links are durable, so a connection can come and go at any time. The smaller name still dials: the larger one knocks,
+which asks it to. The dialler also closes a connection that it does not need, once that has carried nothing for
+`UNUSED_S`. If the other side needs it, that knocks again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from causalcast.runtime.limits import ASK_S, REDIAL_FIRST_S, REDIAL_MOST_S, SUSPECT_S, UNUSED_S
+from causalcast.runtime.links.mesh import FixedLink, Knock, Mesh
+from causalcast.runtime.transport.frames import CROSSED, PARTED, LinkError
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping, Sequence
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.links.mesh import MeshHost
+    from causalcast.runtime.transport.address import Address
+    from causalcast.runtime.transport.connection import Connection
+    from causalcast.runtime.transport.endpoint import LinkState
+    from causalcast.runtime.transport.frames import Hello
+    from causalcast.runtime.transport.identity import Identity
+    from causalcast.runtime.transport.tls import Tls
+
+
+@dataclass(slots=True)
+class _Demand:
+    """The upkeep of one link's connection."""
+
+    task: asyncio.Task[None]
+    since: float
+    """Loop time before which the peer's silence counts for nothing."""
+    used: float
+    progress: int
+
+
+class SparseMesh(Mesh):
+    """See the module."""
+
+    _usual = (PARTED,)
+
+    def __init__(
+        self, host: MeshHost, me: Identity, listen: Address, peers: Mapping[ProcessId, Address], tls: Tls | None
+    ) -> None:
+        super().__init__(host, me, listen, peers, tls)
+        self._demands: dict[ProcessId, _Demand] = {}
+        self.neighbours: Sequence[ProcessId] = ()
+        """Those whose connections stand."""
+        self.silent: Collection[ProcessId] = ()
+        """Those who are suspected. They are called until they answer, and so are those who have departed."""
+
+    def _dial_all(self) -> None:
+        for peer, link in self.links.items():
+            if self._is_wanted(link):
+                self.need(peer)
+
+    def _is_wanted(self, link: FixedLink) -> bool:
+        return link.unacknowledged > 0 or link.departed or link.peer in self.silent or link.peer in self.neighbours
+
+    def _witnesses(self) -> Sequence[ProcessId]:
+        return self.neighbours
+
+    def states(self) -> tuple[LinkState, ...]:
+        """The state of every link that is connected or should be, in order of name."""
+        return tuple(state for state in super().states() if state.connected or state.peer in self._demands)
+
+    def need(self, peer: ProcessId) -> None:
+        """Have a connection to `peer` until a `review` finds no use for it."""
+        if peer not in self._demands and self._server is not None and not self._closed:
+            now = self._loop.time()
+            self._demands[peer] = _Demand(self._connect(self.links[peer]), now, now, self.links[peer].progress)
+
+    def doubt(self, peer: ProcessId) -> None:
+        """Find out whether `peer` is there: without a connection it counts as silent after `ASK_S`."""
+        self.need(peer)
+        if (demand := self._demands.get(peer)) is not None:
+            demand.used = self._loop.time()
+            demand.since = min(demand.since, demand.used + ASK_S - SUSPECT_S)
+
+    def review(self) -> None:
+        """Connect to neighbours, and end the connections that have no use."""
+        now = self._loop.time()
+        for peer in self.neighbours:
+            self.need(peer)
+        for peer, demand in list(self._demands.items()):
+            link = self.links[peer]
+            if self._is_wanted(link) or link.progress != demand.progress:
+                demand.used, demand.progress = now, link.progress
+            # The side that knocks loses interest first, so that it does not knock again.
+            elif now - demand.used > (UNUSED_S if self._name < peer else UNUSED_S / 2):
+                del self._demands[peer]
+                demand.task.cancel()
+                if self._name < peer and (connection := self._connections.get(link)) is not None:
+                    connection.end(LinkError(f"{self._name} does not need the connection now", PARTED))
+
+    def heard(self) -> Iterator[tuple[ProcessId, float]]:
+        """For each peer that is needed, was there once and has not left: loop time of its last bytes."""
+        for peer, demand in list(self._demands.items()):
+            link = self.links[peer]
+            if link.connected:
+                yield peer, self._connections[link].heard
+            elif link.incarnation and not link.departed:
+                yield (
+                    peer,
+                    max(self._last_heard.get(link, -math.inf), -math.inf if peer in self.silent else demand.since),
+                )
+
+    def has_left(self, peer: ProcessId) -> None:
+        """Another member says that `peer` has closed for good. One that is connected says so itself."""
+        link = self.links[peer]
+        if not link.connected and not link.departed:
+            if (connection := self._connections.get(link)) is not None:
+                connection.drop(LinkError(f"{peer} has left"))
+            self._depart(link, "another member says so")
+
+    def introduced(self, connection: Connection[FixedLink], hello: Hello) -> FixedLink:
+        try:
+            return super().introduced(connection, hello)
+        except LinkError as answer:
+            if answer.code == CROSSED and self._name < hello.sender:
+                self._called(self.links[hello.sender])
+            raise
+
+    def _called(self, link: FixedLink) -> None:
+        demand = self._demands.get(link.peer)
+        if demand is None:
+            self.need(link.peer)
+        elif link not in self._connections:
+            demand.task.cancel()
+            demand.task, demand.used = self._connect(link), self._loop.time()
+
+    def ended(self, connection: Connection[FixedLink], error: LinkError) -> None:
+        if isinstance(knock := connection.link, Knock) and error.code != CROSSED:
+            link = self.links[knock.peer]
+            if not link.connected and not link.departed:
+                self._report(link, error, was_up=False)
+        super().ended(connection, error)
+
+    def _connect(self, link: FixedLink) -> asyncio.Task[None]:
+        work = self._dial(link) if self._name < link.peer else self._call(link)
+        task = asyncio.create_task(work, name=f"causalcast dials {link.peer}")
+        self._dialling.add(task)
+        task.add_done_callback(self._dialling.discard)
+        return task
+
+    async def _call(self, link: FixedLink) -> None:
+        """Keep the peer of `link` dialling."""
+        wait = REDIAL_FIRST_S
+        while True:
+            if (connection := self._connections.get(link)) is None:
+                await self._ask(link.peer)
+            else:
+                await asyncio.wait([connection.closed])
+                wait = REDIAL_FIRST_S
+            await asyncio.sleep(wait * random.uniform(0.5, 1.5))
+            wait = min(2 * wait, REDIAL_MOST_S)
