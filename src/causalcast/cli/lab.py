@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from causalcast.lab.compare import Comparison
     from causalcast.lab.experiment import Experiment
+    from causalcast.lab.sockets.run import Beside
     from causalcast.lab.summary import Repetition, Summary
     from causalcast.lab.sweep import Progress, Swept
 
@@ -117,6 +118,9 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
             show_default=False,
         ),
     ] = None,
+    sockets: Annotated[
+        bool, typer.Option("--sockets", help="Run a small experiment on real processes, beside the simulator.")
+    ] = False,
 ) -> None:
     """Run an experiment: one Spark task for each combination of its grid and seed.
 
@@ -145,6 +149,10 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
         raise CommandError("--save keeps the summary of a full run: leave out --quick", 2)
     chosen, name = load(experiment), name_of(experiment)
     numbers = _seeds(seeds) if seeds is not None else grid.seeds_of(chosen, quick=quick)
+    if sockets:
+        _refuse_on_sockets({"--master": master, "--traces": traces, "--save": save, "--all-probes": all_probes})
+        _run_on_sockets(experiment, chosen, quick, numbers, out / "sockets", json)
+        return
     tasks = grid.runs(chosen, experiment, quick=quick, seeds=numbers, all_probes=all_probes)
     folders = sweep.Folders.under(out, name)
     wants_traces = traces or chosen.traces
@@ -189,6 +197,60 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     violated = any(each.verdict != "pass" for each in swept.audits)
     if swept.failures or violated or (repetition is not None and repetition.different):
         raise typer.Exit(EXIT_FAILED)
+
+
+def _refuse_on_sockets(options: dict[str, object]) -> None:
+    for given in filter(options.get, options):
+        raise CommandError(f"--sockets runs the named probes on this machine, into --out: leave out {given}", 2)
+
+
+def _run_on_sockets(file: str, chosen: Experiment, quick: bool, seeds: Sequence[int], out: Path, json: bool) -> None:
+    from causalcast.lab import code, grid, records, summary, task  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.experiment import name_of  # noqa: PLC0415
+    from causalcast.lab.sockets import run as on_sockets  # noqa: PLC0415
+    from causalcast.lab.sweep import Folders  # noqa: PLC0415
+
+    name, tasks = name_of(file), grid.runs(chosen, file, quick=quick, seeds=seeds, all_probes=False)
+    on_sockets.check(tasks, file)
+    folder = Folders.under(out, name).runs
+    with showing(name) as show:
+        swept = on_sockets.sweep(tasks, folder, lambda step: show(f"on sockets, {step.done} of {step.of} runs done"))
+    failed = {failure.run.key for failure in swept.failures}
+    done = [each for each in tasks if each.key not in failed]
+    summarize = functools.partial(
+        summary.summarize,
+        chosen,
+        seeds=seeds,
+        name=name,
+        command=_command(file, quick, ",".join(map(str, seeds)), traces=False) + " --sockets",
+        version=code.code_version(),
+        digest=grid.experiment_digest(tasks),
+    )
+    real = summarize(records.read(folder, each.key, each.marks.values()) for each in done)
+    rows = on_sockets.beside(summarize(map(task.measure, done)), real)
+    files = [summary.write(msgspec.structs.replace(real, failed=len(failed)), out / "quick" if quick else out)]
+    if json:
+        print(msgspec.json.encode(_run_report(name, swept, None, files) | {"beside": rows}).decode())
+    else:
+        _show_beside(chosen, rows)
+        _show_run(name, swept, None, files, quick=False)
+    if failed:
+        raise typer.Exit(EXIT_FAILED)
+
+
+def _show_beside(experiment: Experiment, rows: Sequence[Beside]) -> None:
+    from causalcast.lab.page import number  # noqa: PLC0415 - see `list_`
+
+    telling = [name for name in sorted(experiment.names) if len({row.parameters[name] for row in rows}) > 1]
+    table = Table(*telling, "metric", "of", "simulator", "sockets", "ratio", title=Text(experiment.title))
+    for row in rows:
+        ratio = f"{row.sockets / row.simulator:.2f}" if row.simulator and row.sockets is not None else ""
+        where = (str(row.parameters[name]) for name in telling)
+        table.add_row(
+            *map(Text, (*where, row.metric, row.statistic, number(row.simulator), number(row.sockets), ratio))
+        )
+    if rows:
+        stdout_console().print(table)
 
 
 @lab.command("show")

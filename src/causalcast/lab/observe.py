@@ -84,7 +84,7 @@ class ObservedSimulator(Simulator):
             tell(host.name, event)
 
 
-class _Watchers:
+class Watchers:
     """The hooks of some probes, shared by all processes at which just these look."""
 
     def __init__(self, probes: Sequence[Probe]) -> None:
@@ -105,7 +105,7 @@ class _ObservedStack(Stack):
     chosen: Stack
     numbers: dict[ProcessId, int]
     probes: tuple[Probe, ...]
-    watchers: dict[tuple[int, ...], _Watchers]
+    watchers: dict[tuple[int, ...], Watchers]
 
     def process(self, port: Port, roster: Roster) -> Any:
         number = self.numbers.get(port.name)
@@ -113,8 +113,8 @@ class _ObservedStack(Stack):
         if not here:
             return self.chosen.process(port, roster)
         key = tuple(map(id, here))
-        watchers = self.watchers.get(key) or self.watchers.setdefault(key, _Watchers(here))
-        return _ObservedProcess(self.chosen.process(_ObservedPort(port, watchers), roster), port.name, watchers)
+        watchers = self.watchers.get(key) or self.watchers.setdefault(key, Watchers(here))
+        return ObservedProcess(self.chosen.process(ObservedPort(port, watchers), roster), port.name, watchers)
 
 
 def _observed(chosen: Stack, names: Sequence[ProcessId], probes: Sequence[Probe]) -> Stack:
@@ -125,10 +125,10 @@ def _observed(chosen: Stack, names: Sequence[ProcessId], probes: Sequence[Probe]
     )
 
 
-class _ObservedPort:
+class ObservedPort:
     """A port that tells what a protocol queues for its application."""
 
-    def __init__(self, port: Port, watchers: _Watchers) -> None:
+    def __init__(self, port: Port, watchers: Watchers) -> None:
         self._port = port
         self._watchers = watchers
         self.name, self.send, self.now_ns = port.name, port.send, port.now_ns  # too frequent for `__getattr__`
@@ -147,10 +147,10 @@ class _ObservedPort:
         self._port.stable(tag, *topic)
 
 
-class _ObservedProcess:
+class ObservedProcess:
     """A process that tells when it begins and ends to handle a message."""
 
-    def __init__(self, process: Process, name: ProcessId, watchers: _Watchers) -> None:
+    def __init__(self, process: Process, name: ProcessId, watchers: Watchers) -> None:
         self._process = process
         self._name = name
         self._receive = process.receive

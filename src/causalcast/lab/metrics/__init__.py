@@ -15,6 +15,7 @@ from causalcast.lab.metrics.flow import Latency, Traffic
 from causalcast.lab.metrics.formulas import CALCULATIONS as FORMULAS
 from causalcast.lab.metrics.hypercube import HYPERCUBE_CALCULATIONS
 from causalcast.lab.metrics.metadata import Entries, Memory
+from causalcast.lab.metrics.order import CauseWait, Order
 from causalcast.lab.metrics.overlay import Comings, Links, Openings, Pings, Redundancy, Tables
 from causalcast.lab.metrics.overlay_cases import OVERLAY_CALCULATIONS
 from causalcast.lab.metrics.packets import Dependencies, Packets, Waits
@@ -42,6 +43,7 @@ __all__ = [
 
 PROBES: Final[dict[str, type[Probe]]] = {
     "brokers": Brokers,
+    "cause_wait": CauseWait,
     "comings": Comings,
     "cpu": Cpu,
     "dependencies": Dependencies,
@@ -51,6 +53,7 @@ PROBES: Final[dict[str, type[Probe]]] = {
     "memory": Memory,
     "openings": Openings,
     "operations": Operations,
+    "order": Order,
     "packets": Packets,
     "pings": Pings,
     "publications": Publications,

@@ -1,0 +1,151 @@
+"""What causal order is worth and what it costs, for any stack: deliveries out of order, and the wait for causes."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+import msgspec
+
+from causalcast.lab.errors import MeasurementError
+from causalcast.lab.histogram import Histogram
+from causalcast.lab.metrics.base import Measured, Metric, Probe
+from causalcast.model import Delivered
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from causalcast.model import Event, Message, ProcessId, Tag
+    from causalcast.protocols import WireMessage
+    from causalcast.simulation import Simulator
+
+MOST_BROADCASTS: Final = 50_000
+"""`order` keeps a bit for each pair of broadcasts: 160 MB for so many."""
+
+
+class Order(Probe):
+    """Deliveries out of causal order, judged by what applications take and broadcast, whatever the tags say.
+
+    Each topic has its own order, unless the stack promises one across topics or `across_topics` is true.
+    """
+
+    metrics: ClassVar = (
+        Metric("out_of_order", "messages", "messages that an application takes before one of their causes"),
+        Metric("out_of_order_percent", "%", "their share of all messages taken from others"),
+        Metric(
+            "without_cause",
+            "messages",
+            "messages taken of which a cause is never taken there; one from before a join or subscription counts too",
+        ),
+    )
+
+    def __init__(self, across_topics: bool = False) -> None:
+        self._across = across_topics
+        self._numbers: dict[tuple[str, ProcessId, int], int] = {}
+        self._causes: list[int] = []
+        """By the number of a broadcast, the set of those before it, as bits."""
+        self._past: dict[tuple[ProcessId, str], int] = defaultdict(int)
+        self._seen: dict[ProcessId, dict[int, bool]] = defaultdict(dict)
+        """What each application has taken or broadcast, in order, and whether that counts as a delivery."""
+        self._first = 0
+        """The first broadcast after the warm-up."""
+
+    def begin(self, simulator: Simulator) -> None:
+        self._across = self._across or simulator.stack.orders_topics
+
+    def reset(self) -> None:
+        self._first = len(self._causes)
+
+    def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
+        number, scope = len(self._causes), (process, "" if self._across else topic)
+        if number >= MOST_BROADCASTS:
+            raise MeasurementError(f"the probe order follows at most {MOST_BROADCASTS:,} broadcasts: send fewer")
+        self._numbers[topic, tag.origin, tag.counter] = number
+        self._causes.append(self._past[scope])
+        self._past[scope] |= 1 << number
+        self._seen[process][number] = False
+
+    def taken(self, process: ProcessId, event: Event) -> None:
+        if isinstance(event, Delivered):
+            message = event.message
+            number = self._numbers.get((message.topic, message.tag.origin, message.tag.counter))
+            if number is not None:
+                self._past[process, "" if self._across else message.topic] |= self._causes[number] | 1 << number
+                self._seen[process].setdefault(number, True)
+
+    def result(self) -> Mapping[str, Measured]:
+        deliveries = early = orphans = 0
+        for seen in self._seen.values():
+            never, later = ~sum(1 << number for number in seen), 0
+            for number, is_delivery in reversed(seen.items()):
+                if is_delivery and number >= self._first:
+                    deliveries += 1
+                    early += bool(self._causes[number] & later)
+                    orphans += bool(self._causes[number] & never)
+                later |= 1 << number
+        return {
+            "out_of_order": early,
+            "out_of_order_percent": 100 * early / deliveries if deliveries else None,
+            "without_cause": orphans,
+        }
+
+
+class CauseWait(Probe):
+    """How long a process holds a message back, from the first arrival of its payload until it is delivered.
+
+    A payload is recognised wherever it lies in a wire message. It must have two bytes or more, and be delivered as it
+    came, not as a copy.
+    """
+
+    metrics: ClassVar = (
+        Metric("cause_wait_ns", "ns", "from the first arrival of a message to its delivery", distribution=True),
+        Metric("waited_percent", "%", "share of the messages that are not delivered as they arrive"),
+    )
+    tallies = ("_waits", "_waited")
+
+    def __init__(self) -> None:
+        self._arrived: dict[tuple[ProcessId, int], tuple[int, int, bytes]] = {}
+        """By process and `id`: the time, the number of the arrival, and the payload, so that its `id` stays its own."""
+        self._arrivals = 0
+        self._handling: dict[ProcessId, int] = {}
+        self._waits: Counter[float] = Counter()
+        self._waited = 0
+
+    def begin(self, simulator: Simulator) -> None:
+        self._queue = simulator.queue
+
+    def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
+        self._arrivals = self._handling[process] = self._arrivals + 1
+        for payload in _payloads(message):
+            self._arrived.setdefault((process, id(payload)), (self._queue.now, self._arrivals, payload))
+
+    def handled(self, process: ProcessId) -> None:
+        self._handling.pop(process, None)
+
+    def delivered(self, process: ProcessId, message: Message) -> None:
+        arrived = self._arrived.pop((process, id(message.payload)), None)
+        if arrived is not None and message.tag.origin != process:
+            # On sockets, handling takes time, which is no wait.
+            waited = arrived[1] != self._handling.get(process)
+            self._waited += waited
+            self._waits[self._queue.now - arrived[0] if waited else 0] += 1
+
+    def result(self) -> Mapping[str, Measured]:
+        total = self._waits.total()
+        return {
+            "cause_wait_ns": Histogram(self._waits),
+            "waited_percent": 100 * self._waited / total if total else None,
+        }
+
+
+def _payloads(message: WireMessage) -> Iterator[bytes]:
+    """The byte strings in a message. Python has one object for each that is shorter than two bytes."""
+    parts: list[Any] = [message]
+    for part in parts:
+        if isinstance(part, bytes):
+            if len(part) > 1:
+                yield part
+        elif isinstance(part, msgspec.Struct):
+            parts += msgspec.structs.astuple(part)
+        elif isinstance(part, tuple | list | dict):
+            parts += [each for each in (part.values() if isinstance(part, dict) else part) if type(each) is not int]
