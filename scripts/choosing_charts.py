@@ -47,9 +47,9 @@ def mermaid(chart: Chart, cells: list[dict[str, Any]]) -> str:
 
 
 def generated() -> str:
-    """The charts, and the release that they were measured with."""
+    """The charts, and what they are of."""
     kept = json.loads(RESULTS.read_text(encoding="utf-8"))
-    origin = f"These are groups of {MEMBERS}, simulated once with release {kept['version'].partition('+')[0]}.\n"
+    origin = f"These are groups of {MEMBERS}, simulated once.\n"
     return "\n".join([origin, *(mermaid(chart, kept["cells"]) for chart in CHARTS)])
 
 
