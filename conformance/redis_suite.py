@@ -22,7 +22,7 @@ FOLDER: Final = Path("build/conformance").resolve()
 UNITS: Final = (
     *(f"type/{name}" for name in ("string", "incr", "hash", "set", "zset", "list", "list-3")),
     *("type/stream", "type/stream-cgroups"),
-    *("sort", "keyspace", "scan", "expire", "multi", "pubsub", "quit", "scripting"),
+    *("sort", "keyspace", "scan", "expire", "multi", "pubsub", "quit", "scripting", "geo", "hyperloglog"),
     *("tracking", "functions", "bitops", "bitfield", "pubsubshard", "introspection"),
 )
 UNIT_LIMIT_S: Final = 900

@@ -13,7 +13,7 @@ import pytest
 import redis
 
 from conformance.servers import NAMES, program
-from harness.redis_data import FAR_MS, Follower, churn, contents, fill, raw, without_deadlines
+from harness.redis_data import Follower, churn, contents, fill, raw, without_deadlines
 from harness.store_sites import Cluster, connect, redis_cluster, redis_server, until
 
 KEYS = int(os.environ.get("CAUSALCAST_MOVED_KEYS", "300"))
@@ -141,18 +141,15 @@ def test_from_a_cluster(name, sites, tmp_path):
         assert contents(*ports) == contents(paris.port)
 
 
-@pytest.mark.parametrize("name", ["redis-8", "valkey"])
+@pytest.mark.parametrize("name", ["redis-8"])
 def test_what_the_store_cannot_keep_is_named_on_every_way(name, sites, tmp_path):
     lines = [
-        *("set plain 1", "hset small a 1 b 2", f"hpexpireat small {FAR_MS} fields 1 a"),
-        *(f"hset large a 1 b {'x' * 99}", f"hpexpireat large {FAR_MS} fields 1 a"),
+        *("set plain 1", "hset small a 1 b 2"),
         *("xadd grouped 1-1 f v", "xgroup create grouped g 0", "xreadgroup group g c streams grouped >"),
     ]
-    named = {"small": "deadlines of fields", "large": "deadlines of fields"}
-    if name == "redis-8":
-        lines += ["xnack grouped g FAIL IDS 1 1-1", "xadd once IDMP p i * f v", "vadd vectors values 2 1 2 e"]
-        lines += ["arset array 0 x 5 1.5", f"arinsert array {'y' * 30}"]
-        named |= {"once": "producers", "vectors": "'vectorset'", "array": "'array'"}
+    named = {"once": "producers", "vectors": "'vectorset'", "array": "'array'"}
+    lines += ["xnack grouped g FAIL IDS 1 1-1", "xadd once IDMP p i * f v", "vadd vectors values 2 1 2 e"]
+    lines += ["arset array 0 x 5 1.5", f"arinsert array {'y' * 30}"]
 
     def assert_named(status, text, expected):
         assert status == expected, text

@@ -97,7 +97,7 @@ def operations(rng: random.Random) -> None:
         *(("score", data, start), ("pack_score", value / 7), ("prefixed", "A", data), ("short_integer", data)),
         *(("short_integer", b"%d" % value), ("add_bytes", data), ("add_bulk", data), ("add_line", 58, value)),
         *(("span", data, start, stop), ("counted", data * 20), ("Buffer.number", value, size)),
-        *(("with_digits", data, value), ("big_endian", value, size)),
+        *(("with_digits", data, value), ("big_endian", value, size), ("murmur", data, size)),
     ):
         found = [_outcome(module, str(name), arguments) for module in (vars(primitives), PLAIN)]
         assert found[0] == found[1], (name, arguments, found)

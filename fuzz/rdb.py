@@ -33,7 +33,7 @@ def run(data: bytes) -> None:
         values += [each.value for each in read_file(data) if isinstance(each, Entry)]
     for value in values:
         if not obstacle(value):
-            written = Value(value.kind, value.content)
+            written = Value(value.kind, value.content, value.field_deadlines)
             written.groups = value.groups and [group._replace(read=None) for group in value.groups]
             assert read_payload(payload(value)) == written, "it is written as something else"
             commands(Entry(0, b"key", value))

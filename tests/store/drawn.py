@@ -12,6 +12,10 @@ VALUES = {
     "L": ["-", "+", "[a", "(a", "[c", "(b", "a"],
     "T": ["4000000000", "4000000500", "5000000000"],
     "D": ["1", "1-1", "2-0", "3-5", "7", "9-9", "0-0", "z"],
+    "X": ["2.35", "2.36", "2.4", "13.4", "-0.12", "179.99", "-179.99", "0", "181"],
+    "Y": ["48.85", "48.86", "48.9", "52.5", "-33.9", "0", "70", "86"],
+    "R": ["0", "1", "5", "900", "2000", "-1"],
+    "U": ["m", "km", "km", "km", "KM", "mi", "mi", "ft", "yd"],
     "P": ["*", "?", "[k-l]", "[^k]*", "\\k", "[l", "*k*", "[]"],
 }
 COMMON = """del K ?K; exists K K; type K; rename K K; renamenx K K; copy K K ?replace; expireat K T ?nx|xx|gt|lt;
@@ -39,6 +43,12 @@ GROUPS = [
     zrange z L L bylex limit I I""",
     """xadd K ?nomkstream D V V; xadd K maxlen N 3-*|9-* V V; xlen K; xrange K D|-|(1-1 D|+; xrevrange K + D count N;
     xdel K D; xtrim K minid D; xtrim K maxlen I; xread count N streams K D""",
+    """pfadd K ?V ?V ?V; pfadd K V; pfcount K ?K; pfmerge K K ?K; get K; append K V; setrange K I V; del K""",
+    """geoadd g ?nx|xx ?ch X Y V; geoadd g X Y V X Y V; geoadd K X ?Y V; geopos g|K ?V ?V; geohash g|K ?V ?V;
+    geodist g V V ?U; georadius|georadius_ro g X Y R U asc|desc ?withdist ?withcoord ?withhash; zrem g V;
+    georadiusbymember|georadiusbymember_ro g V R U asc ?withdist ?any; georadius g X Y R U store K count N;
+    geosearch g fromlonlat X Y bybox R R U desc ?withdist; geosearch g frommember V byradius R U asc ?storedist;
+    geosearchstore K g ?frommember V byradius R U ?withhash; zrange g|K 0 -1 withscores""",
 ]
 UNORDERED = {b"keys", b"smembers", b"sinter", b"sunion", b"sdiff", b"hkeys", b"hvals", b"hgetall"}
 RELAY = b"return redis.pcall(unpack(ARGV))"

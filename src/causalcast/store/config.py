@@ -30,6 +30,7 @@ _WITHOUT_EFFECT: Final = {
     "set-max-intset-entries": "512",
     "list-compress-depth": "0",
     "stream-node-max-entries": "100",
+    "hll-sparse-max-bytes": "3000",
     "tcp-keepalive": "300",
     **{
         name.format(encoding): value

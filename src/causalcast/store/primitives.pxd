@@ -21,6 +21,7 @@ cpdef bytes part(bytes data, Py_ssize_t start, Py_ssize_t stop)
 cpdef bytes joined(bytes first, bytes second)
 cpdef u64 number(bytes data, Py_ssize_t start, Py_ssize_t stop) except? 1
 cpdef int compare(bytes data, Py_ssize_t start, Py_ssize_t stop, bytes other) except -2
+cpdef u64 murmur(bytes data, u64 seed) except? 1
 cpdef long long short_integer(bytes text) except? -1
 cpdef bytes big_endian(u64 value, int size)
 cpdef bytes with_digits(bytes data, value)

@@ -76,6 +76,19 @@ def score(data: bytes, start: int) -> float:
     return found
 
 
+def murmur(data: bytes, seed: int) -> int:
+    """Return MurmurHash64A, by which Redis adds to a HyperLogLog."""
+    factor, mask, whole = 0xC6A4A7935BD1E995, 2**64 - 1, len(data) & ~7
+    state = seed ^ len(data) * factor & mask
+    for at in range(0, whole, 8):
+        word = int.from_bytes(data[at : at + 8], "little") * factor & mask
+        state = (state ^ (word ^ word >> 47) * factor) * factor & mask
+    if whole < len(data):
+        state = (state ^ int.from_bytes(data[whole:], "little")) * factor & mask
+    state = (state ^ state >> 47) * factor & mask
+    return state ^ state >> 47
+
+
 def short_integer(text: bytes) -> int:
     """Return the value of an integer in canonical form and of at most 18 digits, else `NO_INTEGER`."""
     return int(text) if _SHORT_INTEGER(text) else NO_INTEGER

@@ -176,6 +176,21 @@ cpdef int compare(bytes data, Py_ssize_t start, Py_ssize_t stop, bytes other) ex
     return (order > 0) - (order < 0)
 
 
+cpdef u64 murmur(bytes data, u64 seed) except? 1:
+    cdef Py_ssize_t at, size = len(data)
+    cdef u64 factor = 0xC6A4A7935BD1E995ULL, word = 0
+    cdef u64 state = seed ^ <u64>size * factor
+    for at in range(size):
+        word |= <u64>_start(data)[at] << 8 * (at & 7)
+        if at & 7 == 7:
+            word *= factor
+            state, word = (state ^ (word ^ word >> 47) * factor) * factor, 0
+    if size & 7:
+        state = (state ^ word) * factor
+    state = (state ^ state >> 47) * factor
+    return state ^ state >> 47
+
+
 cpdef long long short_integer(bytes text) except? -1:
     cdef Py_ssize_t at, size = len(text)
     cdef const unsigned char* digits = _start(text)

@@ -15,14 +15,14 @@ from causalcast.store.data.rows import parse_field_row
 from causalcast.store.data.values import KINDS
 from causalcast.store.engine import engine
 from causalcast.store.engine.client import Wait
-from tests.store.world import RUNS, World
+from tests.store.world import RUNS, World, upgraded
 
 GROUPS = [
     "set K N;set K N px T;set K N keepttl;set K x;getex K px T;mset k N l N",
     "incr K;incrby K N;incrby K 9223372036854775000",
     "hset K F N;hset K F N F N;hdel K F;hdel K F F F",
     "append K N;setrange K 1 N;incrbyfloat K 0.N;setbit K N 1",
-    "hset K F N;hdel K F;hincrby K F N;hincrbyfloat K F 0.N",
+    "hset K F N;hdel K F;hincrby K F N;hincrbyfloat K F 0.N;hsetex K px T fields 1 F N;hgetex K px T fields 2 F F",
     "sadd K F;srem K F;smove k l F",
     "zadd K 0.N F;zincrby K N F;zincrby K 0.N F;zrem K F;zpopmin K",
     "rpush K F N;lpush K F;lpop K;linsert K after F N;lset K 0 N;lmove K K left right;ltrim K 1 -1",
@@ -31,6 +31,7 @@ GROUPS = [
     "xreadgroup group a F count 1 streams K >;xreadgroup group F F streams K >;xack K a 1-1 2-2 3-3 4-4 N-N;"
     "xautoclaim K a F 0 0 count 1;xgroup delconsumer K a F;xgroup setid K a N;xtrim K maxlen 2;xsetid K N-9",
     "rename k l;copy l k replace;flushall;move K 1",
+    "pfadd K N;pfadd K F N;pfmerge k l",
 ]
 
 
@@ -47,7 +48,7 @@ def draw(rng, templates):
 def worlds(runs):
     for seed in range(runs):
         rng = random.Random(seed)
-        world = World(rng.choice((2, 3, 3, 4)))
+        world = upgraded(World(rng.choice((2, 3, 3, 4))))
         for node in world.nodes:
             node.skew = rng.randrange(4)
         yield seed, rng, world
@@ -116,7 +117,7 @@ def forms_at(keyspace):
 @pytest.mark.soak
 def test_rows_that_are_copied_under_writes_make_an_equal_site():
     for seed in range(RUNS):
-        rng, world = random.Random(seed), World(2, unjournaled={0, 2})
+        rng, world = random.Random(seed), upgraded(World(2, unjournaled={0, 2}))
         templates = ";".join([*rng.sample(GROUPS, 2), "del K;pexpire K T"]).split(";")
         for _ in range(3):
             contact = rng.choice(world.nodes)

@@ -28,7 +28,7 @@ from causalcast.store.errors import ReplyError, TooLargeError
 from causalcast.store.resp import words
 from causalcast.store.server.lost_writes import LostWrites
 from tests.store.data.test_convergence import GROUPS, draw
-from tests.store.world import RUNS, World
+from tests.store.world import RUNS, World, upgraded
 
 FIRST_SEED = int(os.environ.get("CAUSALCAST_STORE_SEED", "0"))
 FILLS = {
@@ -74,12 +74,6 @@ class Request:
         while self.step():
             pass
         return self.reply
-
-
-def upgraded(world):
-    for node in world.nodes:
-        node.replica.raise_format(2)
-    return world
 
 
 def fill(node, kind, key, count):

@@ -15,14 +15,14 @@ from causalcast.store.resp import words
 from causalcast.store.server import lost_replay
 from causalcast.store.server.lost_writes import LostWrites
 from tests.store.data.test_convergence import GROUPS, RUNS, draw
-from tests.store.world import Node, World
+from tests.store.world import Node, World, upgraded
 
 
 class Loss:
     """Site `b` writes `lost` after `before`, and nobody gets that. Site `a` writes `since` afterwards."""
 
     def __init__(self, path, before=(), lost=(), since=(), *, certain=True):
-        self.world = world = World(2)
+        self.world = world = upgraded(World(2))
         self.site, loser = world.nodes
         for line in before:
             self.site(line)

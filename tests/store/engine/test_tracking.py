@@ -101,6 +101,20 @@ class Cache(Listener):
         return encode(find(list(read)).run(self, list(read)))
 
 
+@pytest.mark.parametrize("mode", ["", "bcast"])
+def test_each_deadline_of_a_field_invalidates_its_hash(mode):
+    world = World()
+    (node,) = world.nodes
+    for field, life in (("a", 5), ("b", 15), ("c", 900)):
+        node(f"hsetex k px {life} fields 1 {field} v")
+    listener = Listener(node, f"client tracking on {mode}")
+    for length in (3, 2):
+        assert listener("hlen k") == length
+        world.now += 10
+        listener("ping")
+    assert listener.heard == [[b"k"]] * 2
+
+
 def test_whatever_changes_the_shown_value_invalidates_it_before_any_later_reply(limits):
     limits(MAX_REMOVED_AT_ONCE=1)
     counts = collections.Counter()

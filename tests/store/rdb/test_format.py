@@ -105,7 +105,6 @@ def test_payloads_go_between_a_site_and_redis_both_ways():
         (b"\1\x81" + b"\xff" * 8, "Bad data format"),
         (b"\5\1\1a" + b"\xff" * 8, "Bad data format"),
         (b"\0\xc3\2\x80\x7f\xff\xff\xf0\0a", "Bad data format"),
-        (b"\x18" + bytes(8) + b"\1\2\1f\1v", "does not keep its deadlines of fields"),
         (b"\7\x81" + bytes(8) + b"\0", "has no type 'AAAAAAAAA'"),
     ],
 )

@@ -16,7 +16,7 @@ from causalcast.store.rdb.model import Entry
 from causalcast.store.rdb.reading import read_file
 from causalcast.store.transfer.files import publish
 from harness.processes import RunError
-from harness.redis_data import contents, fill
+from harness.redis_data import FAR_MS, contents, fill
 from harness.store_sites import Cluster, connect, redis_server, until
 from tests.store.rdb.samples import FILES, KEPT
 
@@ -145,7 +145,8 @@ def test_nothing_is_written_of_a_file_that_is_damaged_or_cannot_be_kept_whole(si
         assert (text in capsys.readouterr().err, contents(site.port)) == (True, {})
     assert _run(["store", "import", str(file), f"--port={site.port}", "--db=15"]) == 0
     assert _run(["store", "import", str(file), f"--port={site.port}", "--partial"]) == 1
-    assert '"small" (db 1) is copied without its deadlines of fields' in capsys.readouterr().err
+    assert "no type 'vectorset'" in capsys.readouterr().err
+    assert connect(site.port, db=1).hpexpiretime("small", "a", "b", "c") == [FAR_MS, FAR_MS + 5, -1]
     assert {(each.database, each.key) for each in KEPT} < contents(site.port).keys()
 
 

@@ -46,12 +46,12 @@ def as_text(reply):
     return " ".join(map(as_text, reply)) if isinstance(reply, list) else str(reply)
 
 
-@pytest.mark.parametrize("third", [0, 1, 2])
+@pytest.mark.parametrize("share", range(4))
 @pytest.mark.usefixtures("clients")
-def test_every_row_of_the_manuals_table(pair, third):
+def test_every_row_of_the_manuals_table(pair, share):
     lines = MANUAL.read_text().partition("| Before |")[2].partition("\n\n")[0].splitlines()[2:]
-    rows = [[re.findall("`(.*?)`", cell) for cell in line.split("|")[1:-1]] for line in lines[third::3]]
-    assert len(rows) >= 10
+    rows = [[re.findall("`(.*?)`", cell) for cell in line.split("|")[1:-1]] for line in lines[share::4]]
+    assert len(rows) >= 9
     paris, tokyo = pair.sites
     for database, row in enumerate(rows):
         replies(paris, database, row[0])

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import math
+from functools import reduce
 from itertools import groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.datatypes.crdts.cell import Cell
+from causalcast.store.data.hyperloglog import raised
 from causalcast.store.numbers import decimal_sum, integer_sum
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context
 
-APPEND, SET_RANGE, SET_BITS, ADD_FLOAT = range(4)
+APPEND, SET_RANGE, SET_BITS, ADD_FLOAT, RAISE_REGISTERS = range(5)
 MAX_RUNNING_SUMS: Final = 3
 """With more, an addition first folds the stable ones: every epoch begins a sum, and every write stores them all."""
 
@@ -36,6 +38,8 @@ class BytesCell(Cell):
 
     @staticmethod
     def patched(value: Any, patch: Any) -> Any:
+        if patch[0] == RAISE_REGISTERS:
+            return raised(value, patch[1], patch[2])
         if patch[0] == ADD_FLOAT:
             return decimal_sum(b"0" if value is None else value, patch[1:])
         value = value or b""
@@ -53,6 +57,9 @@ class BytesCell(Cell):
                 continue
             if kind == ADD_FLOAT:
                 value = decimal_sum(b"0" if value is None else value, map(itemgetter(1), run))
+                continue
+            if kind == RAISE_REGISTERS:
+                value = reduce(self.patched, run, value)
                 continue
             buffer = bytearray(value or b"")
             for patch in run:
@@ -94,7 +101,7 @@ def _window(value: bytes | bytearray, offset: int, width: int) -> tuple[int, int
 def _family(patch: Any) -> int | None:
     if type(patch) is int:
         return None
-    return ADD_FLOAT if patch[0] == ADD_FLOAT else SET_RANGE
+    return patch[0] if patch[0] in {ADD_FLOAT, RAISE_REGISTERS} else SET_RANGE
 
 
 def _range(value: bytes | bytearray, patch: Any) -> tuple[int, bytes]:

@@ -41,8 +41,9 @@ SEGMENT_BYTES: Final = 2**20
 _RECORD_OVERHEAD: Final = 100
 _HEAD: Final = struct.Struct(">BBHQ")
 """Of a segment: its sort, database, bucket and size."""
-_RECORDS, _FINAL, _FORGET = range(3)
-"""A map from names to records, or to nothing; one record that nothing replaces; the end of a database's segments."""
+_RECORDS, _FINAL, _FORGET, _FIELD_DEADLINES = range(4)
+"""A map from names to records, or to nothing; one record that nothing replaces; the end of a database's segments; the
+note that some record has deadlines of fields."""
 _decode: Final = msgspec.msgpack.Decoder(dict[Name, bytes]).decode
 
 
@@ -67,6 +68,8 @@ class Cut:
         """The databases whose segments so far are void."""
         self._records: defaultdict[tuple[str, int], dict[Name, bytes]] = defaultdict(dict)
         self._gathered = 0
+        self._expiring: set[Name] = set()
+        """The hashes that had deadlines of fields when their turn last came."""
 
     def note(self, written: Written) -> None:
         """Have the keys of a batch encoded again."""
@@ -93,6 +96,7 @@ class Cut:
             db = self._databases[self._flushed.pop()]
             self._records = defaultdict(dict, {at: each for at, each in self._records.items() if at[0] != db.letter})
             self._forgotten.add(db.number)
+            self._expiring = {name for name in self._expiring if name[0] != db.letter}
             self._round += filter(None, db.values.dicts)
         self.rounds += bool(self._round)
         return bool(self._round)
@@ -102,7 +106,10 @@ class Cut:
         if bucket in self._written:
             self._written[bucket].discard(name)
         self.large.discard(name)
+        self._expiring.discard(name)
         found, record = db.get(key), b""
+        if found is not None and not isinstance(found, bytes) and found.expiring:
+            self._expiring.add(name)
         if found is not None and not isinstance(found, bytes) and _is_large(found):
             self.large.add(name)
         elif found is not None:
@@ -129,6 +136,8 @@ class Cut:
                 self._seal()
             yield from self.segments
             self.segments.clear()
+        if self._expiring:
+            yield _HEAD.pack(_FIELD_DEADLINES, 0, 0, 0)
         for name in self.large:
             db, key = self._databases[name[0]], key_of(name)
             if record := _record(db, key, value_of(db, key)):
@@ -154,7 +163,7 @@ class Merge:
     def __init__(self, read: Callable[[int, int], bytes], size: int) -> None:
         self.keys = 0
         """How many `pieces` has given."""
-        self._read = read
+        self._read, self._field_deadlines = read, False
         self._segments: defaultdict[int, defaultdict[tuple[int, int], list[tuple[int, int]]]] = defaultdict(
             lambda: defaultdict(list)
         )
@@ -164,6 +173,8 @@ class Merge:
             sort, database, bucket, length = _HEAD.unpack(read(_HEAD.size, at))
             if sort == _FORGET:
                 self._segments.pop(database, None)
+            elif sort == _FIELD_DEADLINES:
+                self._field_deadlines = True
             else:
                 self._segments[database][sort, bucket].append((length, at + _HEAD.size))
             at += _HEAD.size + length
@@ -179,7 +190,7 @@ class Merge:
     def _body(self, made_s: int) -> Iterator[bytes]:
         libraries = b"".join(self._records(LIBRARIES))
         self.keys = 0
-        yield writing.header(made_s, functions=bool(libraries)) + libraries
+        yield writing.header(made_s, functions=bool(libraries), field_deadlines=self._field_deadlines) + libraries
         for database in sorted(self._segments.keys() - {LIBRARIES}):
             yield writing.select(database)
             yield from self._records(database)

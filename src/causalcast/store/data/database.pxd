@@ -42,5 +42,6 @@ cdef class Database:
     @cython.locals(mark=Py_ssize_t)
     cpdef update(self, bytes key, kind, dict changes, bint noticed=*)
     cpdef add(self, bytes key, kind, bytes field, amount)
+    cpdef patch(self, bytes key, kind, bytes field, patch)
     @cython.locals(name=str, lease=bytes)
-    cdef _edit(self, bytes key, kind, dict changes, tuple add, tuple patch)
+    cdef _edit(self, bytes key, kind, dict changes, tuple add, tuple patch, dict stated=*)

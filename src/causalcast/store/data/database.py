@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import msgspec
 
 from causalcast.store.data import packed, rows
+from causalcast.store.data.field_deadlines import EXPIRED, FORMAT, parts_of, unexpired
 from causalcast.store.data.operations import NEVER, Flush, Name, Write, name_of
 from causalcast.store.data.shards import SHARDS
-from causalcast.store.data.values import KINDS, WHOLE, List, Stream, String, Value
+from causalcast.store.data.values import KINDS, WHOLE, Hash, List, Stream, String, Value
 from causalcast.store.errors import WRONG_TYPE, ReplyError, TooLargeError
 from causalcast.store.primitives import part, prefixed
 
@@ -23,6 +24,8 @@ V = TypeVar("V", bound=Value)
 _EMPTY: Final[dict[type[Value], Any]] = {kind: kind() for kind in KINDS.values()}
 _MAX_REMEMBERED_BYTES: Final = 1024
 _LAST_SHARD: Final = SHARDS - 1
+_MAX_EXPIRED_BYTES: Final = 64 * 1024
+"""Of the fields that one write removes."""
 
 
 class Database:
@@ -38,7 +41,7 @@ class Database:
         self.deadlines = replica.keyspace.deadlines[self.letter]
         replica.keyspace.large.on_flush.append(self._follow_flush)
         self.notifying = False
-        self.expired = 0
+        self.expired = self.expired_fields = 0
         self._notify = notify
         self._key, self._name = b"", self.letter
         self._kind: type[Value] = String
@@ -75,7 +78,7 @@ class Database:
     def _live(self, name: Name) -> Any:
         """The row or `Value` of a key that has not expired."""
         shard = self._shards[hash(name) & _LAST_SHARD]
-        found = shard.get(name)
+        found: Any = shard.get(name)
         if found is None:
             return None
         if type(found) is bytes:
@@ -84,6 +87,8 @@ class Database:
                 return row
             at = rows.compact_deadline(row) if row[0] else packed.deadline(row)
             return None if at < self.replica.now else row
+        if found.expiring is not None and found.overdue(self.replica.now) == len(found.items):
+            return None
         deadline = self.deadlines.get(name)
         return None if deadline is not None and deadline < self.replica.now else found
 
@@ -139,19 +144,36 @@ class Database:
         return value  # type: ignore[no-any-return]
 
     def items(self, key: bytes, kind: type[Value]) -> dict[bytes, Any]:
-        """The `items` of the hash, set or sorted set that `read` gives."""
+        """The unexpired fields of a hash, set or sorted set, with their values. Raises `ReplyError`."""
         found = self._collection(key, kind)
-        return {} if found is None else packed.items(found) if type(found) is bytes else found.items
+        if found is None or type(found) is bytes:
+            return {} if found is None else packed.items(found)
+        if found.expiring is None:
+            return found.items  # type: ignore[no-any-return]
+        now = self.replica.now
+        return {field: text for field, value in found.items.items() if (text := unexpired(value, now)) is not None}
 
     def length(self, key: bytes, kind: type[Value]) -> int:
         """The number of a collection's fields. Raises `ReplyError`."""
         found = self._collection(key, kind)
-        return 0 if found is None else packed.length(found) if type(found) is bytes else len(found.items)
+        if found is None or type(found) is bytes:
+            return 0 if found is None else packed.length(found)
+        return len(found.items) - (0 if found.expiring is None else found.overdue(self.replica.now))
 
     def field(self, key: bytes, kind: type[Value], field: bytes) -> Any:
         """The value of a collection's field, or `None`. Raises `ReplyError`."""
         found = self._collection(key, kind)
-        return None if found is None else packed.get(found, field) if type(found) is bytes else found.items.get(field)
+        if found is None or type(found) is bytes:
+            return None if found is None else packed.get(found, field)
+        value = found.items.get(field)
+        return unexpired(value, self.replica.now) if type(value) is tuple else value
+
+    def field_deadline(self, key: bytes, field: bytes) -> int | None:
+        """The deadline of a hash's field, or `NEVER`; `None` if there is no such field. Raises `ReplyError`."""
+        if self.field(key, Hash, field) is None:
+            return None
+        found = self._find(key)
+        return NEVER if type(found) is bytes else parts_of(found.items[field])[1]
 
     def element(self, key: bytes, index: int) -> tuple[bytes, bytes]:
         """The field and value of a list or stream at an index from 0 to below its `length`."""
@@ -168,6 +190,18 @@ class Database:
     def deadline(self, key: bytes) -> int:
         """The deadline of a key that exists, or `NEVER`."""
         return self.deadlines.get(self.name(key), NEVER)
+
+    def next_deadline(self, name: Name) -> int | None:
+        """The time after which the clock changes what a key shows: its deadline, or the next one of a field."""
+        at, found = self.deadlines.get(name, NEVER), self.values.get(name)
+        if isinstance(found, Value) and found.expiring:
+            at = min(at, found.next_deadline(self.replica.now))
+        return None if at == NEVER else at
+
+    def phase(self, name: Name) -> int:
+        """A number that changes when the clock hides a key, which makes it 0, or one of its fields."""
+        found = self._live(name)
+        return 0 if found is None else 1 if type(found) is bytes else 1 + found.overdue(self.replica.now)
 
     def plain(self, key: bytes) -> tuple[str, Any] | None:
         """Kind and content of a key, without metadata."""
@@ -241,11 +275,30 @@ class Database:
         return live
 
     def remove_expired(self, key: bytes) -> None:
-        """Remove a key whose deadline has passed."""
+        """Remove a key if its deadline has passed."""
         name = self.name(key)
-        self.replica.write(Write(name, ends=True, expired=self.deadlines[name]))
-        self.expired += 1
-        self.notify("x", "expired", key)
+        if self.deadlines.get(name, NEVER) < self.replica.now:
+            self.replica.write(Write(name, ends=True, expired=self.deadlines[name]))
+            self.expired += 1
+            self.notify("x", "expired", key)
+
+    def remove_expired_fields(self, key: bytes, until: int, most: int) -> int:
+        """Remove up to `most` fields of a hash with deadlines before `until`; returns how many."""
+        name, stated, size = self.name(key), dict[bytes, int](), 0
+        found = self.values.get(name)
+        if isinstance(found, Value) and found.expiring and self.deadlines.get(name, NEVER) >= self.replica.now:
+            for _, field in found.expiring.islice(0, min(found.overdue(until), most)):
+                if (size := size + len(field)) > _MAX_EXPIRED_BYTES and stated:
+                    break
+                stated[field] = EXPIRED
+        if stated:
+            lease = self._keyspace.lease(name) if name in self.deadlines else b""
+            self.replica.write(Write(name, Hash.kind, lease=lease, stated=stated))
+            self.expired_fields += len(stated)
+            self.notify("h", "hexpired", key)
+            if name not in self.values:
+                self.notify("g", "del", key)
+        return len(stated)
 
     def flush(self) -> None:
         """Remove all keys."""
@@ -282,13 +335,32 @@ class Database:
         if found is not None and type(found) is not bytes and found.patches(field):
             self.patch(key, kind, field, amount)
         else:
-            self._edit(key, kind, None, (field, amount), None)
+            self._edit(
+                key, kind, None, (field, amount), None, self._found_deadline(key, field) if kind is Hash else None
+            )
 
     def patch(self, key: bytes, kind: type[Value], field: bytes, patch: Any) -> None:
         """Edit a field by one of the patches of its cell."""
-        self._edit(key, kind, None, None, (field, patch))
+        self._edit(key, kind, None, None, (field, patch), self._found_deadline(key, field) if kind is Hash else None)
 
-    def _edit(self, key: bytes, kind: type[Value], changes: dict[bytes, Any] | None, add: Any, patch: Any) -> None:
+    def state(self, key: bytes, deadlines: dict[bytes, int]) -> None:
+        """Give fields of a hash that exist their deadlines, or `NEVER`."""
+        self._edit(key, Hash, None, None, None, deadlines)
+
+    def _found_deadline(self, key: bytes, field: bytes) -> dict[bytes, int] | None:
+        """What an increment in a hash states: the deadline that it finds, or "never" if it creates its field."""
+        at = self.field_deadline(key, field) if self.replica.format >= FORMAT else NEVER
+        return None if at == NEVER else {field: at or NEVER}
+
+    def _edit(
+        self,
+        key: bytes,
+        kind: type[Value],
+        changes: dict[bytes, Any] | None,
+        add: Any,
+        patch: Any,
+        stated: dict[bytes, int] | None = None,
+    ) -> None:
         name, lease, at = self.name(key), b"", None
         found = self._live(name)
         if found is None:
@@ -297,9 +369,9 @@ class Database:
                 self.remove_expired(key)
         elif (type(found) is not bytes or found[1]) and name in self.deadlines:
             lease = self._keyspace.lease(name)
-        if patch is None:
+        if patch is None and stated is None:
             self.replica.edit(name, self._letter_of(kind), changes, add, lease, at)
         else:
-            self.replica.write(Write(name, kind.kind, patch=patch, lease=lease, deadline=at))
+            self.replica.write(Write(name, kind.kind, None, add, patch, lease, at, stated=stated))
         if self.notifying and found is None:
             self.notify("n", "new", key)

@@ -98,6 +98,7 @@ class Disposal:
         for fields in groups:
             yield erase([rows.field_row(owner, part.kind, field) for field in fields])
         yield from map(len, drained(part.unsettled))
+        yield from map(len, drained(part.expiring or []))
         if isinstance(part, SortedSet):
             yield from map(len, drained(part.order))
 

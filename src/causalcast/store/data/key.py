@@ -21,6 +21,7 @@ import msgspec
 from causalcast.datatypes.timeline import Context, context_of, epoch_of, label_of
 from causalcast.store.data.collector import hide
 from causalcast.store.data.disposal import STEP_ELEMENTS, cells_of
+from causalcast.store.data.field_deadlines import value_of
 from causalcast.store.data.groups import GROUPS
 from causalcast.store.data.operations import NEVER, Name
 from causalcast.store.data.values import KINDS, Stream, String, Value
@@ -105,7 +106,8 @@ class Key(msgspec.Struct, eq=False, gc=False):
         """The running sums that `write` removes, for its author to send along."""
         observed: Observed = {}
         for kind, part in self.parts.items():
-            fields: Iterable[bytes] = cells_of(part) if write.ends or kind != write.kind else write.assign or ()
+            clears = write.ends or kind != write.kind
+            fields: Iterable[bytes] = cells_of(part) if clears else write.assign or _created(write)
             for field in fields:
                 cell = part.unsettled.get(field)
                 if cell is not None and not isinstance(cell, bytes) and (sums := cell.observed()):
@@ -185,6 +187,15 @@ class Key(msgspec.Struct, eq=False, gc=False):
 
     def _edit(self, write: Write, void: bool, observed: dict[bytes, Any], context: Context, changing: Changing) -> None:
         part = self.part(write.kind)
+        if write.stated:
+            for field in _created(write):
+                changing(self, part, field)
+                part.assign(field, None, observed.get(field), context)
+            for field, at in write.stated.items():
+                changing(self, part, field)
+                timed = part.timed_cell(field)
+                timed.state(None if void else at, context)
+                part.show(field, value_of(timed))
         if write.assign:
             for field, value in write.assign.items():
                 changing(self, part, field)
@@ -205,7 +216,7 @@ class Key(msgspec.Struct, eq=False, gc=False):
                 part.outdated = part.outdated or set()
                 part.outdated.add(field)
             else:
-                part.show(field, cell.value)
+                part.show(field, value_of(cell))
 
     def settle(self, horizon: int, changing: Changing) -> bool:
         """Drop stable metadata, which changes nothing that is or will be shown. Returns whether none is left.
@@ -274,6 +285,11 @@ class Key(msgspec.Struct, eq=False, gc=False):
         header = _NO_HEADER if row is None else _decode_header(row)
         self.heads, self.deadlines, self.leases, self.adopted = msgspec.structs.astuple(header)
         self.covered = not self.heads
+
+
+def _created(write: Write) -> Iterable[bytes]:
+    """The field of an increment that has found none. An expired value may be hidden there, and must go first."""
+    return write.stated if write.stated and (write.add or write.patch) and NEVER in write.stated.values() else ()
 
 
 def _settle_some(part: Value, fields: list[bytes], horizon: int) -> list[bytes]:

@@ -16,7 +16,7 @@ cdef bint _has_seen(context, bytes row) except -1
 @cython.final
 cdef class Keyspace:
     cdef dict __dict__
-    cdef public dict values, deadlines, keys, counters, emptied
+    cdef public dict values, deadlines, keys, counters, emptied, expiring
     cdef public set unsettled, interest
     cdef public list timers, touched, undo
     cdef public long long size

@@ -17,6 +17,7 @@ from causalcast.store.data import packed, rows
 from causalcast.store.data.collector import hide
 from causalcast.store.data.counters import Counter, counter_for
 from causalcast.store.data.disposal import drained
+from causalcast.store.data.field_deadlines import Timers, value_of
 from causalcast.store.data.key import Deadline, Key
 from causalcast.store.data.large import MAX_REMOVED_AT_ONCE, LargeKeys
 from causalcast.store.data.operations import NEVER, Flush, Name, Write, name_of
@@ -76,6 +77,9 @@ class Keyspace:
         self.timers: list[tuple[int, Name]] = []
         """A heap with an entry for each deadline, no later than it. Stale entries are left to the reader."""
         self._timer_limit = _SPARE_TIMERS
+        self.field_timers = Timers()
+        self.expiring = self.field_timers.times
+        """The hashes whose fields have deadlines."""
         self.keys: dict[Name, Key] = {}
         self.counters: dict[Name, Counter] = {}
         """Their values are compact rows that are not stored yet."""
@@ -199,6 +203,8 @@ class Keyspace:
                 return
             key = self.expand(name)
         elif self.short_forms and write.assign and self._assign(key, write, write.assign, context):
+            return
+        if write.patch and self.short_forms and self._patch(key, write, write.patch, context):
             return
         if self.undo is not None:
             self.undo.append(partial(self._restore, name, key.row()))
@@ -405,11 +411,38 @@ class Keyspace:
             part.assign(field, value, None, context)
         if not write.lease:
             key.covered = False
-        if part.items:
+        if part.items and not (part.expiring is not None or (self.expiring and name in self.expiring)):
             key.size += (growth := part.size - size)
             self.size += growth
         else:
             self._show(key)
+        if name in self.interest:
+            self.touched.append(name)
+        return True
+
+    def _patch(self, key: Key, write: Write, patch: tuple[bytes, Any], context: Context) -> bool:
+        """As `_assign`, for a patch of a string that has seen all writes."""
+        name, lease, part = key.name, write.lease, key.parts.get(_STRING)
+        if write.kind != _STRING or write.deadline is not None or self.undo is not None or context.missed:
+            return False
+        if part is None or not part.items or part.outdated or len(key.parts) > 1 or (lease and lease not in key.leases):
+            return False
+        if lease:
+            context = context.labelled(lease)
+        if len(key.heads) != 1 or key.heads[0][0] != context.stamp:
+            if not key.follow(_STRING, context):
+                return False
+            self.unsettled.add(name)
+            self.storage.changed_keys.add(name)
+        if not lease:
+            key.covered = False
+        size = part.size
+        self.storage.patched(name, part, WHOLE, patch[1], context)
+        cell = part.cell(WHOLE)
+        cell.patch(patch[1], context)
+        part.show(WHOLE, cell.value)
+        key.size += (growth := part.size - size)
+        self.size += growth
         if name in self.interest:
             self.touched.append(name)
         return True
@@ -530,6 +563,7 @@ class Keyspace:
         self.unsettled.discard(name)
         self.shard(name).pop(name, None)
         self._set_deadline(name, NEVER)
+        self.field_timers.set(name, NEVER)
 
     def expand(self, name: Name) -> Key:
         """The `Key` for a name that has none, with the content of its short form."""
@@ -583,7 +617,7 @@ class Keyspace:
     def _retract(self, name: Name, kind: str, field: bytes, value: Any) -> None:
         cell = self._key(name).part(kind).cell(field)
         cell.retract(value)
-        self._restore_field(name, kind, field, (value, cell))
+        self._restore_field(name, kind, field, (value_of(cell), cell))
 
     def _restore_field(self, name: Name, kind: str, field: bytes, remembered: tuple[Any, Any]) -> None:
         self._key(name).part(kind).revert(field, *remembered)
@@ -599,6 +633,10 @@ class Keyspace:
         name, shown = key.name, key.shown()
         self.storage.changed_keys.add(name)
         self.size -= key.size
+        if shown is not None and shown.expiring is not None:
+            self.field_timers.set(name, shown.expiring[0][0])
+        elif name in self.expiring:
+            self.field_timers.set(name, NEVER)
         if shown is None:
             key.size = 0
             self.shard(name).pop(name, None)

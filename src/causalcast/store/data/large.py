@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast.datatypes.timeline import dot_of
 from causalcast.store.data import rows
 from causalcast.store.data.disposal import cells_of, drained
+from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import KINDS, Stream, Value
 
 if TYPE_CHECKING:
@@ -170,6 +171,8 @@ class LargeKeys:
             name, key = keys.popitem()
             if name not in survivors:
                 keyspace.size -= key.size
+                if name not in keyspace.keys:
+                    keyspace.field_timers.set(name, NEVER)
                 yield disposal.erase_flushed([rows.KEY_MARK + name])
                 for part in key.parts.values():
                     yield from disposal.take_apart(name, part, [], flushed=True)
@@ -184,6 +187,8 @@ def _depending(key: Key, part: Value, write: Write, context: Context, *, clears:
         clears = True  # XGROUP DESTROY
     if not clears and (edit := write.add or write.patch):
         return edit[:1]  # it makes a cell, which a concurrent write may meet later
+    if not clears and write.stated:
+        return write.stated
     if context.saw(key.adopted):
         return ()
     return part.items if clears else write.assign or ()

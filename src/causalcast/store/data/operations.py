@@ -85,8 +85,8 @@ class Write(_Operation, tag=1):
 
     name: Name
     kind: str = NO_KIND
-    assign: dict[bytes, bytes | float | None] | None = None
-    """New values by field; `None` removes the field."""
+    assign: dict[bytes, bytes | float | tuple[bytes, int] | None] | None = None
+    """New values by field; `None` removes the field. In format 2, that of a hash may be a pair with its deadline."""
     add: tuple[bytes, int] | None = None
     patch: tuple[bytes, Any] | None = None
     lease: bytes = b""
@@ -98,6 +98,8 @@ class Write(_Operation, tag=1):
     """The deadline that had passed, if that is why the key ends."""
     revives: bool = False
     """A repair after an expiry: it loses against every concurrent assignment, and replaces no deadline."""
+    stated: dict[bytes, int] | None = None
+    """Of format 2: deadlines for fields of a hash, stated before `add` or `patch`. See `field_deadlines`."""
 
 
 class Flush(_Operation, tag=2):

@@ -205,6 +205,8 @@ class Packer:
         return work.take()
 
     def _assigned(self, row: bytes, field: bytes, value: Any, stamp: bytes) -> bytes | None:
+        if type(value) is tuple:  # a field with a deadline
+            return None
         head_at = _head_at(row)
         birth_at = head_at + 1 + row[head_at]
         if row[birth_at] == len(stamp) and row.startswith(stamp, birth_at + 1):

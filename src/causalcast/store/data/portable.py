@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast.store.data.field_deadlines import parts_of
 from causalcast.store.data.portable_groups import exported_groups, imported_stream
 from causalcast.store.data.values import KINDS, Stream
 from causalcast.store.rdb.model import HASH, SET, STREAM, STRING, ZSET, Value
@@ -13,7 +14,6 @@ if TYPE_CHECKING:
     from causalcast.store.data.database import Database
 
 UNKEPT: Final = {
-    "field_deadlines": "deadlines of fields",
     "producers": "record of idempotent producers",
 }
 """The parts of a `Value` that the store has no place for, each with its name in messages. Once it has a place for one,
@@ -33,6 +33,9 @@ def as_value(found: bytes | values.Value) -> Value:
         return Value(STRING, found)
     if isinstance(found, Stream):
         return Value(STREAM, found.plain(), groups=exported_groups(found) or None)
+    if found.expiring:
+        content = {field: parts_of(value)[0] for field, value in found.plain()}
+        return Value(HASH, content, {field: at for at, field in found.expiring})
     return Value(found.title, dict(found.plain()) if found.title in {HASH, SET, ZSET} else found.plain())
 
 
@@ -40,6 +43,9 @@ def plain_of(value: Value) -> tuple[str, Any]:
     """Return kind and content for `Database.restore`. The value must have no `obstacle`."""
     if value.groups:
         return Stream.kind, imported_stream(value)
+    if value.field_deadlines:
+        pairs = {field: (value.content[field], at) for field, at in value.field_deadlines.items()}
+        return _LETTERS[HASH], (value.content | pairs).items()
     return _LETTERS[value.kind], value.content.items() if value.kind in {HASH, SET, ZSET} else value.content
 
 

@@ -6,6 +6,7 @@ import contextlib
 from typing import TYPE_CHECKING, Any
 
 from causalcast.datatypes.timeline import dot_of, label_of
+from causalcast.store.data.field_deadlines import bytes_in, parts_of, timed
 from causalcast.store.data.operations import NEVER, Write
 from causalcast.store.errors import ReplyError
 from causalcast.store.numbers import integer, integer_sum
@@ -64,7 +65,7 @@ class Repair:
             pieces: list[dict[bytes, Any]] = [{}]
             size = 0
             for field, value in self._taken(shown):
-                cost = len(field) + (len(value) if isinstance(value, bytes) else 0) + 16
+                cost = len(field) + bytes_in(value) + 16
                 if size and size + cost > most_bytes:
                     pieces.append({})
                     size = 0
@@ -87,9 +88,10 @@ class Repair:
             cell = shown.unsettled.get(field)
             if cell is not None and not isinstance(cell, bytes) and not cell.assigned:
                 gained = _number(cell.value) - self._spared.get(field, 0)
-                value = integer_sum(had, gained) if isinstance(had, bytes) else had + gained
+                old, at = parts_of(had)
+                value = integer_sum(old, gained) if isinstance(old, bytes) else old + gained
                 if value != cell.value:
-                    yield field, value
+                    yield field, timed(value, at)
 
 
 def _number(value: Any) -> int:

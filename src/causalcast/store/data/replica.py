@@ -332,6 +332,7 @@ class Replica:
         self.timeline.record(context, everywhere=everywhere)
         self._trail.add(context, payload)
         self._timeline_changed = True
+        self.keyspace.field_timers.leads[tag.origin] = self.now - batch.wall_ms
         return batch.wall_ms, signals
 
     def skip(self, tag: Tag) -> None:

@@ -11,6 +11,7 @@ import msgspec
 from causalcast.datatypes.timeline import Context, context_of, label_of
 from causalcast.store.data import rows
 from causalcast.store.data.disposal import Disposal, cells_of, groups_of
+from causalcast.store.data.field_deadlines import value_of
 from causalcast.store.data.operations import Name
 from causalcast.store.data.values import KINDS, Value
 
@@ -92,7 +93,7 @@ class Storage:
             for number in range(count):
                 patch, label, *batch = msgspec.msgpack.decode(self._state[rows.patch_row(number, owner, kind, field)])
                 cell.patch(patch, context_of(*batch).labelled(label) if label else context_of(*batch))
-            part.show(field, cell.value)
+            part.show(field, value_of(cell))
 
     def patched(self, name: Name, part: Value, field: bytes, patch: Any, context: Context) -> None:
         """Note a patch of a field."""

@@ -6,7 +6,7 @@ A new type is a subclass of `Value` with a letter of its own in `KINDS`; replica
 from __future__ import annotations
 
 from itertools import filterfalse
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, Self
 
 import msgspec
 from sortedcontainers import SortedList
@@ -15,7 +15,9 @@ from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.timeline import Stamp, dot_of, epoch_of
 from causalcast.store.data import groups
 from causalcast.store.data.cells import BytesCell, ScoreCell
+from causalcast.store.data.field_deadlines import TimedCell, value_of
 from causalcast.store.data.groups import NO_ID, Group, cell_type_of, is_of_group, lease_of
+from causalcast.store.data.operations import NEVER
 from causalcast.store.data.runs import Runs
 from causalcast.store.primitives import number
 
@@ -26,8 +28,19 @@ if TYPE_CHECKING:
 
 FIELD_OVERHEAD: Final = 150
 """Estimated bytes of memory for a field beside its data."""
+DEADLINE_OVERHEAD: Final = 150
+"""And for a field's deadline."""
 WHOLE: Final = b""
 """The only field of a string."""
+
+
+class _Row(NamedTuple):
+    value: bytes | float | tuple[bytes, int] | None
+    found: bytes | None
+    stated: tuple[tuple[bytes, int, bool], ...] | None = None
+
+
+_decode_row: Final = msgspec.msgpack.Decoder(_Row).decode
 
 
 class Value(msgspec.Struct, eq=False, gc=False):
@@ -46,6 +59,8 @@ class Value(msgspec.Struct, eq=False, gc=False):
     """Fields whose `items` await `refresh`. A late patch replays those after it, and partitions make many late."""
     size: int = 0
     _pool: list[bytes] | None = None
+    expiring: SortedList[tuple[int, bytes]] | None = None
+    """Deadline and field for each of `items` that is a pair, if there is one. Only a hash has such."""
 
     @classmethod
     def of(cls, items: dict[bytes, Any], size: int) -> Self:
@@ -68,8 +83,27 @@ class Value(msgspec.Struct, eq=False, gc=False):
         found = self.unsettled.get(field)
         if found is None or isinstance(found, bytes):
             value = self.items.get(field)
-            found = self.unsettled[field] = self.cell_type(value, [(found, value)] if found else [])
+            if type(value) is tuple:
+                assigned, stated = [(found, value[0])] if found else [], (found or b"", value[1], bool(found))
+                found = self.unsettled[field] = TimedCell(value[0], assigned, stated=(stated,))
+            else:
+                found = self.unsettled[field] = self.cell_type(value, [(found, value)] if found else [])
         return found
+
+    def timed_cell(self, field: bytes) -> TimedCell:
+        """As `cell`, for a write that concerns the field's deadline."""
+        cell = self.cell(field)
+        if not isinstance(cell, TimedCell):
+            cell = self.unsettled[field] = TimedCell.of(cell)
+        return cell
+
+    def overdue(self, now: int) -> int:
+        """The number of fields whose deadlines have passed."""
+        return 0 if self.expiring is None else self.expiring.bisect_left((now, b""))
+
+    def next_deadline(self, now: int) -> int:
+        """The earliest deadline of a field that has not passed, or `NEVER`."""
+        return NEVER if self.expiring is None else next(self.expiring.irange((now, b"")), (NEVER,))[0]
 
     def patches(self, field: bytes) -> int:
         """The number of a field's unsettled patches."""
@@ -86,7 +120,7 @@ class Value(msgspec.Struct, eq=False, gc=False):
                 self.unsettled[field] = context.stamp
             self.show(field, value)
             return
-        cell = self.cell(field)
+        cell = self.timed_cell(field) if type(value) is tuple else self.cell(field)
         if value is None:
             cell.reset(observed, context)
         else:
@@ -95,14 +129,16 @@ class Value(msgspec.Struct, eq=False, gc=False):
 
     def show_rest(self, field: bytes, cell: Cell) -> None:
         """Show what a removal has left of a cell. An empty one goes now: settling waits for absent sites."""
-        self.show(field, cell.value)
-        if not (cell.assigned or cell.sums or cell.patches):
+        self.show(field, value_of(cell))
+        if not (cell.assigned or cell.sums or cell.patches or (type(cell) is TimedCell and cell.stated)):
             del self.unsettled[field]
 
     def show(self, field: bytes, value: Any) -> None:
         """Make `value` what commands read. A field that stays keeps its position, on which cursors rely."""
         old = self._swap(field, value)
         growth = (len(value) if type(value) is bytes else 0) - (len(old) if type(old) is bytes else 0)
+        if type(old) is tuple or type(value) is tuple:
+            growth += self._index(field, old, value)
         if old is None and value is not None:
             growth += self.overhead + len(field)
             if self._pool is not None:
@@ -113,6 +149,18 @@ class Value(msgspec.Struct, eq=False, gc=False):
             growth -= self.overhead + len(field)
         if growth:
             self.size += growth
+
+    def _index(self, field: bytes, old: Any, value: Any) -> int:
+        """Change `expiring`; returns the growth in the bytes of pairs."""
+        order, growth = SortedList() if self.expiring is None else self.expiring, 0
+        if type(old) is tuple:
+            order.remove((old[1], field))
+            growth -= DEADLINE_OVERHEAD + len(old[0])
+        if type(value) is tuple:
+            order.add((value[1], field))
+            growth += DEADLINE_OVERHEAD + len(value[0])
+        self.expiring = order or None
+        return growth
 
     def _swap(self, field: bytes, value: Any) -> Any:
         """Change `items` and any index; returns the value before."""
@@ -127,21 +175,21 @@ class Value(msgspec.Struct, eq=False, gc=False):
         """Remove all fields, without the cost of taking each out of the index."""
         self.items = type(self.items)()
         self.unsettled.clear()
-        self.size, self._pool = 0, None
+        self.size, self._pool, self.expiring = 0, None, None
 
     def refresh(self) -> None:
         """Bring `items` up to date."""
         for field in self.outdated or ():
             if field in self.unsettled:
-                self.show(field, self.cell(field).value)
+                self.show(field, value_of(self.cell(field)))
         self.outdated = None
 
     def remember(self, field: bytes) -> tuple[Any, Stamp | Cell | None]:
         """The state of a field, for `revert`."""
         found = self.unsettled.get(field)
-        return (
-            (self.items.get(field), found) if found is None or isinstance(found, bytes) else (found.value, found.copy())
-        )
+        if found is None or isinstance(found, bytes):
+            return self.items.get(field), found
+        return value_of(found), found.copy()
 
     def revert(self, field: bytes, value: Any, found: Stamp | Cell | None) -> None:
         """Give a field an earlier state."""
@@ -186,18 +234,23 @@ class Value(msgspec.Struct, eq=False, gc=False):
         return shorter
 
     def row(self, field: bytes) -> bytes | None:
-        """A field as it is stored: value and stamp, or no value and a cell."""
+        """A field as it is stored: value and stamp, or no value, a cell, and any statements of deadlines."""
         found, value = self.unsettled.get(field), self.items.get(field)
         if found is None or isinstance(found, bytes):
             return None if value is None else msgspec.msgpack.encode((value, found))
+        if type(found) is TimedCell:
+            return msgspec.msgpack.encode((None, found.dump(), found.stated))
         return msgspec.msgpack.encode((None, found.dump()))
 
     def restore(self, field: bytes, row: bytes, horizon: int) -> None:
         """The inverse of `row`."""
-        value, found = msgspec.msgpack.decode(row)
+        value, found, stated = _decode_row(row)
         if found and value is None:
             cell = self.unsettled[field] = self.cell_type.load(found)
-            value = cell.value
+            if stated is not None:
+                cell = self.timed_cell(field)
+                cell.stated = stated
+            value = value_of(cell)
         elif found and epoch_of(found) > horizon:
             self.unsettled[field] = found
         self.show(field, value)

@@ -18,10 +18,9 @@ _NAMES: Final = """
     cluster|replicate cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|shards
     cluster|slaves cluster|slot-stats cluster|slots cluster|syncslots commandlog commandlog|get commandlog|help
     commandlog|len commandlog|reset command|docs delex delifeq digest function|dump function|restore function|stats
-    geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch
-    geosearchstore hexpire hexpireat hexpiretime hgetdel hgetex hotkeys hotkeys|get hotkeys|help hotkeys|reset
-    hotkeys|start hotkeys|stop hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl increx latency|doctor
-    latency|graph memory|doctor msetex pfadd pfcount pfdebug pfmerge pfselftest restore-asking
+    hotkeys hotkeys|get hotkeys|help hotkeys|reset
+    hotkeys|start hotkeys|stop increx latency|doctor
+    latency|graph memory|doctor msetex pfdebug pfselftest restore-asking
     script|debug script|show stralgo trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange
     vrem vsetattr vsim waitaof xackdel xcfgset xdelex xidmprecord xnack
     @array @bloom @cms @cuckoo @json @search @tdigest @timeseries @topk

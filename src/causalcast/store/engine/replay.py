@@ -18,7 +18,7 @@ from causalcast.datatypes.timeline import clock_of
 from causalcast.store.data import packed, rows
 from causalcast.store.data.keyspace import LIBRARIES
 from causalcast.store.data.operations import NEVER, LostId, Name
-from causalcast.store.data.values import Value
+from causalcast.store.data.values import Hash, Value
 from causalcast.store.engine.client import Client, Wait
 from causalcast.store.engine.homes.forwarding import request_for, send_alone
 from causalcast.store.errors import AbortError, ReplyError, shown
@@ -54,10 +54,14 @@ _FIELD_AT: Final = {
     "hincrby": 2,
     "hincrbyfloat": 2,
     "zincrby": 3,
+    "hsetex": 6,
+    "hpexpireat": 5,
+    "hpersist": 4,
+    "hexists": 2,
 }
 _MERGING: Final = frozenset(
     ("incrby", "incrbyfloat", "hincrby", "hincrbyfloat", "zincrby", "append", "sadd", "lpush", "rpush", "xadd", "xdel")
-) | {"xack", "xgroup|create"}
+) | {"pfmerge", "xack", "xgroup|create"}
 """These go together with any other write, as they would have if the batch had only been late."""
 _ALLOWED: Final = {*_ON_A_KEY, *_ON_A_LIBRARY, *_ON_ALL, *_FIELD_AT, *_MERGING, "exists"}
 
@@ -97,6 +101,7 @@ class Replayer:
         self._engine = engine
         self._written: dict[tuple[Name, bytes | None], tuple[int, object]] = {}
         """By key, or field of a key: the clock of the last entry that wrote it, and what it then was."""
+        self._ended: set[tuple[Name, bytes | None]] = set()
 
     def outcome(self, header: Header) -> bytes:
         """Return what a replay would make of an entry, as far as this site knows."""
@@ -139,6 +144,7 @@ class Replayer:
             if header := Header.parse(args):
                 report += (outcome := self.outcome(header)), str(header).encode()
                 clock, client.db, stopped = header.clock if outcome == REPLAYED else None, engine.databases[0], {}
+                self._ended.clear()
                 if outcome == REPLAYED:
                     engine.replica.mark_replayed(header.lost)
             elif entry.name == "select":
@@ -169,6 +175,8 @@ class Replayer:
         if db is client.db and any(map(engine.homes.stages, entry.keys(args))):
             return FAILED  # only the entries of its home may write it
         field = args[_FIELD_AT[command]] if command in _FIELD_AT else None
+        if command == "hexists" or (name, field) in self._ended:
+            return self._guard(db, key, field, command)
         of_key = self._age(db, key, None, clock)
         of_field = of_key and self._age(db, key, field, clock)
         reason = stopped.get(name) or (b"" if command in _MERGING or _keeps(db, key, command, args) else of_field)
@@ -180,6 +188,15 @@ class Replayer:
             self._remember(db, key, None, clock)
         if field is not None and not of_field:
             self._remember(db, key, field, clock)
+        return b""
+
+    def _guard(self, db: Database, key: bytes, field: bytes | None, command: str) -> bytes:
+        """HEXISTS stands before an increment that kept a field's deadline, and that ends with the field."""
+        if command != "hexists":
+            self._ended.clear()
+            return ENDED
+        if db.kind(key) is not Hash or db.field(key, Hash, field or b"") is None:
+            self._ended = {(db.name(key), field)}
         return b""
 
     def _remember(self, db: Database, key: bytes, field: bytes | None, clock: int) -> None:
@@ -235,4 +252,6 @@ def _keeps(db: Database, key: bytes, command: str, args: Arguments) -> bool:
         return bool(found == args[2]) and db.deadline(key) == NEVER
     if command == "hset":
         return isinstance(found, Value) and found.items.get(args[2]) == args[3]
+    if command == "hpexpireat":
+        return isinstance(found, Hash) and (db.field_deadline(key, args[5]) or 0) <= integer(args[2])
     return command == "pexpireat" and db.deadline(key) <= integer(args[2])

@@ -173,7 +173,8 @@ class Tracking:
             at, name = heapq.heappop(self._timers)
             if self._deadlines.get(name) == at:
                 self._deadlines[name] = _ANNOUNCED
-                self._invalidate(key_of(name), None)
+                if self._invalidate(key_of(name), None) and self._engine.holder(name).live(name):
+                    self._set_timer(name)  # it was the deadline of a field
         most = self._engine.config.tracking_table_max_keys
         while 0 < most < len(self.readers) or self._bytes > MAX_TRACKED_BYTES:
             self._invalidate(next(iter(self.readers)), None, changed=False)
@@ -242,7 +243,7 @@ class Tracking:
         ]
 
     def _set_timer(self, name: Name) -> None:
-        at = self._engine.holder(name).deadlines.get(name)
+        at = self._engine.holder(name).next_deadline(name)
         if at is None:
             self._deadlines.pop(name, None)
         elif self._deadlines.get(name) != at:

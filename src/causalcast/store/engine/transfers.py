@@ -14,6 +14,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.store.data.disposal import groups_of
+from causalcast.store.data.field_deadlines import bytes_in
 from causalcast.store.data.keyspace import TRANSFERS
 from causalcast.store.data.operations import Move, Name, Write, key_of
 from causalcast.store.data.replica import BATCH_BYTES
@@ -74,7 +75,7 @@ class Transfer:
         size, fields, items = 0, [], self.value.items
         while self._taken and size < BATCH_BYTES:
             fields.append(field := self._taken.pop())
-            size += len(field) + (len(value) if isinstance(value := items.get(field), bytes) else 0)
+            size += len(field) + bytes_in(items.get(field))
         self._write(fields)
 
     def finish(self) -> Name:

@@ -13,6 +13,8 @@ STRING, HASH, SET, ZSET, LIST, STREAM = KINDS = "string", "hash", "set", "zset",
 """As TYPE names them."""
 ID_BYTES: Final = 16
 """Of an ID in a stream: milliseconds, then sequence number, both big-endian."""
+MAX_FIELD_DEADLINE: Final = 2**46 - 1
+"""Redis takes no later one. It lies in the year 4199, and a later one of Valkey is read as this."""
 
 SLOT_INFO, LIBRARY, MODULE_AUX, IDLE, FREQUENCY, AUX, SIZES, DEADLINE_MS, DEADLINE_S, SELECT, END = (
     244, 245, 247, 248, 249, 250, 251, 252, 253, 254, 255,

@@ -138,7 +138,8 @@ def _mapping(kind: str, fields: list[bytes], values: list[Any], deadlines: list[
         raise ValueError(f"a {kind} has an element twice, or a score that is no number")
     if deadlines is None:
         return Value(kind, content)
-    return Value(kind, content, {field: at for field, at in zip(fields, deadlines, strict=True) if at > 0} or None)
+    given = zip(fields, deadlines, strict=True)
+    return Value(kind, content, {field: min(at, model.MAX_FIELD_DEADLINE) for field, at in given if at > 0} or None)
 
 
 def _set(members: list[bytes]) -> Value:

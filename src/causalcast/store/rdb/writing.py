@@ -1,7 +1,8 @@
 """This module writes RDB files and DUMP payloads.
 
 It uses only the plain encodings of version 9, which every Redis from 5.0 on and every Valkey reads. A file with
-functions needs version 10. A file is `header`, then any sequence of `select`, `record` and `library`, then `trailer`.
+functions needs version 10. Deadlines of fields need version 12, which only Redis from 7.4 on reads. A file is `header`,
+then any sequence of `select`, `record` and `library`, then `trailer`.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 
 VERSION: Final = 9
 VERSION_WITH_FUNCTIONS: Final = 10
+VERSION_WITH_FIELD_DEADLINES: Final = 12
 HEADER_BYTES: Final = 16
 """Those before the time."""
 NODE_ENTRIES: Final = 100
@@ -26,6 +28,7 @@ NODE_BYTES: Final = 4096
 """A node of a stream ends at either bound, as by Redis's default settings."""
 
 _TYPES: Final = {STRING: b"\0", LIST: b"\1", SET: b"\2", HASH: b"\4", ZSET: b"\5", STREAM: b"\x0f"}
+_EXPIRING_HASH: Final = b"\x18"
 _SHORT: Final = [size.to_bytes() for size in range(64)]
 _double: Final = struct.Struct("<d").pack
 
@@ -40,6 +43,17 @@ def _string(data: bytes) -> bytes:
     return (_SHORT[len(data)] if len(data) < 64 else _length(len(data))) + data
 
 
+def _type(value: Value) -> bytes:
+    return _EXPIRING_HASH if value.field_deadlines else _TYPES[value.kind]
+
+
+def _expiring_hash(content: dict[bytes, bytes], deadlines: dict[bytes, int]) -> bytes:
+    """A field's deadline is 0 for none, or else 1 more than its distance from the earliest."""
+    before = min(deadlines.values()) - 1
+    rows = [_length(deadlines.get(each, before) - before) + _string(each) + _string(content[each]) for each in content]
+    return b"".join([struct.pack("<q", before + 1), _length(len(rows)), *rows])
+
+
 def _content(value: Value) -> bytes:
     kind, content = value.kind, value.content
     if kind == STRING:
@@ -50,6 +64,8 @@ def _content(value: Value) -> bytes:
         groups = value.groups or []
         counts = map(_length, (len(entries), *_halves(top), len(groups)))
         return b"".join([_length(len(nodes)), *nodes, *counts, *chain.from_iterable(map(_group, groups))])
+    if value.field_deadlines:
+        return _expiring_hash(content, value.field_deadlines)
     if kind == ZSET:
         return _length(len(content)) + b"".join([_string(member) + _double(at) for member, at in content.items()])
     elements = chain.from_iterable(content.items()) if kind == HASH else content
@@ -95,19 +111,20 @@ def _node(entries: list[tuple[bytes, list[bytes]]]) -> list[bytes | int]:
 
 def payload(value: Value) -> bytes:
     """Return the reply to DUMP."""
-    body = _TYPES[value.kind] + _content(value) + VERSION.to_bytes(2, "little")
+    version = VERSION_WITH_FIELD_DEADLINES if value.field_deadlines else VERSION
+    body = _type(value) + _content(value) + version.to_bytes(2, "little")
     return body + int.to_bytes(crc64(body), 8, "little")
 
 
-def header(made_s: int, *, functions: bool) -> bytes:
+def header(made_s: int, *, functions: bool, field_deadlines: bool = False) -> bytes:
     """Return the beginning of a file with the data of the second `made_s`."""
-    version = VERSION_WITH_FUNCTIONS if functions else VERSION
+    version = VERSION_WITH_FIELD_DEADLINES if field_deadlines else VERSION_WITH_FUNCTIONS if functions else VERSION
     return b"REDIS%04d%c%b%b" % (version, model.AUX, _string(b"ctime"), _string(b"%d" % made_s))
 
 
 def is_own(beginning: bytes) -> bool:
     """Return whether the first `HEADER_BYTES` of a file are those of `header`. Redis begins with its own version."""
-    return beginning in {header(0, functions=each)[:HEADER_BYTES] for each in (False, True)}
+    return beginning[:5] == b"REDIS" and beginning[9:] == header(0, functions=False)[9:HEADER_BYTES]
 
 
 def select(database: int) -> bytes:
@@ -118,7 +135,7 @@ def select(database: int) -> bytes:
 def record(key: bytes, value: Value, deadline: int | None) -> bytes:
     """Return a key of the selected database."""
     head = b"" if deadline is None else struct.pack("<Bq", model.DEADLINE_MS, deadline)
-    return b"".join((head, _TYPES[value.kind], _string(key), _content(value)))
+    return b"".join((head, _type(value), _string(key), _content(value)))
 
 
 def library(code: bytes) -> bytes:

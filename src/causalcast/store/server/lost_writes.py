@@ -16,7 +16,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from causalcast.store.data import groups
-from causalcast.store.data.cells import ADD_FLOAT, APPEND, SET_RANGE
+from causalcast.store.data.cells import ADD_FLOAT, APPEND, RAISE_REGISTERS, SET_RANGE
+from causalcast.store.data.field_deadlines import EXPIRED
+from causalcast.store.data.hyperloglog import raised
 from causalcast.store.data.keyspace import LIBRARIES, TRANSFERS
 from causalcast.store.data.operations import NEVER, Flush, Move, Operation, Put, Write, database_of, key_of, unpack
 from causalcast.store.data.places import FIRST
@@ -217,16 +219,16 @@ def _commands(operation: Put | Write | Flush | Move) -> Iterator[Arguments]:
         return
     if isinstance(operation, Put):
         yield [b"DEL", key] if operation.value is None else [b"SET", key, operation.value]
-    elif not operation.expired:
+    elif not operation.expired and EXPIRED not in (operation.stated or {}).values():
         if operation.ends:
             yield [b"DEL", key]
         elif operation.lease:
             yield [b"EXISTS", key]  # the write ends with its lease, or it would make a key that never expires
         yield from _assignments(key, operation)
-        if operation.patch and operation.kind == Stream.kind:
-            yield [b"XGROUP", b"DESTROY", key, groups.parse(operation.patch[0])[0]]
-        elif edit := operation.add or operation.patch:
-            yield _edit(key, operation.kind, *edit)
+        if edit := operation.add or operation.patch:
+            yield from _edits(key, operation, *edit)
+        elif operation.stated:
+            yield from (_statement(key, *each) for each in operation.stated.items())
         elif operation.deadline == NEVER and not operation.assign:
             yield [b"PERSIST", key]
     if operation.deadline is not None and operation.deadline != NEVER:
@@ -247,6 +249,8 @@ def _assignments(key: bytes, write: Write) -> Iterator[Arguments]:
         match write.kind:
             case String.kind:
                 yield [b"SET", key, value, b"KEEPTTL"]
+            case Hash.kind if isinstance(value, tuple):
+                yield [b"HSETEX", key, b"PXAT", b"%d" % value[1], b"FIELDS", b"1", field, value[0]]
             case Hash.kind:
                 yield [b"HDEL", key, field] if value is None else [b"HSET", key, field, value]
             case Set.kind:
@@ -272,6 +276,22 @@ def _on_group(key: bytes, field: bytes, value: bytes | None, changes: dict[bytes
             yield [b"XGROUP", b"CREATE", key, name, Stream.text(position.last), b"MKSTREAM"]
         elif position.generation and all(len(bounds) == 1 for bounds in position.lanes.values()):
             yield [b"XGROUP", b"SETID", key, name, Stream.text(position.last)]
+
+
+def _statement(key: bytes, field: bytes, at: int) -> Arguments:
+    return [*([b"HPERSIST", key] if at == NEVER else [b"HPEXPIREAT", key, b"%d" % at]), b"FIELDS", b"1", field]
+
+
+def _edits(key: bytes, write: Write, field: bytes, change: Any) -> list[Arguments]:
+    if write.kind == Stream.kind:
+        return [[b"XGROUP", b"DESTROY", key, groups.parse(field)[0]]]
+    if isinstance(change, list) and change[0] == RAISE_REGISTERS:
+        # The elements of a HyperLogLog are not known any more, so its registers pass through a key beside it.
+        beside = b"%b:lost-registers:%08x" % (key, zlib.crc32(change[1]))
+        return [[b"SET", beside, raised(None, *change[1:])], [b"PFMERGE", key, beside], [b"DEL", beside]]
+    # An increment that kept a deadline ends with its field, or it would make one that never expires.
+    guard = [[b"HEXISTS", key, field]] if write.stated and write.stated[field] != NEVER else []
+    return [*guard, _edit(key, write.kind, field, change)]
 
 
 def _edit(key: bytes, kind: str, field: bytes, change: Any) -> Arguments:

@@ -2,8 +2,8 @@
 
 Each command of the master's stream is run again at the store. Where that cannot give the same result, its keys become
 *stale*: the command is unknown or refused there, or it meets a key that the store's clock has expired while the stream
-was behind. A stale key is read from the master together with the master's offset, and commands up to that offset are
-skipped for it. A command that names a stale key makes its other keys stale.
+was behind, or whose fields have deadlines. A stale key is read from the master together with the master's offset, and
+commands up to that offset are skipped for it. A command that names a stale key makes its other keys stale.
 
 Keys are compared while the stream goes on: all of them once, then those that were written since. So little is left to
 compare at the end, when the writers wait. A difference is reported and never mended, since the store's own clients may
@@ -54,6 +54,9 @@ _IGNORED: Final = {b"ping", b"replconf", b"script"}
 _REMOVALS: Final = {b"del", b"unlink"}
 _RELATIVE: Final = {b"expire", b"pexpire", b"setex", b"psetex"}
 """Redis 6 passes these on as they came, and they would give later deadlines."""
+_UNREPEATABLE: Final = {b"sort", b"pfadd", b"pfmerge", b"pfcount"}
+"""SORT reads keys that it does not name. The same registers have several encodings, and copies must be equal."""
+_GIVING_FIELD_DEADLINES: Final = {b"hexpire", b"hpexpire", b"hexpireat", b"hpexpireat", b"hgetex", b"hsetex"}
 _GIVING_DEADLINES: Final = {b"expireat", b"pexpireat", b"getex", b"restore", b"rename", b"renamenx", b"set"}
 _OF_PRODUCERS: Final = b"xidmprecord"
 """Nothing that the store keeps changes by this command."""
@@ -86,6 +89,8 @@ class _Shard:
         self._next_pass = self._next_refresh = 0.0
         self._volatile: set[int] = set()
         """The hashes of all places that may have a deadline."""
+        self._expiring: set[int] = set()
+        """Those that may have fields with deadlines, which the store's clock may have hidden from a command."""
         self._touched: set[Place] = set()
         self._busy: set[Place] = set()
         """Those written since the last pass began. They are left to a later one, or they would be read in vain."""
@@ -120,6 +125,8 @@ class _Shard:
     def _noting_deadline(self, entry: Entry) -> Entry:
         if entry.deadline is not None:
             self._volatile.add(hash((entry.database, entry.key)))
+        if entry.value.field_deadlines:
+            self._expiring.add(hash((entry.database, entry.key)))
         return entry
 
     def _own_keys(self, database: int) -> Iterator[Arguments]:
@@ -201,6 +208,12 @@ class _Shard:
             self.uncompared.update(keys)
             self._busy.update(keys)
             self.writes += 1
+        if name in _GIVING_FIELD_DEADLINES or (name == b"restore" and _has_field_deadlines(command[3])):
+            self._expiring.update(map(hash, keys))
+        if name in _REMOVALS:
+            self._expiring.difference_update(map(hash, keys))
+        elif name != b"hdel" and not self._expiring.isdisjoint(map(hash, keys)):
+            transaction = None
         if transaction is None or (self.stale and any(self.stale.get(place, 0) >= offset for place in keys)):
             self.stale.update((place, math.inf) for place in keys if self.stale.get(place, 0) < offset)
             return
@@ -235,7 +248,7 @@ class _Shard:
             return places, {b"ex", b"px"}.isdisjoint(lowered)
         if name == b"restore":
             return places, command[2] == b"0" or b"absttl" in lowered
-        return places, name not in _RELATIVE and name != b"sort"  # SORT reads keys that it does not name
+        return places, name not in _RELATIVE and name not in _UNREPEATABLE
 
     def _send(self) -> None:
         """Run the planned steps. Those of different databases commute."""
@@ -366,6 +379,12 @@ def _batches(places: list[Place]) -> Iterator[tuple[int, Arguments]]:
     for database, group in groupby(sorted(places), lambda place: place[0]):
         while keys := [key for _, key in islice(group, KEYS_AT_ONCE)]:
             yield database, keys
+
+
+def _has_field_deadlines(payload: bytes) -> bool:
+    with contextlib.suppress(RdbError):
+        return payload[:1] >= b"\x16" and bool(read_payload(payload).field_deadlines)  # no earlier type has them
+    return False
 
 
 def _request(unit: list[_Step]) -> list[Arguments]:

@@ -257,7 +257,13 @@ class Server:
         for (at, value, command), reply in zip(asked, self.run([each[2] for each in asked], database), strict=True):
             if isinstance(reply, list):
                 deadlines = {field: end for field, end in zip(command[4:], reply, strict=False) if end > 0}
-                value.field_deadlines = (value.field_deadlines or {}) | deadlines or None
+                if deadlines:
+                    value.field_deadlines = value.field_deadlines or {}
+                    value.field_deadlines.update(deadlines)
+                for field in [field for field, end in zip(command[4:], reply, strict=False) if end == -2]:
+                    del value.content[field]  # it has expired since, and would pass for one without a deadline
+                if not value.content:
+                    found[at] = None
             elif str(reply).startswith("ERR unknown command"):
                 self._has_field_deadlines = False
             else:

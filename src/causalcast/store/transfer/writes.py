@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from itertools import chain, groupby, islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.store.data.portable import obstacle, unkept
 from causalcast.store.errors import ReplyError
@@ -89,6 +89,8 @@ def _collection(key: bytes, value: Value) -> Iterator[Arguments]:
             some, size = [], own
         some.append(words)
     yield [_ADDING[value.kind], key, *chain.from_iterable(some)]
+    for field, at in (value.field_deadlines or {}).items():
+        yield [b"HPEXPIREAT", key, b"%d" % at, b"FIELDS", b"1", field]
 
 
 def _stream(key: bytes, value: Value) -> Iterator[Arguments]:
@@ -153,6 +155,7 @@ def difference(original: Found, copy: Found, slack_ms: int = 0) -> str:
     """Return what a report says of a key and its copy; empty if they are equal, deadlines within `slack_ms`."""
     if isinstance(copy, str):
         return f"cannot be read back: {copy}"
+    original, copy = _lasting(original), _lasting(copy)
     alone = copy if original is None else original if copy is None else None
     if isinstance(alone, Entry) and alone.deadline is not None and alone.deadline < now_ms() + CLOCKS_MS:
         return ""
@@ -169,4 +172,12 @@ def difference(original: Found, copy: Found, slack_ms: int = 0) -> str:
         return problem or "has other consumer groups than its copy: they were used at one side since"
     if abs((original.deadline or 0) - (copy.deadline or 0)) > slack_ms:
         return "has another deadline than its copy"
+    if original.value.field_deadlines != copy.value.field_deadlines:
+        return "has other deadlines of fields than its copy"
     return problem
+
+
+def _lasting(found: Any) -> Any:
+    """Return a key without the fields that may be gone at one side only."""
+    has_some = isinstance(found, Entry) and found.value.field_deadlines
+    return unexpired(found, now_ms() + CLOCKS_MS) if has_some else found

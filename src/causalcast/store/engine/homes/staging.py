@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from causalcast.datatypes.timeline import context_of
+from causalcast.store.data.disposal import STEP_ELEMENTS
 from causalcast.store.data.keyspace import DATABASES
 from causalcast.store.data.operations import (
     Answer,
@@ -34,12 +35,14 @@ from causalcast.store.data.operations import (
     key_of,
 )
 from causalcast.store.data.replica import BATCH_BYTES
+from causalcast.store.data.values import Value
 from causalcast.store.errors import AbortError, TooLargeError, shown
 from causalcast.store.patterns import matcher
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from causalcast.store.data.database import Database
     from causalcast.store.data.operations import Entry
     from causalcast.store.engine.engine import Engine
     from causalcast.store.engine.homes.placement import Placement
@@ -90,6 +93,15 @@ class _RollBack(Exception):  # noqa: N818 - no error
 
 _decode_content: Final = msgspec.msgpack.Decoder(_Content).decode
 _decode_operations: Final = msgspec.msgpack.Decoder(list[Operation]).decode
+
+
+def _deadlines_before(db: Database, far: int) -> list[tuple[int, Name, tuple[bytes, ...]]]:
+    """Return deadlines with their keys, and with the field if they are those of one."""
+    found: list[tuple[int, Name, tuple[bytes, ...]]] = [(at, name, ()) for name, at in db.deadlines.items() if at < far]
+    for name in db.replica.keyspace.expiring:
+        if name[0] == db.letter and isinstance(value := db.values.get(name), Value) and value.expiring:
+            found += [(at, name, (field,)) for at, field in value.expiring.islice(0, value.overdue(far))]
+    return found
 
 
 class Inbox:
@@ -154,8 +166,8 @@ class Staging:
             full = len(batch) + BATCH_BYTES // 2
             while inbox.expired and len(batch) < full:
                 name, _ = inbox.expired.popitem()
-                if (db := engine.holder(name)).deadlines.get(name, self._replica.now) < self._replica.now:
-                    db.remove_expired(key_of(name))
+                engine.holder(name).remove_expired(key_of(name))
+                engine.holder(name).remove_expired_fields(key_of(name), self._replica.now, STEP_ELEMENTS)
             while inbox.requests and len(batch) < full + BATCH_BYTES // 4:
                 run(inbox.requests.popleft())
 
@@ -208,7 +220,8 @@ class Staging:
     def _move_deadlines(self, home: str, master: str | None) -> None:
         """Make the time to go of a home's keys at least what it was by the clock of their last home."""
         engine, replica, clocks = self._engine, self._replica, self._clocks
-        nearest: list[tuple[int, Name, int]] = []
+        nearest: list[tuple[int, Name, int, tuple[bytes, ...]]] = []
+        """Deadline, key, the difference of the clocks, and the field if it is that of one."""
         patterns = [pattern for pattern, _ in self._placement.patterns]
         by_origin: dict[str, set[bytes]] = {}
         for pattern, listed in self._placement.patterns:
@@ -218,18 +231,23 @@ class Staging:
             then, lead = clocks.leads.get(origin, (0, 0))
             far = then + DRIFT * abs(lead)
             for db in engine.databases[:DATABASES] if lead else ():
-                for name, at in [(name, at) for name, at in db.deadlines.items() if at < far]:
+                for at, name, field in _deadlines_before(db, far):
                     if next((each for each in patterns if matcher(each)(key_of(name))), None) in own:
-                        nearest.append((at, name, lead))
+                        nearest.append((at, name, lead, field))
         if len(nearest) > MAX_MOVED_DEADLINES:
             logger.warning("of %d deadlines, only the nearest are moved to the clock of %s", len(nearest), engine.name)
         replica.begin()
         now, replica.now = replica.now, 0  # this site's clock may hide keys that have not expired
         try:
             with contextlib.suppress(TooLargeError):
-                for at, name, lead in heapq.nsmallest(MAX_MOVED_DEADLINES, nearest):
-                    if len(replica.batch) < replica.value_limit:
-                        engine.holder(name).expire(key_of(name), max(at + lead, 1))
+                for at, name, lead, field in heapq.nsmallest(MAX_MOVED_DEADLINES, nearest):
+                    if len(replica.batch) >= replica.value_limit:
+                        break
+                    db, moved = engine.holder(name), max(at + lead, 1)
+                    if field:
+                        db.state(key_of(name), {field[0]: moved})
+                    else:
+                        db.expire(key_of(name), moved)
         finally:
             replica.now = now
 
