@@ -3,14 +3,28 @@
 import contextlib
 from collections import Counter
 
+import msgspec
 import pytest
 
 from causalcast.protocols.tcb_dynamic import backlog, payloads
 from causalcast.protocols.tcb_dynamic.holders import COMING
-from causalcast.simulation.world.steps import Broadcast, Restart, Subscribe, Suspect, Unsubscribe
+from causalcast.protocols.tcb_dynamic.messages import Have, Payload, Transfer
+from causalcast.protocols.tcb_dynamic.snapshot import DynamicState
+from causalcast.protocols.tcb_dynamic.wants import Wants
+from causalcast.simulation.world.steps import (
+    Broadcast,
+    Join,
+    Lose,
+    Receive,
+    Restart,
+    Subscribe,
+    Suspect,
+    Take,
+    Unsubscribe,
+)
 from causalcast.simulation.world.world import ImpossibleStepError, World
-from tests.protocols.tcb_dynamic.holders import STACK
-from tests.protocols.tcb_dynamic.worlds import SEEDS, Drawn, judged, state
+from tests.protocols.tcb_dynamic.holders import STACK, BrokenError, stack_with
+from tests.protocols.tcb_dynamic.worlds import SEEDS, Drawn, judged, state, world
 
 MOST_STEPS = 8_000
 TOPICS = ("eu", "us")
@@ -107,3 +121,57 @@ def test_the_same_with_dots_and_payloads_in_pages(limits):
     limits(payloads, PAYLOAD_PAGES=0.2)
     for seed in SEEDS:
         run_and_judge(seed, "all of it")
+    # Here a joiner gets payloads of messages in pages, of whose stability it is never told.
+    run_and_judge(312, "crashes")
+
+
+def carry(run, unless):
+    """All arrives and is taken, but for the messages that are held back."""
+    while steps := [
+        step
+        for step in run.enabled(fifo=False)
+        if type(step) is Take or (type(step) is Receive and not unless(*step[:2], run.in_flight[step[:2]][step.place]))
+    ]:
+        run.do(steps[0])
+
+
+def is_denied_by_all_at_any_time(wants, wanted):
+    members = {*wants._members()}
+    return bool(members) and members <= {wants._membership.name, *wants.state.denials.get(wanted, ())}
+
+
+@pytest.mark.parametrize("counts_older_denials", [False, True])
+def test_a_denial_from_before_a_second_crash_does_not_make_a_payload_void(counts_older_denials, monkeypatch):
+    if counts_older_denials:
+        monkeypatch.setattr(Wants, "is_void", is_denied_by_all_at_any_time)
+    run = World(stack_with(eu="p0 p1 p2 p3"), ["p0", "p1", "p2", "p3"])
+    run.do(Broadcast("p0", b"p0/1", "eu"))
+    run.crash("p0")
+    for name in ("p1", "p2"):
+        assert type(run.in_flight["p0", name].pop(0)) is Payload
+    carry(run, unless=lambda sender, _, message: sender == "p3" and type(message) is Have)
+    run.do(Suspect("p1", "p0"))
+    carry(run, unless=lambda sender, _, message: sender == "p3" and type(message) is Have)
+
+    def is_for_p1(_, receiver, message):
+        return receiver == "p1" and type(message) is Have
+
+    # Now p2 has denied it. It gets it from p3, which crashes, and what it says next is overtaken.
+    carry(run, unless=is_for_p1)
+    run.crash("p3")
+    run.do(Lose("p3", "p1"))
+    run.do(Suspect("p1", "p3"))
+    with pytest.raises(BrokenError, match="void elsewhere") if counts_older_denials else contextlib.nullcontext():
+        carry(run, unless=is_for_p1)
+        judged(run)
+        assert run.processes["p1"].applied == run.processes["p2"].applied == {"eu": ("p0/1",)}
+
+
+def test_a_group_that_does_not_multicast_sends_and_stores_nothing_for_it():
+    run = world("p0", "p1")
+    run.do(Join("p1", "p0"))
+    run.do(Receive("p1", "p0"))
+    assert list(map(type, run.in_flight["p0", "p1"])) == [Transfer]
+    run.settle()
+    stored = msgspec.msgpack.decode(run.processes["p1"].ordering.snapshot())
+    assert DynamicState.__struct_fields__[len(stored) :] == ("multicast",)

@@ -284,7 +284,7 @@ class TransferredEviction(msgspec.Struct, frozen=True, array_like=True, gc=False
     excused: tuple[str, ...]
 
 
-class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161, omit_defaults=True):
+class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
     """All that a joiner takes over. Counts are in the order of `names`, messages first, then the other dots."""
 
     join: RawDot
@@ -314,8 +314,13 @@ class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161, omi
     hollow: tuple[RawDot, ...] = ()
     """See `DotGraph.hollow`."""
     history: HistoryState | None = None
-    roles: dict[str, dict[str, int]] | None = None
-    """See `Holders.roles`; left out by a group that does not multicast."""
+
+
+class TransferWithRoles(Transfer, frozen=True, array_like=True, gc=False, tag=172):
+    """The same in a group that multicasts."""
+
+    roles: dict[str, dict[str, int]] = msgspec.field(default_factory=dict)
+    """See `Holders.roles`."""
 
 
 class DotNode(msgspec.Struct, eq=False, gc=False):

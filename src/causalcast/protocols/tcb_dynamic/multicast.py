@@ -19,7 +19,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 import msgspec
-from msgspec.structs import astuple
+from msgspec.structs import asdict, astuple
 
 from causalcast.model import (
     Delivered,
@@ -37,7 +37,7 @@ from causalcast.model import (
 from causalcast.protocols.tcb_dynamic.holders import COMING, GOING, HOLDING, NONE, Holders
 from causalcast.protocols.tcb_dynamic.members import INSTALLED, MEMBER
 from causalcast.protocols.tcb_dynamic.membership_snapshot import KeptEvents
-from causalcast.protocols.tcb_dynamic.messages import CONTROL, Copied, Have, Payload, Want, member_of
+from causalcast.protocols.tcb_dynamic.messages import CONTROL, Copied, Have, Payload, TransferWithRoles, Want, member_of
 from causalcast.protocols.tcb_dynamic.outbox import event_of, kept_of
 from causalcast.protocols.tcb_dynamic.payloads import Payloads, PayloadsState
 from causalcast.protocols.tcb_dynamic.voids import Voids
@@ -50,14 +50,14 @@ if TYPE_CHECKING:
     from causalcast.model import Event, ProcessId, RawDot
     from causalcast.protocols.tcb_dynamic.backlog import Backlog
     from causalcast.protocols.tcb_dynamic.membership import DotMembership
-    from causalcast.protocols.tcb_dynamic.messages import DottedMessage, HoldDot, PayloadId
+    from causalcast.protocols.tcb_dynamic.messages import DottedMessage, HoldDot, PayloadId, Transfer
     from causalcast.protocols.tcb_dynamic.outbox import AnyEvent
 
 MARK: Final = "\0"
 """Begins the topic of a dot whose payload is a header, and parts a stream's topic from its named recipients."""
 
 
-class Header(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
+class Header(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """What all members get of a multicast."""
 
     check: int
@@ -361,26 +361,34 @@ class Multicast:
             self.held.add(event.topic)
         elif type(event) is Dropped:
             self.held.remove(event.topic)
-        self.payloads.sweep(self._is_over)
-        for voids in self._voids.values():
-            if voids.recent:
-                voids.sweep(self._is_over)
-        if type(event) is Stable and event.tag.origin == self._membership.name:
+        elif type(event) is Stable and event.tag.origin == self._membership.name:
             first = next(iter(self._sent), None)
             if first is not None and self._sent[first] <= event.tag.counter:
                 del self._sent[first]
+        self.sweep()
+
+    def sweep(self) -> None:
+        """Drop what is kept of stable messages."""
+        self.payloads.sweep(self._is_over)
+        # A message in the queue may be concurrent with a stable one.
+        for voids in () if self._queue else self._voids.values():
+            if voids.recent:
+                voids.sweep(self._is_over)
 
     def _is_taken(self, dot: RawDot) -> bool:
         return self._membership.ordering.taken.get(dot[0], dot[1]) >= dot[1]
 
     def _is_over(self, origin: ProcessId, counter: int) -> bool:
-        """Whether the messages of `origin` up to `counter` have left the graph, or will never be delivered."""
+        """Whether the messages of `origin` up to `counter` are known to be stable, or will never be delivered."""
         ordering = self._membership.ordering
         if origin not in ordering.delivered:
             return True
         floor = ordering.history.floors.get(origin)
         last = min(counter, ordering.delivered[origin]) if origin in self._membership.gone else counter
-        return last <= (0 if floor is None else floor.counter)
+        if last <= ordering.backlog.unseen.get(origin, 0):
+            # A joiner without state gets no `Stable` event for what preceded it.
+            return last <= ordering.stable_count(origin)
+        return floor is not None and last <= floor.counter
 
     def stop(self) -> None:
         """This process leaves, and is owed nothing any more."""
@@ -474,17 +482,20 @@ class Multicast:
         self._voids[topic] = cut.voids
         for origin, counter, payload in cut.payloads:
             self._keep(origin, counter, payload)
-        self.payloads.sweep(self._is_over)
         self._queue = deque([*filter(is_before, events), Held(topic), *(e for e in events if not is_before(e))])
         self.pause("")
 
     # ------------------------------------------------------------------ joins and recovery
 
+    def bequeath(self, state: Transfer) -> Transfer:
+        """`state`, with the table of holders if there is one."""
+        roles = {topic: dict(each) for topic, each in self.holders.roles.items()}
+        return TransferWithRoles(**asdict(state), roles=roles) if roles else state
+
     def inherit(self, roles: dict[str, dict[ProcessId, int]]) -> None:
         """Take over a contact's table of holders."""
         self.holders.restore(roles, {})
-        if roles:
-            self._turn_on()
+        self._turn_on()
 
     def snapshot(self) -> MulticastState | None:
         """The state to write down; `None` if the group does not multicast and nothing has come early."""
