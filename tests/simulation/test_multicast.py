@@ -51,10 +51,11 @@ CASES = {
     "two topics and a crash": case(TWO, "send eu; crash", "", "send us; evict p0"),
     "one recipient has what another lacks": case(TWO, "send @p1,p2; crash", "evict p0", ""),
     "an effect outlives its cause": case({"eu": "p0 p1"}, "send eu; send eu; crash", "evict p0", fifo=False),
-    "a new holder": case({"eu": "p0"}, "send eu", "hold eu", "send eu"),
+    "a new holder": case({"eu": "p0"}, "", "hold eu", "send eu"),
     "two drop": case({"eu": "p0 p1"}, "drop eu", "drop eu", timers=None),
 }
 LARGE = {
+    "a new holder and two senders": case({"eu": "p0"}, "send eu", "hold eu", "send eu"),
     "the giver crashes": case({"eu": "p0 p2"}, "evict p2", "hold eu", "send eu; crash"),
     "two first holders and a crash": case({"us": "p2"}, "hold eu; send eu; send eu; crash", "hold eu", "evict p0"),
     "two topics, a crash and all timers": case(TWO, "send eu; crash", "", "send us; evict p0", timers=None),

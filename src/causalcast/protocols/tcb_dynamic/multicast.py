@@ -19,7 +19,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 import msgspec
-from msgspec.structs import asdict, astuple
+from msgspec.structs import asdict
 
 from causalcast.model import (
     Delivered,
@@ -103,6 +103,10 @@ _decode: Final = msgspec.msgpack.Decoder(Header).decode
 decode_cut: Final = msgspec.msgpack.Decoder(Cut).decode
 
 
+def _in_stream(tag: Tag, stream: str) -> MulticastTag:
+    return MulticastTag(tag.origin, tag.counter, tag.context, tag.counts, tag.roster, stream)
+
+
 def header_of(payload: bytes, topic: str) -> Header | None:
     """The header that a dot with this payload and topic carries; `None` if it is a broadcast."""
     try:
@@ -182,7 +186,7 @@ class Multicast:
         if names := [name for name in membership.neighbours if name in recipients]:
             membership.port.send(names, Payload(counter, payload))
         tag = ordering.broadcast(_encode(Header(check, voids, to)), MARK + topic, is_header=True)
-        return MulticastTag(*astuple(tag), stream)
+        return _in_stream(tag, stream)
 
     def _check(self, topic: str, to: tuple[ProcessId, ...]) -> None:
         membership, holders = self._membership, self.holders
@@ -191,9 +195,9 @@ class Multicast:
         if topic or not to:
             holders.check(topic)
         for name in to:
-            if name not in membership.ordering.taken and name not in membership.ordering.history.ends:
+            if not (name in membership.others or name == membership.name or name in membership.ordering.history.ends):
                 raise NotAMemberError(f"{name!r} is no member that {membership.name} knows: take one of its members")
-        if to and topic in holders.roles and topic:
+        if to and topic and topic in holders.roles:
             raise TopicError(f"{topic!r} is a held topic: send it to its holders, not to {', '.join(to)}")
         if not to and not holders.of(topic):
             raise TopicError(f"{membership.name} knows no holder of {topic!r}: have a member hold it first")
@@ -333,7 +337,7 @@ class Multicast:
             self.wants.ask(key, self._lacking)
             return None
         self.wants.settled(key)
-        return Delivered(Message(payload, MulticastTag(*astuple(tag), stream), topic))
+        return Delivered(Message(payload, _in_stream(tag, stream), topic))
 
     def _is_for_me(self, topic: str, header: Header) -> bool:
         return self._membership.name in header.to if header.to else topic in self._passed

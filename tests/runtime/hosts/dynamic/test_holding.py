@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from causalcast import (
     Delivered,
     Dropped,
+    GroupClosedError,
     Held,
     JoinError,
     LastHolderError,
@@ -147,6 +148,8 @@ def test_what_would_take_a_payload_to_the_wrong_members_is_refused(cluster):
         paris.multicast(b"x", to=["paris"])
     with pytest.raises(NotAMemberError, match="'rome'"):
         paris.multicast(b"x", "", to=["rome"])
+    with pytest.raises(NotAMemberError, match="'rome'"):
+        paris.group.send(b"x", to=["rome"])
     for wrong in ("paris", [], [7]):
         with pytest.raises(TypeError, match="identity"):
             paris.multicast(b"x", "", to=wrong)
@@ -267,6 +270,8 @@ def test_an_evicted_sender_is_told_whom_a_lost_multicast_was_for(cluster, sites)
     cluster.advance(2)
     assert paris.told(Lost) == [Lost(tag.dot, b"lost", "eu", to="holders")]
     assert paris.group.held == set()
+    with pytest.raises(NotAMemberError, match=r"'paris' is no member; london knows london, paris\+"):
+        london.multicast(b"x", "", to=["paris"])
 
 
 def test_an_evicted_last_holder_keeps_its_journal_until_an_operator_decides(cluster, sites):
@@ -393,13 +398,14 @@ def test_an_earlier_release_stops_the_first_multicast_and_cannot_join_later(clus
 
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_holders_are_equal_whatever_fails_while_topics_move(seed):
+    """With an odd seed, members also crash for good and are replaced."""
     with Cluster(seed=seed) as cluster:
         sites = [Site(cluster, name) for name in ("paris", "london", "tokyo", "lima")]
         sent, tasks, draw = {"eu": [], "us": []}, [], cluster.random
 
         async def move(site, topic):
-            with contextlib.suppress(LastHolderError, RuntimeError):
-                await (site.group.drop(topic) if topic in site.group.held else site.group.hold(topic))
+            with contextlib.suppress(LastHolderError, GroupClosedError):
+                await (site.group.drop(topic) if topic in site.group.held else site.group.hold(topic, anew=True))
 
         async def step(number):
             site, topic = draw.choice(sites), draw.choice(list(sent))
@@ -415,6 +421,11 @@ def test_holders_are_equal_whatever_fails_while_topics_move(seed):
         sites[1].hold("us")
         for number in range(40):
             cluster.run(step(number))
+            if seed % 2 and number % 12 == 11:
+                cluster.kill(name := sites.pop(draw.randrange(4)).name)
+                cluster.heal()
+                sites[0].group.evict(name)
+                sites.append(Site(cluster, f"new{number}"))
             cluster.shake()
         cluster.heal()
         cluster.run(asyncio.wait(tasks))
@@ -423,5 +434,5 @@ def test_holders_are_equal_whatever_fails_while_topics_move(seed):
         assert_at_rest(*sites)
         for topic, expected in sent.items():
             holders = [site for site in sites if topic in site.group.held]
-            assert holders
-            assert all(site.has(topic) == sorted(expected) for site in holders)
+            assert all(site.has(topic) == holders[0].has(topic) for site in holders)
+            assert seed % 2 or holders[0].has(topic) == sorted(expected)
