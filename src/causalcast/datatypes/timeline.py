@@ -227,18 +227,6 @@ class Timeline:
         """Count a batch of which this member gets only the tag. Its epoch is at most the next."""
         self.seen[origin], self.recent[origin] = counter, self.epoch + 1
 
-    def record_multicast(self, context: Context) -> None:
-        """Count a batch that not all members get, and whose stability therefore ends no epoch.
-
-        One that this member has skipped has the clock 0 and this member's epoch. Its own is at most one more.
-        """
-        origin = context.origin
-        was_awaited = origin in self.awaited and context.epoch <= self.epoch
-        self.record(context)
-        if not was_awaited:
-            self.awaited.pop(origin, None)
-        self.recent[origin] = max(self.recent.get(origin, 0), context.epoch + (not context.clock))
-
     def follow(self, other: Timeline) -> None:
         """Become no earlier than the timeline of skipped batches whose effects are now known."""
         self.clock = max(self.clock, other.clock)

@@ -170,7 +170,10 @@ class Storage:
         return bool(earlier)
 
     def _count(self, context: Context, batch: Batch) -> None:
-        (self.timeline.record_multicast if batch.note == MULTICAST else self.timeline.record)(context)
+        everywhere = batch.note != MULTICAST
+        self.timeline.record(context, everywhere=everywhere)
+        if not (everywhere or batch.clock):
+            self.timeline.skip(context.origin, context.counter)
 
     def place(self, name: str) -> None:
         """Record that only its holders get a name from now on."""

@@ -367,7 +367,7 @@ class Database:
             at = NEVER
             if name in self.deadlines:
                 self.remove_expired(key)
-        elif (type(found) is not bytes or found[1]) and name in self.deadlines:
+        elif self.deadlines and name in self.deadlines:
             lease = self._keyspace.lease(name)
         if patch is None and stated is None:
             self.replica.edit(name, self._letter_of(kind), changes, add, lease, at)

@@ -48,7 +48,9 @@ class Contention:
 
     def note_command(self, db: Database, entry: Command, args: Arguments) -> None:
         """Note a command that `Command.contends`."""
-        if len(self._own) >= MAX_NOTED_KEYS or (entry.runs_scripts and not b"".join(args[3:4]).startswith(SCRIPTED)):
+        if entry.runs_scripts and (len(args) < 4 or not args[3].startswith(SCRIPTED)):
+            return
+        if len(self._own) >= MAX_NOTED_KEYS:
             return
         keys = entry.keys(args)
         for key in keys[:1] if entry.runs_scripts or entry.name.endswith(("move", "lpush")) else keys:

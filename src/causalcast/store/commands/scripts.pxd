@@ -1,0 +1,2 @@
+from causalcast.store.engine.client cimport Client
+from causalcast.store.numbers cimport integer
