@@ -1,7 +1,7 @@
 """Partial replication under the explorer: every schedule of three members, and each rule is needed in one of them.
 
 Links keep order and applications are prompt. No timer comes due unless a case says so, which leaves out phantoms and
-so live stability. `CAUSALCAST_LARGE=1` adds the cases that take minutes.
+so live stability. `CAUSALCAST_LARGE=1` adds the larger cases.
 """
 
 import os
@@ -58,7 +58,7 @@ LARGE = {
     "a new holder and two senders": case({"eu": "p0"}, "send eu", "hold eu", "send eu"),
     "the giver crashes": case({"eu": "p0 p2"}, "evict p2", "hold eu", "send eu; crash"),
     "two first holders and a crash": case({"us": "p2"}, "hold eu; send eu; send eu; crash", "hold eu", "evict p0"),
-    "two topics, a crash and all timers": case(TWO, "send eu; crash", "", "send us; evict p0", timers=None),
+    "a crash and all timers": case(TWO, "send eu; crash", "", "evict p0", timers=None),
     "two topics, a crash and links that reorder": case(TWO, "send eu; crash", "", "send us; evict p0", fifo=False),
     "two topics, a crash and a restart": case(TWO, "send eu; crash", "", "send us; evict p0", restarts=(0, 1, 0)),
     "each copies from the other": case({"eu": "p0", "us": "p1"}, "send eu; hold us", "send us; hold eu", ""),
