@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections import Counter
+from collections import Counter, defaultdict
 from functools import partial
 from typing import TYPE_CHECKING, Self, TypeAlias
 
@@ -30,6 +30,8 @@ class Network:
         """With `one_way_s`, bytes take so long on every link."""
         self._delays = (lambda: one_way_s, lambda: one_way_s) if one_way_s else None
         self.ports: dict[str, int] = {}
+        self.heard: defaultdict[str, bytearray] | None = None
+        """If it is set before the first connection: by member, all that was sent to it."""
         self._proxies: dict[tuple[str, str], Proxy] = {}
         """By dialler and dialled."""
         self._cuts: Counter[Pair] = Counter()
@@ -102,6 +104,8 @@ class Network:
             dialler = next(labels, member_name(hello.sender))
             if (dialler, name) not in self._proxies:
                 proxy = self._proxies[dialler, name] = Proxy(f"{HOST}:{port}", self._delays)
+                if self.heard is not None:
+                    proxy.heard = self.heard[name], self.heard[dialler]
                 if self._cuts[frozenset((dialler, name))]:
                     proxy.open.clear()
             self._proxies[dialler, name].carry(reader, writer, head)

@@ -31,6 +31,7 @@ class Proxy:
         connections: How many it has accepted.
         cuts_after: If set, a new connection is cut after so many bytes from the dialler.
         cuts_back_after: The same for bytes to the dialler.
+        heard: If set, all that passes is added: to the first what goes to the target, to the second what comes back.
     """
 
     def __init__(self, target: str, delays: tuple[Delay, Delay] | None = None) -> None:
@@ -41,6 +42,7 @@ class Proxy:
         self.connections = 0
         self.cuts_after: int | None = None
         self.cuts_back_after: int | None = None
+        self.heard: tuple[bytearray, bytearray] | None = None
         self._delays = delays or (None, None)
         self._tasks: set[asyncio.Task[None]] = set()
         self._writers: set[asyncio.StreamWriter] = set()
@@ -95,23 +97,24 @@ class Proxy:
         self._writers.add(far_writer)
         far_writer.write(head)
         there, back = (sys.maxsize if each is None else each for each in (self.cuts_after, self.cuts_back_after))
+        heard = self.heard or (None, None)
         await _together(
-            self._direction(reader, far_writer, self._delays[0], there),
-            self._direction(far_reader, writer, self._delays[1], back),
+            self._direction(partial(_read, reader, heard[0]), far_writer, self._delays[0], there),
+            self._direction(partial(_read, far_reader, heard[1]), writer, self._delays[1], back),
         )
         self._writers -= {writer, far_writer}
 
     async def _direction(
-        self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, delay: Delay | None, limit: int
+        self, read: Callable[[], Awaitable[bytes]], sink: asyncio.StreamWriter, delay: Delay | None, limit: int
     ) -> None:
         if delay is None:
-            await self._copy(partial(_read, source), sink, limit)
+            await self._copy(read, sink, limit)
             return
         now = asyncio.get_running_loop().time
         under_way: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(DELAYED_CHUNKS)
 
         async def accept() -> None:
-            while chunk := await _read(source):
+            while chunk := await read():
                 await under_way.put((now() + delay(), chunk))
             await under_way.put((0.0, b""))
 
@@ -136,12 +139,15 @@ class Proxy:
                     return
 
 
-async def _read(source: asyncio.StreamReader) -> bytes:
+async def _read(source: asyncio.StreamReader, heard: bytearray | None) -> bytes:
     """Read the next chunk, which is empty after an end of any kind."""
     try:
-        return await source.read(CHUNK_BYTES)
+        chunk = await source.read(CHUNK_BYTES)
     except OSError:
         return b""
+    if heard is not None:
+        heard += chunk
+    return chunk
 
 
 async def _together(*works: Coroutine[Any, Any, None]) -> None:

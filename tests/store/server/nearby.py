@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections import defaultdict
 from functools import partial
 
 import pytest
@@ -57,8 +58,9 @@ class Line:
 
 
 class Nearby:
-    def __init__(self, folder, network, homes, settings):
+    def __init__(self, folder, network, homes, settings, places=()):
         self.folder, self.network, self.homes, self.settings = folder, network, homes, settings
+        self.places = places
         self.servers, self.ports, self._listens, self._tasks, self._lines = {}, {}, {}, {}, []
 
     def engine(self, name):
@@ -78,10 +80,13 @@ class Nearby:
             join=tuple(addresses.values()),
             journal=self.folder / name,
             durability="interval",
+            compression="never",
         )
         (config := Config()).update({"compare-interval": "0", **self.settings})
         lost = self.folder / f"{name}.lost"
-        server = Server(open_group, config, Users(), self.homes, lost, journaled=True, restore=restore)
+        server = Server(
+            open_group, config, Users(), self.homes, lost, journaled=True, restore=restore, places=self.places
+        )
         self.servers[name], self._tasks[name] = server, asyncio.create_task(server.serve(HOST, self.ports[name], None))
         await clock.until(lambda: server.ready)
 
@@ -117,7 +122,7 @@ class Nearby:
             await self.kill(name)
 
 
-def run(folder, scenario, names=("paris", "tokyo"), homes=(), **settings):
+def run(folder, scenario, names=("paris", "tokyo"), homes=(), places=(), **settings):
     """Run `scenario(sites)`. The time of day follows the jumping clock."""
 
     async def main():
@@ -126,7 +131,8 @@ def run(folder, scenario, names=("paris", "tokyo"), homes=(), **settings):
             patch.setattr(time, "time_ns", lambda: offset + time.monotonic_ns())
             texts = {name.replace("_", "-"): str(value) for name, value in settings.items()}
             async with Network(ROUND_TRIP_S / 2) as network, asyncio.timeout(600):
-                sites = Nearby(folder, network, homes, texts)
+                network.heard = defaultdict(bytearray)
+                sites = Nearby(folder, network, homes, texts, places)
                 try:
                     for name in names:
                         await sites.start(name)

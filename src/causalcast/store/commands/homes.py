@@ -7,7 +7,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from causalcast.store.data.operations import Forward, key_of
+from causalcast.store.data.operations import Forward, Name, key_of
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.homes.handover import move, present, until
 from causalcast.store.engine.homes.placement import TABLE_FORMAT, check_home, is_staged
@@ -17,6 +17,8 @@ from causalcast.store.resp import Encoded
 from causalcast.store.table import NO_KEYS, command
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.store.data.database import Database
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.engine import Engine
@@ -108,14 +110,14 @@ def flush_apart(client: Client, databases: list[Database]) -> Reply:
     """Return the wait for FLUSHDB or FLUSHALL where a home has several sites. Raises `ReplyError` within `atomic`."""
     if client.engine.replica.keyspace.undo is not None:
         raise ReplyError("CROSSHOME a transaction or script cannot flush while a home has several sites; send it alone")
-    return Wait(partial(_flush_apart, client, databases), finite=True)
+    return Wait(partial(delete_all, client, databases), finite=True)
 
 
-async def _flush_apart(client: Client, databases: list[Database]) -> Reply:
-    """Delete the keys that this site has now: each home's there, then the others here."""
+async def delete_all(client: Client, databases: list[Database], chosen: Callable[[Name], bool] = bool) -> Reply:
+    """Delete the `chosen` keys that this site has now: each home's there, then the others here."""
     engine, homes = client.engine, client.engine.homes
     for db in databases:
-        keys = list(map(key_of, db.values))
+        keys = list(map(key_of, filter(chosen, db.values)))
         for at in range(0, len(keys), FLUSHED_AT_ONCE):
             if not await until(lambda: not homes.placement.changing, time.monotonic() + CHANGE_S):
                 raise ReplyError("TIMEOUT the table of homes is changing; some keys are left")
@@ -127,6 +129,8 @@ async def _flush_apart(client: Client, databases: list[Database]) -> Reply:
             for key in keys[at : at + FLUSHED_AT_ONCE]:
                 if (home := homes.of(key)) and is_staged(home):
                     staged.setdefault(home, [b"del"]).append(key)
+                elif not engine.places.may_write(db.name(key)):
+                    raise ReplyError("TRYAGAIN a place is changing; some keys are left")
                 else:
                     engine.make_way()
                     db.delete(key)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import ipaddress
 from typing import TYPE_CHECKING, Final
 
-from causalcast.store.data.operations import Announcement, Echo
+from causalcast.store.data.operations import Announcement, Echo, Publish
 
 if TYPE_CHECKING:
     from causalcast.store.engine.engine import Engine
@@ -65,7 +65,8 @@ class Announcements:
         """Note that the subscribers of a channel have changed. A brief subscription leaves nothing behind."""
         key = kind, channel
         wanted = key in self._counts or channel in self._engine.pubsub.subscribers[kind]
-        if wanted and len(channel) <= MAX_ANNOUNCED_BYTES:
+        names_key = self._engine.places.table.of_message(Publish(channel, b"")) is not None
+        if wanted and len(channel) <= MAX_ANNOUNCED_BYTES and not (names_key and key not in self._counts):
             self._changed[key] = None
         else:
             self._changed.pop(key, None)

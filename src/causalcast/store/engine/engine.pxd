@@ -16,7 +16,7 @@ cdef class Engine:
     cdef public Replica replica
     cdef public Statistics statistics
     cdef public Eviction eviction
-    cdef public object sites, config, pubsub, homes, contention, trials, scripts, waiting, _resting
+    cdef public object sites, config, pubsub, homes, places, contention, trials, scripts, waiting, _resting
     cdef public double ended
     cdef dict _simple
     cdef object _word, _outbox

@@ -17,7 +17,7 @@ from causalcast import member_name
 from causalcast.datatypes.timeline import clock_of
 from causalcast.store.data import packed, rows
 from causalcast.store.data.keyspace import LIBRARIES
-from causalcast.store.data.operations import NEVER, LostId, Name
+from causalcast.store.data.operations import NEVER, LostId, Name, Place, key_of
 from causalcast.store.data.values import Hash, Value
 from causalcast.store.engine.client import Client, Wait
 from causalcast.store.engine.homes.forwarding import request_for, send_alone
@@ -114,12 +114,29 @@ class Replayer:
         engine = self._engine
         engine.require_writable()
         site = min([engine.name, *map(member_name, engine.sites.others())])
+        keys = (key for entry, args in steps for key in entry.keys(args))
+        if place := next(filter(None, map(engine.places.table.of, keys)), None):
+            return self._at_holder(client, place, steps)
         if client.id and site != engine.name:
             if site not in map(member_name, engine.sites.connected()):
                 raise ReplyError(f"HOMEDOWN lost writes are replayed by {site}, which cannot be reached")
             engine.end_transaction(client)
             request = request_for(client, site, [self._proven(args) for _, args in steps], {})
             return Wait(partial(send_alone, client, request))
+        return self._replay(client, steps)
+
+    def _at_holder(self, client: Client, place: Place, steps: list[tuple[Command, Arguments]]) -> Reply:
+        """Have entries replayed by the first holder of their place, since no other site may see them."""
+        engine = self._engine
+        site = min(engine.places.present(place), default="")
+        if site == engine.replica.identity or not client.id:
+            return self._replay(client, steps)
+        engine.end_transaction(client)
+        commands = [self._proven(args) for _, args in steps]
+        return Wait(partial(engine.places.forwarding.ask_only, client, site, place.holders, commands, {}))
+
+    def _replay(self, client: Client, steps: list[tuple[Command, Arguments]]) -> Reply:
+        engine = self._engine
         report: Arguments = []
         with engine.atomic():
             self._run(client, steps, report)
@@ -174,6 +191,10 @@ class Replayer:
             return b""
         if db is client.db and any(map(engine.homes.stages, entry.keys(args))):
             return FAILED  # only the entries of its home may write it
+        if not all(
+            engine.places.has(x) and not engine.places.is_frozen(key_of(x)) for x in map(db.name, entry.keys(args))
+        ):
+            return FAILED
         field = args[_FIELD_AT[command]] if command in _FIELD_AT else None
         if command == "hexists" or (name, field) in self._ended:
             return self._guard(db, key, field, command)

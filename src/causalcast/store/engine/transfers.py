@@ -62,7 +62,8 @@ class Transfer:
     def valid(self) -> bool:
         """Whether the source still has this value, and no request has adopted the hidden key."""
         adopted = self.done and not self._hidden.live(self._hidden.name(self.key))
-        return not adopted and self._engine.holder(self.source).values.get(self.source) is self.value
+        public = self._engine.places.is_public(self.source)
+        return public and not adopted and self._engine.holder(self.source).values.get(self.source) is self.value
 
     def step(self) -> None:
         """Write the next fields. Raises `TooLargeError` for one that no message holds."""
@@ -113,6 +114,8 @@ class Transfers:
             return False
         if (len(value) <= MAX_SENT_AT_ONCE and value.size <= BATCH_BYTES) or not engine.formats.adopt(_FORMAT):
             return False
+        if not engine.places.is_public(name):
+            return False  # all sites get the hidden keys
         transfer = next((each for each in self._running if each.source == name and each.done and each.valid), None)
         if transfer is not None:
             moved = transfer.finish()

@@ -13,8 +13,10 @@ from causalcast.store.errors import ReplyError
 from causalcast.store.resp import Arguments, Encoded, Reply, RequestParser, quoted
 
 if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.server.lost_writes import LostWrites
+    from causalcast.store.server.lost_writes import Entries, LostWrites
 
 SHOWN: Final = 100
 """Entries or commands of each kind in a reply."""
@@ -48,7 +50,7 @@ async def replay(lost: LostWrites, client: Client, *, unproven: bool) -> Reply:
     """Replay the certain entries, or all; return the counts of the outcomes, and the first commands without effect."""
     counts: Counter[bytes] = Counter()
     shown: list[Reply] = []
-    async for entries in lost.entries():
+    async for entries in _groups(lost, client.engine):
         commands: list[Arguments] = []
         for header, rest in entries:
             commands += [header._replace(certain=header.certain or unproven).words(), *rest]
@@ -71,6 +73,13 @@ async def replay(lost: LostWrites, client: Client, *, unproven: bool) -> Reply:
         b"withheld-file": bytes(lost.withheld_path) if counts[NEWER] + counts[MAYBE_NEWER] + counts[FAILED] else None,
         b"other-lines": lost.other_lines,
     }
+
+
+async def _groups(lost: LostWrites, engine: Engine) -> AsyncIterator[Entries]:
+    """Yield the entries that are submitted together. Those of different places go to different sites."""
+    async for entries in lost.entries():
+        for group in ([each] for each in entries) if engine.places.active else [entries]:
+            yield group
 
 
 async def _submit(caller: Client, commands: list[Arguments]) -> Arguments:

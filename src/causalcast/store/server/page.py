@@ -67,6 +67,7 @@ def _alarms(figures: dict[str, Any], status: Status | None) -> Iterator[str]:
         ("lost_commands", "Lost commands: {}. CAUSAL LOST LIST shows them."),
         ("clocks_off", "Sites whose clocks are seconds off: {}."),
         ("rdb_last_error", "The last backup has failed: {}."),
+        ("places_unreachable", "Places that cannot be reached: {}. Commands on their keys fail."),
         ("missing_homes", "Two sites pop or lock keys without a home. Add {}."),
     ):
         if figures.get(field):

@@ -95,7 +95,8 @@ class Restore:
                 continue
             for key, entry in batch.items():
                 if isinstance(entry, Entry) and loss(entry)[0]:
-                    if error := await run(*commands(entry)):
+                    held = engine.places.has(client.db.name(key))
+                    if error := await run(*commands(entry)) if held else f"{engine.name} does not hold its place":
                         report.note((database, key), f"is not copied, or not whole: {error}")
                     count += not error
             report.progress("restored", count, self._total)

@@ -47,6 +47,7 @@ class Draining:
     async def run(self) -> None:
         """Let workers finish without giving them new jobs; then hold all writes, and wait for the last answers."""
         self.begun = True
+        self._engine.places.serving.dismiss()
         await self._until_quiet(QUIET_S)
         self._engine.paused_until = math.inf
         self._engine.configure()

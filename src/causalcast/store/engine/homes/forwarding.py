@@ -23,7 +23,7 @@ from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, Several
 from causalcast.store.table import find
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from causalcast.store.data.operations import Name
     from causalcast.store.engine.client import Client
@@ -67,7 +67,7 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
         return block if engine.draining.begun else _until_return(client, home, block)
     engine.require_writable()
     sources: dict[bytes, bytes] = {}
-    commands, watched = _prepare(client, steps, sources), None
+    commands, watched = prepare(client, steps, sources), None
     if client.queued is not None:
         if any(entry.local for entry, _ in steps):
             raise ReplyError(f"ERR a transaction that runs at {home} cannot change the connection or the server")
@@ -84,7 +84,7 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
     return Wait(partial(_send_run, client, request, sources), finite=True)
 
 
-def _prepare(client: Client, steps: list[tuple[Command, Arguments]], sources: dict[bytes, bytes]) -> list[Arguments]:
+def prepare(client: Client, steps: list[tuple[Command, Arguments]], sources: dict[bytes, bytes]) -> list[Arguments]:
     """Return the commands for a home, and add the scripts that they name to `sources`. Raises `ReplyError`."""
     engine, commands = client.engine, [args for _, args in steps]
     for at, (entry, args) in enumerate(steps):
@@ -189,7 +189,7 @@ async def _send_run(client: Client, request: Forward, sources: dict[bytes, bytes
     try:
         await homes.reach(request.home)
         if homes.takes_runs(request.home):
-            _gather(client, request, sources, reads=True)
+            gather(client, request, sources, partial(_is_for, client, request.home, reads=True))
         request.needs = list(sources)
         with client.engine.draining.request():
             # Every site stores each request, and the scripts of a queue are many times as long as its jobs.
@@ -197,11 +197,12 @@ async def _send_run(client: Client, request: Forward, sources: dict[bytes, bytes
                 request.needs, request.scripts, request.number = [], list(sources.values()), 0
                 answer = await homes.ask(client, request)
     except NotRunError as error:
-        _gather(client, request, sources, reads=False)  # else each write of a pipeline would wait as long
+        # Else each write of a pipeline would wait as long.
+        gather(client, request, sources, partial(_is_for, client, request.home, reads=False))
         return _failed(client, request, error)
     except UnansweredError as error:
         return _failed(client, request, error)
-    _drop(client, len(answer.more or ()))
+    drop(client, len(answer.more or ()))
     client.engine.tracking.answered(client, request)
     return Encoded(b"".join([answer.reply or b"", *(answer.more or ())]))
 
@@ -213,23 +214,42 @@ def _failed(client: Client, request: Forward, failure: NotRunError | UnansweredE
     if awaited and isinstance(failure, UnansweredError):
         client.close()
         return Several()
-    error = ReplyError(f"{'LOADING' if awaited else 'HOMEDOWN'} {failure}")
-    engine.statistics.count_error(error)
+    return refuse_all(client, request, ReplyError(f"{'LOADING' if awaited else 'HOMEDOWN'} {failure}"))
+
+
+def refuse_all(client: Client, request: Forward, error: ReplyError) -> Reply:
+    """Return the replies to a run whose requests all get one error."""
+    client.engine.statistics.count_error(error)
     replies: list[Reply] = [error]
     for unit in request.more:
         replies += ["OK", *["QUEUED"] * (len(unit) - 2), error] if len(unit) > 1 else [error]
-    _drop(client, len(replies) - 1)
+    drop(client, len(replies) - 1)
     return Encoded(b"".join(map(encode, replies)))
 
 
-def _drop(client: Client, count: int) -> None:
+def drop(client: Client, count: int) -> None:
+    """Take answered requests out of a client's pipeline."""
     pipeline = client.pipeline(0)
     for _ in range(count):
         pipeline.popleft()
 
 
-def _gather(client: Client, request: Forward, sources: dict[bytes, bytes], *, reads: bool) -> None:
-    """Add to a request what can go along from the client's pipeline. A read goes only on the way to a write."""
+def _is_for(client: Client, home: str, steps: list[tuple[Command, Arguments]], *, reads: bool) -> bool | None:
+    """Return the verdict for `gather`. A read goes to a home only on the way to a write."""
+    engine = client.engine
+    if engine.places.active and engine.places.place_of(steps):
+        return False
+    homes = engine.homes.written(steps)
+    return None if reads and not homes and all(_is_read(*step) for step in steps) else homes == {home}
+
+
+def gather(
+    client: Client,
+    request: Forward,
+    sources: dict[bytes, bytes],
+    belongs: Callable[[list[tuple[Command, Arguments]]], bool | None],
+) -> None:
+    """Add to a request what `belongs` to it in the client's pipeline. `None` says: only if a later one does."""
     engine = client.engine
     request.more = []
     if client.muted:
@@ -243,16 +263,15 @@ def _gather(client: Client, request: Forward, sources: dict[bytes, bytes], *, re
             steps = [(find(args), args) for args in unit[inner]]
             if not all(_may_travel(client, *step) for step in steps) or (len(unit) > 1 and client.watched):
                 break
-            homes = engine.homes.written(steps)
-            if homes != {request.home} and not (reads and not homes and all(_is_read(*step) for step in steps)):
+            if (verdict := belongs(steps)) is False:
                 break
             named: dict[bytes, bytes] = {}
-            unit[inner] = _prepare(client, steps, named)
+            unit[inner] = prepare(client, steps, named)
             if (room := room - _size([*unit, [named[sha] for sha in named.keys() - sources.keys()]])) < 0:
                 break
             sources |= named
             units.append(unit)
-            if homes:
+            if verdict:
                 request.more += units
                 units.clear()
     except ReplyError:

@@ -230,6 +230,7 @@ class Placement:
             # A single home that has left for good lives on at its successor.
             homes.setdefault(each, listed if is_staged(listed) or listed in self._members() else self.site_of(listed))
         if home:
+            engine.places.require_apart(pattern)
             homes[pattern] = home
         elif homes.pop(pattern, None) is None:
             raise ReplyError(f"ERR '{shown(pattern)}' is no pattern of the table; CAUSAL HOMES lists them")
@@ -276,7 +277,12 @@ class Placement:
             # Sites that joined without flags do not end the homes by outliving the one that gave them.
             due = agreed and engine.name == min(flags) and bool(self.flags or table.seeder in flags)
         if due and set(others) <= set(engine.sites.connected()) and engine.formats.adopt(TABLE_FORMAT):
-            self._send(self.flags, self.flags, engine.name)
+            try:
+                for pattern, _ in self.flags:
+                    engine.places.require_apart(pattern)
+                self._send(self.flags, self.flags, engine.name)
+            except ReplyError as error:
+                self._warn_once(f"--home has no effect: {str(error).partition(' ')[2]}")
 
     def warn(self) -> None:
         """Log, once each, what in `--home` or the table is probably a mistake."""

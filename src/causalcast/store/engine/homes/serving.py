@@ -40,7 +40,8 @@ MAX_RUN_S: Final = 0.25
 
 
 @functools.lru_cache(maxsize=128)
-def _user(rules: tuple[bytes, ...]) -> User:
+def user_with(rules: tuple[bytes, ...]) -> User:
+    """Return the user as whom another site's client runs its requests."""
     return User(b"forwarded", rules)
 
 
@@ -173,7 +174,7 @@ class Serving:
         engine.sites.soon()
 
     def _client(self, request: Forward, origin: str) -> Client:
-        client = Client(self._engine, _user(tuple(request.rules)), request.database)
+        client = Client(self._engine, user_with(tuple(request.rules)), request.database)
         client.resp3, client.address = request.resp3, f"{origin}:0"
         return client
 

@@ -1,0 +1,101 @@
+"""This module has the calls between sites, which no journal keeps and no third site sees.
+
+Each call and each reply has the *cut* of its site: the batches that it has applied. Whoever receives one waits until it
+has them too. So a holder has seen all that the asking site has, and that site has seen all that the reply depends on:
+also a write that it holds nothing of, since it takes the header. So sessions and tokens hold as they are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+import msgspec
+
+from causalcast.store.data.copies import Row
+from causalcast.store.data.operations import Forward
+
+if TYPE_CHECKING:
+    from causalcast.store.engine.engine import Engine
+
+Cut: TypeAlias = dict[str, int]
+
+
+class Run(msgspec.Struct, array_like=True, tag=0):
+    """Run a client's commands. Those without keys, FLUSHDB and WAIT, are about the place of these `holders`."""
+
+    forward: Forward
+    holders: tuple[str, ...]
+
+
+class Prepare(msgspec.Struct, array_like=True, tag=1):
+    """Take part in my change, if no other is under way. A site that `gains` keys first removes stale copies."""
+
+    gains: bool
+
+
+class Receive(msgspec.Struct, array_like=True, tag=2):
+    """Replace keys by these rows, if you are still the process that has prepared for them."""
+
+    run: str
+    number: int
+    """0, 1, 2, ... within one change."""
+    rows: list[Row]
+
+
+class Confirm(msgspec.Struct, array_like=True, tag=3):
+    """Bring all that you have to the disk. With `tidy`, first remove the keys that you hold no more."""
+
+    tidy: bool = False
+
+
+Subject: TypeAlias = Run | Prepare | Receive | Confirm
+
+
+class Call(msgspec.Struct, array_like=True):
+    """A request for one site."""
+
+    cut: Cut
+    subject: Subject
+
+
+class Result(msgspec.Struct, array_like=True):
+    """The reply to a `Call`."""
+
+    refusal: str = ""
+    """Why nothing was done."""
+    replies: list[bytes] = []
+    """Those to a prefix of the commands, in RESP."""
+    run: str = ""
+    members: list[str] = []
+    cut: Cut = {}
+
+
+encode: Final = msgspec.msgpack.Encoder().encode
+decode_call: Final = msgspec.msgpack.Decoder(Call).decode
+_decode_result: Final = msgspec.msgpack.Decoder(Result).decode
+
+
+def cut_of(engine: Engine) -> Cut:
+    """Return what a site has applied, with its open batch, which then leaves soon."""
+    replica = engine.replica
+    cut = replica.timeline.token("").counts
+    if replica.context is not None:
+        cut[replica.identity] = replica.context.counter
+        engine.sites.soon()
+    return cut
+
+
+async def reach(engine: Engine, cut: Cut) -> None:
+    """Wait until a site has applied a cut."""
+    seen = engine.replica.timeline.seen
+    while any(seen.get(origin, 0) < count for origin, count in cut.items()):
+        await engine.sites.arrival()
+
+
+async def call(engine: Engine, site: str, subject: Subject, seconds: float | None = None) -> Result:
+    """Return a site's reply once all that it depends on is here. Raises `CallError` and `TimeoutError`."""
+    async with asyncio.timeout(seconds):
+        result = _decode_result(await engine.sites.call(site, encode(Call(cut_of(engine), subject))))
+        await reach(engine, result.cut)
+    return result

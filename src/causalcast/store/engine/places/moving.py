@@ -1,0 +1,441 @@
+"""This module changes places while clients work. One holder, the *giver*, decides each change alone.
+
+1. It says `PLANNED`, and asks the sites that hold or will hold the keys to take part. One that knows of another change
+   refuses. Two changes that concern the same keys share such a site, so at most one goes on.
+2. It copies the keys to the sites that gain them, and again those that were written meanwhile (pre-copy).
+3. It says `FROZEN`, which stops the writes to these keys. Once each site has confirmed that, the giver has them all. It
+   copies the last keys, and waits until the new holders have them on their disks.
+4. It says `DONE`. Each write is before that message or after it, and goes to the holders of its table. The sites that
+   hold the keys no more remove them.
+
+Whatever fails, the giver says `CANCELLED`, also after a restart. The change of a giver that is out of the group has
+ended too. Writes pause for about two round trips. Each site needs time O(its keys), in steps.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import random
+import time
+from collections import deque
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from causalcast import CallError, UnsupportedByStackError, member_name
+from causalcast.store.data import copies, rows
+from causalcast.store.data.digests import Digests
+from causalcast.store.data.disposal import STEP_ELEMENTS
+from causalcast.store.data.operations import Change, Name, Place
+from causalcast.store.engine.homes.handover import until
+from causalcast.store.engine.places.calls import Confirm, Prepare, Receive, Result, Subject, call
+from causalcast.store.engine.places.table import MAX_PLACES, Table, may_overlap, overlap_error
+from causalcast.store.errors import ReplyError, shown
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Iterator
+
+    from causalcast.store.engine.engine import Engine
+    from causalcast.store.engine.places.routing import Places
+
+logger = logging.getLogger("causalcast")
+
+FORMAT: Final = 2
+TICK_S: Final = 0.1
+RETRY_S: Final = 2.0
+"""About so long after it has failed, a change that no client has asked for is tried again."""
+ANSWER_S: Final = 600.0
+"""How long the giver waits for a site while writes go on. A site may first have to remove many keys."""
+FROZEN_ANSWER_S: Final = 10.0
+"""The same for each of the last chunks, while writes wait."""
+CHUNK_ROWS: Final = 2000
+CHUNK_BYTES: Final = 256 * 1024
+WINDOW: Final = 8
+"""Chunks that are under way to one site."""
+MAX_ROUNDS: Final = 8
+"""Of the pre-copy. It ends earlier once the written keys fit one chunk."""
+_BUSY: Final = "TRYAGAIN another change of places is under way; CAUSAL PLACES shows it"
+
+
+@dataclass(slots=True)
+class _Copy:
+    """The keys that one change brings to one site."""
+
+    giver: str
+    run: str
+    """That of the process which has prepared for them."""
+    chunks: int = 0
+
+
+class Moving:
+    """One site's part in changes. `untidy` says that it may have keys which it does not hold."""
+
+    def __init__(self, engine: Engine, places: Places, *, untidy: bool) -> None:
+        self._engine, self._places = engine, places
+        self._me, self._keyspace = engine.replica.identity, engine.replica.keyspace
+        self._untidy = untidy
+        self._tidying = asyncio.Lock()
+        self._asked: tuple[Place, asyncio.Future[str]] | None = None
+        """The change that a client has asked for, and its error."""
+        self._written: set[Name] | None = None
+        """While this site gives keys: those that were written since they were last copied."""
+        self._receiving: tuple[_Copy, copies.Receiver] | None = None
+        self._warned: set[str] = set()
+
+    def note(self, payload: bytes) -> None:
+        """Take note of a batch that was sent or applied."""
+        if self._written is not None:
+            self._written.update(Digests(self._keyspace).written(payload).names)
+
+    def taken(self, change: Change, giver: str) -> None:
+        """Follow a step of a change that the table has taken."""
+        if change.stage in {Change.DONE, Change.CANCELLED}:
+            self._untidy = True
+            if self._receiving and self._receiving[0].giver == giver:
+                self._receiving = None
+        if change.stage == Change.DONE:
+            self._rename_rows()
+
+    def _rename_rows(self) -> None:
+        """Store anew the values whose rows have the name of another key, by which a joiner would wrongly get them."""
+        keyspace, places = self._keyspace, self._places
+        for name, owners in list(keyspace.storage.owners.items()):
+            found = (places.table.of_name(rows.name_of_owner(owner)) for owner in owners.values())
+            if name in keyspace.keys and any(each != places.table.of_name(name) for each in found):
+                copies.Receiver(keyspace).take(list(copies.rows_of(keyspace, name)))
+
+    # Upkeep
+
+    async def run(self) -> None:
+        """Make the changes that are asked for or due, and remove the keys that this site does not hold."""
+        places, retry = self._places, 0.0
+        while True:
+            await asyncio.sleep(TICK_S)
+            self._end_changes()
+            if self._untidy:
+                await self._tidy()
+            if self._asked is not None:
+                place, outcome = self._asked
+                error = await self._attempt([place])
+                self._asked = None
+                outcome.set_result(error)
+            elif (
+                places.active and not places.changes and time.monotonic() > retry and (error := await self._catch_up())
+            ):
+                retry = time.monotonic() + RETRY_S * random.uniform(0.5, 1.5)
+                self._warn_once(f"a place is not yet as it should be: {error.partition(' ')[2]}")
+
+    def _end_changes(self) -> None:
+        """End the changes that cannot go on: this site's own, and those of sites that are out of the group."""
+        for giver, change in list(self._places.changes.items()):
+            ended = replace(change, stage=Change.CANCELLED)
+            if giver == self._me and self._engine.sites.has_room_to_remove():
+                self._say(ended)
+            elif self._has_ended(giver):
+                self._places.take(ended, giver)
+
+    def _has_ended(self, site: str) -> bool:
+        """Whether a site is out of the group, and all its messages are here."""
+        return self._engine.sites.never_gets(site, self._engine.replica.timeline.seen.get(site, 0) + 1)
+
+    async def _catch_up(self) -> str:
+        """Give a place to a listed site that has joined, or make one that `--place` names. Returns any error."""
+        engine, places = self._engine, self._places
+        reached = {self._me, *engine.sites.connected()}
+        for place in places.table.places:
+            present = places.present(place)
+            givers = present if place.holders else self._listed(place)  # keys that are lost do not come back empty
+            if set(self._listed(place)) - set(present) and min(reached.intersection(givers), default="") == self._me:
+                alike = [x for x in places.table.places if (x.holders, {*x.sites}) == (place.holders, {*place.sites})]
+                return await self._attempt(alike)
+        if places.awaited:
+            return await self._attempt(places.awaited[:1])
+        for flag in places.flags:
+            found = places.table.by_pattern.get(flag.pattern)
+            if found is None or (found.sites, found.strict) != (flag.sites, flag.strict):
+                self._warn_once(f"--place has no effect on '{shown(flag.pattern)}' any more; see CAUSAL PLACES")
+        return ""
+
+    def _warn_once(self, text: str) -> None:
+        if text not in self._warned:
+            self._warned.add(text)
+            logger.warning("%s", text)
+
+    def _listed(self, place: Place) -> tuple[str, ...]:
+        """Return the identities of the listed sites that are in the store."""
+        return tuple(sorted(each for each in self._members() if member_name(each) in place.sites))
+
+    def _members(self) -> set[str]:
+        return {self._me, *self._engine.sites.others()}
+
+    async def _tidy(self, *, all_foreign: bool = False) -> None:
+        """Remove the keys that this site does not hold. Unless `all_foreign`, those stay that it is about to gain."""
+        engine, places = self._engine, self._places
+        async with self._tidying:
+            if not (self._untidy or all_foreign):
+                return
+            self._untidy, untidy = False, True
+            try:
+                for names in _in_steps(copies.names(self._keyspace) if places.table.places else ()):
+                    while not engine.sites.has_room_to_remove():
+                        await asyncio.sleep(TICK_S)
+                    coming = [] if all_foreign else [places.table.after(x.updates) for x in places.changes.values()]
+                    for name in names:
+                        if not (places.has(name) or any(places.holds(after.of_name(name)) for after in coming)):
+                            copies.forget(self._keyspace, name)
+                    engine.sites.flush()
+                    await asyncio.sleep(0)
+                untidy = False
+            finally:
+                self._untidy |= untidy
+
+    # Taking part
+
+    async def answer(self, giver: str, subject: Prepare | Receive | Confirm) -> Result:
+        """Return the reply to a giver."""
+        engine, places = self._engine, self._places
+        if isinstance(subject, Prepare):
+            if list(places.changes) != [giver]:
+                return Result("another change of places is under way")
+            if subject.gains:
+                await self._tidy(all_foreign=True)
+                self._receiving = _Copy(giver, engine.run_id), copies.Receiver(self._keyspace)
+        elif isinstance(subject, Receive):
+            if self._receiving is None or self._receiving[0] != _Copy(giver, subject.run, subject.number):
+                return Result("it has missed a part of the keys")
+            self._receiving[0].chunks += 1
+            self._receiving[1].take(subject.rows)
+            engine.sites.flush()
+            if 0 < engine.config.maxmemory < engine.used_memory:
+                return Result("the keys do not fit its maxmemory")
+        else:
+            if subject.tidy:
+                await self._tidy()
+            if not await engine.sites.reaches_disk(0):
+                return Result("its journal cannot be written")
+        return Result(run=engine.run_id, members=sorted(self._members()))
+
+    # Giving
+
+    async def change(self, place: Place) -> None:
+        """Give a pattern its sites, or none. That goes on if this is cancelled. Raises `ReplyError`."""
+        if self._asked is not None:
+            raise ReplyError(_BUSY)
+        self._asked = place, (outcome := asyncio.get_running_loop().create_future())
+        if error := await asyncio.shield(outcome):
+            raise ReplyError(error)
+
+    async def _attempt(self, updates: list[Place]) -> str:
+        """Make a change, and return why it has failed, if it has."""
+        engine, table = self._engine, self._places.table
+        try:
+            self._require_connected(self._concerned(updates, table))
+            # A site that has just joined has not said yet what it reads.
+            await until(lambda: not engine.formats.lagging(FORMAT), time.monotonic() + RETRY_S)
+            engine.formats.require(FORMAT, "a place")
+            await self._begin_multicast()
+            await self._give(Change(Change.PLANNED, [replace(x, holders=self._listed(x)) for x in updates]), table)
+        except ReplyError as error:
+            self._end_changes()
+            return str(error)
+        finally:
+            self._written = None
+        return ""
+
+    async def _begin_multicast(self) -> None:
+        try:
+            await asyncio.wait_for(self._engine.sites.begin_multicast(), self._engine.config.home_timeout / 1000)
+        except (UnsupportedByStackError, TimeoutError) as error:
+            raise ReplyError(f"ERR the first place needs every site, with this release: {error}") from None
+
+    def _concerned(self, updates: list[Place], before: Table) -> set[str]:
+        """Return the sites that take part in a change."""
+        first = updates[0]  # several have the same holders, and get the same
+        present = self._places.present(old) if (old := before.source(first.pattern)) else []
+        if present and self._me not in present:
+            raise ReplyError(f"ERR only {', '.join(map(member_name, present))} can give '{shown(first.pattern)}' away")
+        if present and first.sites and first.pattern in before.by_pattern:
+            return {*present, *self._listed(first)}
+        return self._members()
+
+    def _require_connected(self, sites: set[str]) -> None:
+        if absent := sites - {self._me, *self._engine.sites.connected()}:
+            raise ReplyError(
+                f"ERR the change needs {', '.join(sorted(map(member_name, absent)))}, which cannot be reached: "
+                "bring it back, or use CAUSAL EVICT"
+            )
+
+    def _require_possible(self, after: Table) -> None:
+        if len(after.places) > MAX_PLACES:
+            raise ReplyError(f"ERR a store has at most {MAX_PLACES} places; use fewer, wider patterns")
+        placement = self._engine.homes.placement
+        for home, _ in (*placement.patterns, *(placement.table.homes if placement.table else ())):
+            for place in after.places:
+                if may_overlap(home, place.pattern):
+                    raise overlap_error(place.pattern, home)
+
+    async def _give(self, change: Change, before: Table) -> None:
+        engine, places, after = self._engine, self._places, before.after(change.updates)
+        self._require_possible(after)
+        sites, gainers = self._concerned(change.updates, before), self._gainers(change, before)
+        if not engine.sites.has_room():
+            raise ReplyError(engine.sites.refusal() or "TRYAGAIN this site cannot send now")
+        if places.changes or places.table.places != before.places:
+            raise ReplyError(_BUSY)
+        self._say(change)
+        prepared = await self._ask(sites, lambda site: Prepare(site in gainers), ANSWER_S)
+        if places.table.places != before.places:
+            raise ReplyError("TRYAGAIN another site has changed the places at the same time")
+        runs = {site: _Copy(self._me, prepared[site].run) for site in gainers}
+
+        def takers(name: Name) -> Collection[str]:
+            old, new = before.of_name(name), after.of_name(name)
+            if old is None or old == new:
+                return ()
+            return [site for site in runs if site not in old.holders and (new is None or site in new.holders)]
+
+        if runs:
+            self._written = set()
+            await self._copy(copies.names(self._keyspace), takers, runs, ANSWER_S)
+            for _ in range(MAX_ROUNDS):
+                if len(written := self._take_written()) <= CHUNK_ROWS:
+                    self._written.update(written)
+                    break
+                await self._copy([written], takers, runs, ANSWER_S)
+        seconds = engine.config.home_timeout / 2000  # so that the writes which wait still succeed if this fails
+        self._say(replace(change, stage=Change.FROZEN))
+        await self._gather_writes(change, before, seconds)
+        if self._gainers(change, before) != gainers:
+            raise ReplyError("TRYAGAIN a site has joined or left meanwhile")
+        if runs:
+            await self._copy([self._take_written()], takers, runs, FROZEN_ANSWER_S, confirmed=True)
+        self._require_possible(after)
+        self._say(replace(change, stage=Change.DONE))
+        with contextlib.suppress(ReplyError):  # a site that fails now tidies when it is back
+            await asyncio.gather(self._tidy(), self._ask(sites, lambda _: Confirm(tidy=True), ANSWER_S))
+
+    def _gainers(self, change: Change, before: Table) -> set[str]:
+        """Return the other sites that get keys."""
+        first = change.updates[0]
+        if (old := before.source(first.pattern)) is None:
+            return set()
+        # The keys of a pattern that is removed may fall to any later one, or to all sites.
+        return set(first.holders if first.sites else self._members()) - {self._me, *old.holders}
+
+    async def _gather_writes(self, change: Change, before: Table, seconds: float) -> None:
+        """Wait until every site that may write the keys has stopped, and its writes are here."""
+        asked, everyone = {self._me}, self._concerned(change.updates, before) == self._members()
+        sites = self._concerned(change.updates, before)
+        while sites := sites - asked:
+            results = await self._ask(sites, lambda _: Confirm(), seconds)
+            asked |= sites
+            if everyone:  # also the joiners that only their contacts know of yet
+                sites = {each for result in results.values() for each in result.members} | self._members()
+        writers = {*self._engine.replica.timeline.seen, *(each for x in before.places for each in x.holders)}
+        if not await until(lambda: all(map(self._has_ended, writers - self._members())), time.monotonic() + seconds):
+            raise ReplyError("TRYAGAIN a site has left meanwhile")
+
+    def _take_written(self) -> list[Name]:
+        self._engine.sites.flush()
+        if self._engine.replica.context is not None:
+            self.note(self._engine.replica.payload())
+        names, self._written = list(self._written or ()), set()
+        return names
+
+    def _say(self, change: Change) -> None:
+        engine = self._engine
+        engine.sites.read_clock()
+        engine.make_way()
+        engine.replica.emit(change)
+        self._places.take(change, self._me)
+        engine.follow_up()
+        engine.sites.soon()
+
+    async def _ask(self, sites: set[str], subject: Callable[[str], Subject], seconds: float) -> dict[str, Result]:
+        others = sorted(sites - {self._me})
+        results = await _all([asyncio.create_task(self._call(site, subject(site), seconds)) for site in others])
+        return dict(zip(others, results, strict=True))
+
+    async def _call(self, site: str, subject: Subject, seconds: float) -> Result:
+        try:
+            result = await call(self._engine, site, subject, seconds)
+        except (CallError, TimeoutError):
+            result = Result("it has not answered")
+        if result.refusal or not result.run:
+            why = result.refusal or "it has failed"
+            raise ReplyError(f"TRYAGAIN the change needs {member_name(site)}, but {why}; nothing has changed")
+        return result
+
+    async def _copy(
+        self,
+        groups: Iterable[list[Name]],
+        takers: Callable[[Name], Collection[str]],
+        runs: dict[str, _Copy],
+        seconds: float,
+        *,
+        confirmed: bool = False,
+    ) -> None:
+        """Send keys to the sites that take them. If `confirmed`, these have them on their disks afterwards."""
+        flying: deque[asyncio.Task[Result]] = deque()
+        try:
+            for chunks in self._chunks(groups, takers, runs):
+                for site, chunk in chunks.items():
+                    subject = Receive(runs[site].run, runs[site].chunks, chunk)
+                    runs[site].chunks += 1
+                    flying.append(asyncio.create_task(self._call(site, subject, seconds)))
+                while len(flying) > WINDOW * len(runs):
+                    await flying.popleft()
+                await asyncio.sleep(0)
+            await _all(list(flying))
+            if confirmed:
+                results = await self._ask(set(runs), lambda _: Confirm(), seconds)
+                if any(results[site].run != copy.run for site, copy in runs.items()):
+                    raise ReplyError("TRYAGAIN a site has been restarted meanwhile; nothing has changed")
+        finally:
+            _abandon(flying)
+
+    def _chunks(
+        self, groups: Iterable[list[Name]], takers: Callable[[Name], Collection[str]], sites: Collection[str]
+    ) -> Iterator[dict[str, list[copies.Row]]]:
+        """Yield by site the rows of one step, or nothing after a step that has filled no chunk."""
+        chunks: dict[str, list[copies.Row]] = {}
+        size = count = 0
+        for names in _in_steps(groups):
+            for name in names:
+                for row in copies.rows_of(self._keyspace, name) if (wanting := takers(name)) else ():
+                    for site in wanting:
+                        chunks.setdefault(site, []).append(row)
+                    size, count = size + len(name) + len(row.field) + len(row.content), count + 1
+                    if size > CHUNK_BYTES or count >= CHUNK_ROWS:
+                        yield chunks
+                        chunks, size, count = {}, 0, 0
+            yield {}
+        yield chunks
+
+
+def _in_steps(groups: Iterable[list[Name]]) -> Iterator[list[Name]]:
+    """Yield the same names, in groups of about `STEP_ELEMENTS`."""
+    step: list[Name] = []
+    for names in groups:
+        for at in range(0, len(names), STEP_ELEMENTS):
+            step += names[at : at + STEP_ELEMENTS]
+            if len(step) >= STEP_ELEMENTS:
+                yield step
+                step = []
+    yield step
+
+
+async def _all(tasks: list[asyncio.Task[Result]]) -> list[Result]:
+    try:
+        return await asyncio.gather(*tasks)
+    finally:
+        _abandon(tasks)
+
+
+def _abandon(tasks: Iterable[asyncio.Task[Result]]) -> None:
+    for task in tasks:
+        if not task.cancel() and not task.cancelled():
+            task.exception()  # the first failure is reported, and others add nothing

@@ -1,0 +1,287 @@
+"""This module keeps a site's table of places, and decides by it where a request runs and who gets an operation.
+
+The table and the changes that are under way are a function of the messages that all sites get, so a joiner copies them.
+Invariant: an operation on a key is made only by a holder of its place, and is sent only to the holders.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast import member_name
+from causalcast.store.data import rows
+from causalcast.store.data.operations import Change, Move, Name, Operation, Place, Publish, Put, Write, key_of
+from causalcast.store.engine.client import Wait
+from causalcast.store.engine.places.forwarding import Forwarding, request_of, session_of
+from causalcast.store.engine.places.moving import FORMAT, Moving
+from causalcast.store.engine.places.serving import Guest, Serving
+from causalcast.store.engine.places.table import Table, may_overlap, overlap_error
+from causalcast.store.errors import AbortError, ReplyError, shown
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.store.engine.client import Client
+    from causalcast.store.engine.engine import Engine
+    from causalcast.store.resp import Arguments, Reply
+    from causalcast.store.table import Command
+
+logger = logging.getLogger("causalcast")
+
+POLL_S: Final = 0.01
+_ROW: Final = "!places"
+
+
+class _Stored(msgspec.Struct, array_like=True):
+    places: list[Place] = []
+    changes: dict[str, Change] = {}
+    """Those that are under way, by the identity of their giver."""
+    removed: set[bytes] = set()
+    """The patterns that were taken out of the table, which no `--place` puts back."""
+
+
+class Places:
+    """The places as one site knows them."""
+
+    def __init__(self, engine: Engine, flags: Sequence[Place]) -> None:
+        self._engine, self._replica = engine, engine.replica
+        self._me = engine.replica.identity
+        self.flags = list(flags)
+        self.active = False
+        """Whether any key has a place, or is about to get one."""
+        self.table = self._flagged = Table()
+        self.running: Place | None = None
+        """That of the request which was routed last."""
+        self._frozen: list[Table] = []
+        row = self._replica.own_rows.get(_ROW)
+        self._stored = msgspec.msgpack.decode(row, type=_Stored) if row else _Stored()
+        if self.flags and not (row or self._replica.timeline.seen or engine.sites.others()):
+            # The founder's table is in force at once, and joiners copy it.
+            self._replica.raise_format(FORMAT)
+            own = (msgspec.structs.replace(x, holders=(self._me,) * (engine.name in x.sites)) for x in self.flags)
+            self._stored = _Stored(Table().after(own).places)
+            self._replica.own_rows[_ROW] = msgspec.msgpack.encode(self._stored)
+        self._arrange()
+        self.moving = Moving(engine, self, untidy=row is not None)
+        self.forwarding = Forwarding(engine, self)
+        self.serving = Serving(engine, self)
+
+    # The table
+
+    @property
+    def changes(self) -> dict[str, Change]:
+        """The changes that are under way, by the identity of their giver."""
+        return self._stored.changes
+
+    @property
+    def awaited(self) -> list[Place]:
+        """The places of this site's `--place` that are not made yet. Until they are, it writes none of their keys."""
+        return self._flagged.places
+
+    @property
+    def refuses_joiners(self) -> bool:
+        """Whether keys are about to become everybody's. A site that joined now would not get them."""
+        return any(len(after.places) < len(self.table.places) for after in self._frozen)
+
+    def _arrange(self) -> None:
+        stored, before = self._stored, self.table
+        self.table = Table(stored.places)
+        self._frozen = [self.table.after(x.updates) for x in stored.changes.values() if x.stage == Change.FROZEN]
+        known = stored.removed | self.table.by_pattern.keys()
+        self._flagged = Table(each for each in self.flags if each.pattern not in known)
+        self.active, self.running = bool(stored.places or stored.changes or self.awaited), None
+        self._replica.address(())
+        self._replica.addressing = self._audience if stored.places else None
+        if before.by_pattern.keys() != self.table.by_pattern.keys():
+            self._replica.own_rows.withhold(partial(_has_place, self.table) if stored.places else None)
+
+    def take(self, change: Change, giver: str) -> None:
+        """Take a step of a change, of this site too."""
+        stored, before = self._stored, self.table
+        if change.stage in {Change.PLANNED, Change.FROZEN}:
+            stored.changes[giver] = change
+        else:
+            stored.changes.pop(giver, None)
+        if change.stage == Change.DONE:
+            stored.places = before.after(change.updates).places
+            stored.removed.update(each.pattern for each in change.updates if not each.sites)
+        self._replica.store_later(_ROW, partial(msgspec.msgpack.encode, stored))
+        self._arrange()
+        self._engine.configure()
+        self.moving.taken(change, giver)
+        if change.stage == Change.DONE:
+            logger.info("the places are now: %s", " ".join(map(describe, stored.places)) or "none")
+            self._engine.sites.placed()
+            self._disturb(before)
+
+    def _disturb(self, before: Table) -> None:
+        """Have clients that watch or await a key whose place has changed go to its new one."""
+        for client in [*self._engine.clients.values(), *self.serving.guests]:
+            client.disturbed |= any(before.of_name(name) != self.table.of_name(name) for name in client.watched)
+            if (block := client.block) and any(before.of(key) != self.table.of(key) for key in block.keys):
+                client.wake(block.keys[0])
+
+    def require_apart(self, home: bytes) -> None:
+        """Raise `ReplyError` if a pattern that is to have a home may match keys that have a place."""
+        planned = (place for change in self.changes.values() for place in change.updates)
+        for place in (*self.table.places, *planned, *self.awaited):
+            if may_overlap(home, place.pattern):
+                raise overlap_error(place.pattern, home)
+
+    # Keys
+
+    def holds(self, place: Place | None) -> bool:
+        """Whether this site holds the keys of a place, or those that have none."""
+        return place is None or self._me in place.holders
+
+    def has(self, name: Name) -> bool:
+        """Whether this site holds a key. One that it does not may be here all the same, while it comes or goes."""
+        return not self.active or self.holds(self.table.of_name(name))
+
+    def is_public(self, name: Name) -> bool:
+        """Whether every site may hear of a key."""
+        return not self.active or not (self.table.of_name(name) or self._flagged.of_name(name))
+
+    def is_frozen(self, key: bytes) -> bool:
+        """Whether a key must not be written now."""
+        if self._frozen and any(after.of(key) != self.table.of(key) for after in self._frozen):
+            return True
+        return bool(self.awaited) and self._flagged.of(key) is not None
+
+    def may_write(self, name: Name) -> bool:
+        """Whether this site may write a key of its own accord. A transaction must stay within one message."""
+        if not self.active:
+            return True
+        place = self.table.of_name(name)
+        within = self._replica.keyspace.undo is None or _holders(place) == _holders(self.running)
+        return within and self.holds(place) and not self.is_frozen(key_of(name))
+
+    def present(self, place: Place) -> list[str]:
+        """Return the holders of a place that are still in the store, in the order of its list."""
+        members = {self._me, *self._engine.sites.others()}
+        return sorted(members.intersection(place.holders), key=lambda each: place.sites.index(member_name(each)))
+
+    def _audience(self, operation: Operation | tuple[int, Name]) -> tuple[str, ...]:
+        if isinstance(operation, tuple):  # the beginning of a `Put` or `Write`
+            return _holders(self.table.of_name(operation[1]))
+        if isinstance(operation, Put | Write | Move):
+            return _holders(self.table.of_name(operation.name))
+        return _holders(self.table.of_message(operation)) if isinstance(operation, Publish) else ()
+
+    # Requests
+
+    def place_of(self, steps: list[tuple[Command, Arguments]], watched: Sequence[Name] = ()) -> Place | None:
+        """Return the place of a command or transaction. Raises `AbortError` if it has none that is right for all."""
+        found: tuple[bytes, Place] | None = None
+        ordinary = None
+        keys = [(key, entry.writes) for entry, args in steps for key in entry.keys(args)]
+        for key, writes in [*keys, *((key_of(name), False) for name in watched)]:
+            if (place := self.table.of(key)) is None:
+                ordinary = key if writes else ordinary
+            elif found is not None and found[1].holders != place.holders:
+                raise self._across(found[0], key)
+            elif found is None or place.strict:
+                found = key, place
+        if found is not None and ordinary is not None:
+            raise self._across(found[0], ordinary)
+        return found and found[1]
+
+    def _across(self, one: bytes, other: bytes) -> AbortError:
+        first, second = (
+            f"'{shown(key)}' is kept at {','.join(place.sites) if (place := self.table.of(key)) else 'every site'}"
+            for key in (one, other)
+        )
+        return AbortError(f"CROSSPLACE {first} and {second}: use them in separate requests, or give them one place")
+
+    def route(self, client: Client, steps: list[tuple[Command, Arguments]]) -> Reply:
+        """Return `None` if a command or transaction is to run here, else its wait. Raises `ReplyError`."""
+        watched = list(client.watched) if client.queued is not None and not client.doomed else []
+        place = self.running = self.place_of(steps, watched)
+        if (self._frozen or self.awaited) and (key := self._frozen_key(steps)) is not None:
+            if not client.id:
+                raise self._frozen_error(key)
+            return Wait(partial(self._after_thaw, client, steps), finite=True)
+        if place is not None and not self.holds(place):
+            return (
+                self.serving.turn_away() if isinstance(client, Guest) else self.forwarding.begin(client, place, steps)
+            )
+        if (place or client.placed) and any(entry.replicates for entry, _ in steps):
+            session_of(client).wrote = place and (place.holders, self._me)
+        return None
+
+    def _frozen_key(self, steps: list[tuple[Command, Arguments]]) -> bytes | None:
+        keys = (key for entry, args in steps if entry.replicates for key in entry.keys(args))
+        return next(filter(self.is_frozen, keys), None)
+
+    def _frozen_error(self, key: bytes) -> AbortError:
+        givers = ", ".join(map(member_name, self.changes)) or "every site"
+        return AbortError(f"TRYAGAIN '{shown(key)}' is changing its place, which needs {givers}; nothing was written")
+
+    async def _after_thaw(self, client: Client, steps: list[tuple[Command, Arguments]]) -> Reply:
+        engine = self._engine
+        limit = time.monotonic() + engine.config.home_timeout / 1000
+        while (key := self._frozen_key(steps)) is not None:
+            if time.monotonic() > limit:
+                return engine.reject(client, engine.command(request_of(client, steps)), self._frozen_error(key))
+            await asyncio.sleep(POLL_S)
+        engine.sites.read_clock()
+        return engine.execute(client, request_of(client, steps))
+
+    def require(self, keys: Arguments, *, writes: bool) -> None:
+        """Raise `AbortError` unless the running request may use keys that it need not have named."""
+        for key in keys:
+            place = self.table.of(key)
+            if (place or writes) and _holders(place) != _holders(self.running):
+                where, own = (",".join(each.sites) if each else "every site" for each in (place, self.running))
+                raise AbortError(
+                    f"CROSSPLACE '{shown(key)}' is kept at {where}, and the keys that the request names at {own}: "
+                    "name a key of that place, and use no other"
+                )
+            if writes and self.is_frozen(key):
+                raise self._frozen_error(key)
+
+    def require_not_last(self, site: str) -> None:
+        """Raise `ReplyError` if the site of that identity is the only one that has the keys of some place."""
+        for place in self.table.places:
+            if self.present(place) == [site]:
+                raise ReplyError(
+                    f"ERR only {member_name(site)} holds '{shown(place.pattern)}': give it another site with "
+                    "CAUSAL PLACE first, or add FORCE to give these keys up"
+                )
+
+    def require_none_held(self) -> None:
+        """Raise `ReplyError` if this site is listed in a place. Two last holders could otherwise leave at once."""
+        for place in (*self.table.places, *(each for change in self.changes.values() for each in change.updates)):
+            if self.holds(place):
+                raise ReplyError(
+                    f"ERR {self._engine.name} holds '{shown(place.pattern)}': move it with CAUSAL PLACE first"
+                )
+
+    def summary(self) -> dict[str, int]:
+        """Return the counts of places for INFO."""
+        places, reached = self.table.places, {self._me, *self._engine.sites.connected()}
+        return {
+            "places_here": sum(map(self.holds, places)),
+            "places_unreachable": sum(reached.isdisjoint(each.holders) for each in places),
+            "places_incomplete": sum(len(self.present(each)) < len(each.sites) for each in places) + len(self.awaited),
+            "places_changing": len(self.changes),
+        }
+
+
+def _has_place(table: Table, row: str) -> bool:
+    return table.of_name(rows.name_in(row)) is not None
+
+
+def _holders(place: Place | None) -> tuple[str, ...]:
+    return place.holders if place else ()
+
+
+def describe(place: Place) -> str:
+    """Return a place for people."""
+    return f"{shown(place.pattern)!r}={','.join(place.sites)}{' (strict)' * place.strict}"

@@ -1,0 +1,127 @@
+"""This module runs a site's comparisons: one of the keys that all sites hold, and one among each set of holders."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING, Final
+from zlib import crc32
+
+from causalcast import member_name
+from causalcast.datatypes.comparing.comparer import Comparer
+from causalcast.datatypes.comparing.comparison import Comparison
+from causalcast.store.data.digests import Digests
+from causalcast.store.data.operations import Name, database_of, key_of
+from causalcast.store.resp import quoted
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from causalcast import Group, Tag
+    from causalcast.store.engine.engine import Engine
+
+    Holders = tuple[str, ...]
+
+_REMEDY: Final = "Run CAUSAL RESYNC at the site that is wrong, or write these keys again; CAUSAL DIFFERENCES lists them"
+_MARK: Final = b"\xc1"
+"""No MessagePack begins so. With a checksum of the holders it precedes the notes about a place."""
+_LABEL_BYTES: Final = 5
+
+
+def _shown(name: Name) -> str:
+    return f"{quoted([key_of(name)[:100]])} (db {database_of(name)})"
+
+
+def _label(holders: Holders) -> bytes:
+    return _MARK + crc32(" ".join(holders).encode()).to_bytes(_LABEL_BYTES - 1) if holders else b""
+
+
+class Comparisons:
+    """The comparisons of one site. `prepare` is that of a `Comparer`, and `send` sends a note to some sites, or all."""
+
+    def __init__(
+        self, group: Group, engine: Engine, prepare: Callable[[], bool], send: Callable[[bytes, Holders], None]
+    ) -> None:
+        self._group, self._engine, self._prepare, self._send = group, engine, prepare, send
+        self._all = self._new(())
+        self._comparers: dict[bytes, Comparer] = {}
+        """By the label of their notes."""
+        self._alarms: dict[Holders, str] = {}
+        self._changed = asyncio.Event()
+        self.arrange()
+
+    @property
+    def rounds(self) -> int:
+        """How often the keys that all sites hold have been compared."""
+        return self._all.comparison.rounds
+
+    def _new(self, holders: Holders) -> Comparer:
+        replica, label = self._engine.replica, _label(holders)
+        data = Digests(replica.keyspace, partial(self._select, holders))
+        comparison = Comparison(
+            replica.identity, data, replica.timeline, lambda note: self._send(label + note, holders)
+        )
+        comparer = Comparer(self._group, comparison, self._prepare, _shown, _REMEDY)
+        comparer.among, comparer.tell = holders, partial(self._tell, holders)
+        return comparer
+
+    def _select(self, holders: Holders, names: Iterable[Name]) -> list[Name]:
+        places = self._engine.places
+        if not holders:
+            return list(filter(places.is_public, names) if places.active else names)
+        return [name for name in names if (place := places.table.of_name(name)) and place.holders == holders]
+
+    def _tell(self, holders: Holders, text: str) -> None:
+        self._alarms[holders] = text
+        self._group.difference = "; ".join(filter(None, self._alarms.values()))
+
+    def arrange(self) -> None:
+        """Begin anew for the present table of places. A round that went on would take a moved key for a missing one."""
+        places = self._engine.places
+        for comparer in self._comparers.values():
+            comparer.comparison.abandon()
+            comparer.comparison.differences.clear()
+        self._alarms, self._group.difference = {}, ""
+        held = {each.holders for each in places.table.places if places.holds(each) and len(each.holders) > 1}
+        self._comparers = {b"": self._all} | {_label(holders): self._new(holders) for holders in held}
+        self.configure()
+        self._changed.set()
+
+    def configure(self) -> None:
+        """Take over a changed `compare-interval`."""
+        for comparer in self._comparers.values():
+            comparer.interval = self._engine.config.compare_interval / 1000
+
+    def record(self, tag: Tag, payload: bytes) -> None:
+        """Note a batch that has been sent or applied."""
+        for comparer in self._comparers.values():
+            comparer.comparison.record(tag.origin, tag.counter, payload)
+
+    def record_late(self, names: list[Name]) -> None:
+        """Note the writes of a home's entry."""
+        self._all.comparison.record_late(names)
+
+    def hear(self, tag: Tag, note: bytes) -> None:
+        """Take the note of a batch that has just been recorded."""
+        label = note[:_LABEL_BYTES] if note.startswith(_MARK) else b""
+        if comparer := self._comparers.get(label):
+            comparer.hear(tag, note[len(label) :])
+
+    def differences(self) -> list[tuple[str, Name]]:
+        """Return the keys that are known to differ, each with the name of the other site."""
+        found = (each for comparer in self._comparers.values() for each in comparer.comparison.differences.items())
+        return sorted((member_name(peer), name) for peer, names in found for name in names)
+
+    async def run(self) -> None:
+        """Take part in rounds until cancelled."""
+        while True:
+            self._changed.clear()
+            works = [self._changed.wait(), *(each.run() for each in self._comparers.values())]
+            tasks = list(map(asyncio.ensure_future, works))
+            try:
+                for task in (await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))[0]:
+                    task.result()
+            finally:
+                for task in tasks:
+                    task.cancel()
+                await asyncio.gather(*tasks, return_exceptions=True)
