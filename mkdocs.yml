@@ -43,6 +43,7 @@ nav:
       - Commands and concurrent writes: store/store.md
       - Exact locks and queues: store/homes.md
       - Streams and consumer groups: store/streams.md
+      - Keys at some sites only: store/places.md
       - Clients: store/clients.md
       - Moving in and out: store/moving-in.md
       - Deploying: store/deploy.md

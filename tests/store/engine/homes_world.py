@@ -13,7 +13,7 @@ import random
 import time
 from collections import Counter, deque
 
-from causalcast import State, Tag, member_name
+from causalcast import CallError, State, Tag, member_name
 from causalcast.datatypes.comparing.comparison import Comparison
 from causalcast.model import Roster
 from causalcast.runtime.hosts.state import Table
@@ -156,6 +156,18 @@ class Site:
 
     def applied(self, names):
         self.comparison.record_late(names)
+
+    async def arrival(self):
+        await asyncio.sleep(0.005)
+
+    async def call(self, identity, request):
+        """A call may be lost on either way."""
+        callee, luck = self.world.sites.get(member_name(identity)), self.world.rng.random()
+        if not (callee and callee.identity == identity and self.world.linked(self, callee)) or luck < 0.05:
+            raise CallError("lost")
+        await asyncio.wait([callee.spawn(callee.engine.places.serving.answer(self.identity, request))])
+        if luck < 0.2 or not callee.up:
+            raise CallError("lost")
 
     def soon(self):
         """The next step flushes."""

@@ -184,13 +184,10 @@ def test_a_script_travels_only_to_a_home_that_lacks_it(tmp_path):
         paris, tokyo = await sites.dial("paris"), await sites.dial("tokyo")
         await tokyo("del q")
         line = f"evalsha {await tokyo([b'script', b'load', COUNT + bytes(100_000).replace(bytes(1), b' ')])} 1 q"
-        replica, sizes = sites.engine("tokyo").replica, []
-        payload = replica.payload
-        replica.payload = lambda: sizes.append(len(made := payload())) or made
         assert [await tokyo(line) for _ in range(3)] == [1, 2, 3]
         await paris("script flush")
         assert await tokyo.pipeline("multi", "incr q", line, "exec", line) == ["OK", "QUEUED", "QUEUED", [4, 5], 6]
-        assert sum(sizes) // 100_000 == 2
+        assert len(sites.network.heard["paris"]) // 100_000 == 2
 
 
 def test_idle_workers_ask_only_for_the_elements_that_there_are_and_in_their_order(tmp_path):

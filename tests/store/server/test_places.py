@@ -266,6 +266,17 @@ def test_a_crash_during_a_move_loses_nothing(tmp_path, victim, stage):
     placed(tmp_path, scenario)
 
 
+def test_a_request_for_a_home_reaches_no_other_site(tmp_path):
+    async def scenario(sites, _paris, _london, tokyo):
+        assert await tokyo.pipeline("SET lock:a 1", "SET lock:a MARKER NX") == ["OK", None]
+        assert [b"MARKER" in sites.network.heard[name] for name in THREE] == [True, False, False]
+        sites.network.cut([frozenset(("paris", "tokyo"))])
+        await clock.until(lambda: len(sites.engine("tokyo").sites.connected()) == 1)
+        assert await tokyo("INCR lock:a") == 2
+
+    placed(tmp_path, scenario, places=(), homes=[(b"lock:*", ",".join(THREE))], home_timeout=30_000)
+
+
 def test_of_two_changes_at_once_at_most_one_is_made(tmp_path):
     async def scenario(sites, paris, london, tokyo):
         await paris("SET eu:a 1")

@@ -67,7 +67,9 @@ class Calls:
         await line.tried.wait()
         if (rpc := line.rpc) is None or rpc.error is not None:
             raise CallError(f"{member} cannot be called: {line.reason}", delivered=False)
-        reply = line.replies[number := next(self._numbers)] = asyncio.get_running_loop().create_future()
+        number = next(self._numbers)
+        reply: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
+        line.replies[number] = reply
         rpc.send(_Part(number, request))
         try:
             body = await reply

@@ -1,9 +1,9 @@
 """Keys whose writes all run at one site.
 
-A request travels in the group's own messages, and the reply in the same message as its effects. So the home has seen
-all that the client has, the client's site has the effects before the client has the reply, and sites need neither
-each other's client addresses nor passwords. The home keeps nothing for a blocked client: that waits at its own site,
-and asks when the key has elements there. `forwarding` has the client's side.
+A request travels by a call (see `direct`), and the reply in the same message as its effects. The home waits until it
+has seen all that the client has, the client's site has the effects before the client has the reply, and sites need
+neither each other's client addresses nor passwords. The home keeps nothing for a blocked client: that waits at its own
+site, and asks when the key has elements there. `forwarding` has the client's side.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ import msgspec
 
 from causalcast import Tag, member_name
 from causalcast.store.data.operations import LACKS_SCRIPT, Answer, Forward, Have, LogId, Probe, Table, Vote
+from causalcast.store.engine.homes.direct import Direct
 from causalcast.store.engine.homes.forwarding import RETURN_POLL_S, forward
 from causalcast.store.engine.homes.placement import CHANGING, Placement, is_staged
 from causalcast.store.engine.homes.serving import Serving, is_replay
@@ -61,6 +62,7 @@ class Homes:
         self.placement = Placement(engine, flags)
         self.staging = Staging(engine, self.placement)
         self.serving = Serving(engine, self.placement, self.staging, self._answered)
+        self._direct = Direct(engine)
         self.of = self.placement.of
         self.clock_offsets: dict[str, int] = {}
         """By site name, how many milliseconds its clock is ahead of this one's."""
@@ -183,6 +185,8 @@ class Homes:
                 async with asyncio.timeout(
                     None if seconds is None else began + max(seconds, patience) - time.monotonic()
                 ):
+                    if site != engine.name:
+                        await self._carry(site, request, future)
                     result = await future
             except TimeoutError:
                 text = f"{site} did not answer in {patience * 1000:.0f} ms; it may have run the command"
@@ -242,10 +246,17 @@ class Homes:
             self.serving.serve(Request(msgspec.structs.replace(request), engine.replica.identity, tried=False))
             self.serving.propose()
             engine.follow_up()
-        else:
-            engine.replica.emit(request)
-        engine.sites.soon()
+            engine.sites.soon()
         return site, future
+
+    async def _carry(self, site: str, request: Forward, future: asyncio.Future[tuple[Answer, int] | None]) -> None:
+        """Bring a request to another site. Homes without a table may be of the first release, which takes no calls."""
+        engine = self._engine
+        if not ((request.term and await self._direct.deliver(site, request)) or future.done()):
+            engine.sites.read_clock()
+            engine.make_way()
+            engine.replica.emit(request)
+            engine.sites.soon()
 
     def _answered(self, answer: Answer, wall_ms: int) -> None:
         if (asked := self._asked.get(answer.number)) and not asked.future.done():
@@ -266,8 +277,7 @@ class Homes:
         """Take an operation of another site. Call `step` after those of a batch."""
         self._tag = tag
         if isinstance(operation, Forward):
-            self.serving.serve(Request(operation, tag.origin, tried=False))
-            self._due |= is_staged(operation.home)
+            self._take(operation, tag.origin)
         elif isinstance(operation, Answer):
             if operation.to == self._engine.replica.identity:
                 self._answered(operation, wall_ms)
@@ -279,6 +289,24 @@ class Homes:
             if not isinstance(operation, Have):
                 self.staging.heard(tag.origin, wall_ms)
             self.placement.terms(operation.log).take(operation, member_name(tag.origin))
+
+    def _take(self, request: Forward, origin: str) -> None:
+        if request.term is None or request.term[1].site != self._engine.name or self._direct.is_new(origin, request):
+            self.serving.serve(Request(request, origin, tried=False))
+        self._due |= is_staged(request.home)
+
+    async def called(self, origin: str, request: Forward) -> None:
+        """Take a request that has come by a call."""
+        engine = self._engine
+        while not engine.sites.has_room_to_remove():
+            await asyncio.sleep(RETURN_POLL_S)
+        engine.sites.read_clock()
+        engine.sites.flush()  # NOLOOP takes the writes before an answer in its batch for the request's own
+        engine.pass_backlog(not engine.sites.has_room())
+        self._take(request, origin)
+        self.step()
+        engine.follow_up()
+        engine.sites.soon()
 
     def probed(self, probe: Probe, origin: str) -> None:
         """Take what another site says of itself."""

@@ -49,7 +49,13 @@ class Confirm(msgspec.Struct, array_like=True, tag=3):
     tidy: bool = False
 
 
-Subject: TypeAlias = Run | Prepare | Receive | Confirm
+class Ask(msgspec.Struct, array_like=True, tag=4):
+    """Take this request as a home. Its answer comes in a message, with its effects."""
+
+    forward: Forward
+
+
+Subject: TypeAlias = Ask | Run | Prepare | Receive | Confirm
 
 
 class Call(msgspec.Struct, array_like=True):

@@ -212,7 +212,7 @@ class Places:
                 self.serving.turn_away() if isinstance(client, Guest) else self.forwarding.begin(client, place, steps)
             )
         if (place or client.placed) and any(entry.replicates for entry, _ in steps):
-            session_of(client).wrote = place and (place.holders, self._me)
+            session_of(client).wrote = (place.holders, self._me) if place else None
         return None
 
     def _frozen_key(self, steps: list[tuple[Command, Arguments]]) -> bytes | None:

@@ -13,7 +13,7 @@ from causalcast.store.engine.client import Block, Client, Wait
 from causalcast.store.engine.homes.forwarding import MAX_RUN_BYTES
 from causalcast.store.engine.homes.serving import user_with
 from causalcast.store.engine.places import calls
-from causalcast.store.engine.places.calls import Receive, Result, Run
+from causalcast.store.engine.places.calls import Ask, Receive, Result, Run
 from causalcast.store.engine.places.forwarding import MOVED, Session
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import NULL_ARRAY, encode
@@ -122,6 +122,10 @@ class Serving:
             call = calls.decode_call(data)
             if isinstance(call.subject, Run):
                 result = await self._serve(origin, call.cut, call.subject)
+            elif isinstance(call.subject, Ask):
+                await calls.reach(engine, call.cut)
+                await engine.homes.called(origin, call.subject.forward)
+                return b""
             else:
                 if not isinstance(call.subject, Receive):  # these depend on nothing, and must keep their order
                     await calls.reach(engine, call.cut)
