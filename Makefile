@@ -27,7 +27,7 @@ demo-gossip: $(VENV)/.has-audit $(VENV)/.has-java ## Forty processes that know o
 demo-pubsub: $(VENV)/.has-audit $(VENV)/.has-java ## Sixteen processes, topics whose subscribers come and go, and the audit on Spark
 	@$(BIN)/python -m demo.pubsub
 
-demo-store: $(VENV)/.has-clients compile ## Celery, a rate limiter and sessions on three sites of the store, one cut off and killed
+demo-store: $(VENV)/.has-clients compile ## Celery, a rate limiter, sessions and a place on three sites of the store, one cut off and killed
 	@$(BIN)/python -m demo.store
 
 conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq compile ## The web examples on real servers; the store under real clients and the suites of Redis and redis-py (Debian 12, tclsh, npm)
@@ -42,6 +42,7 @@ chaos: $(VENV)/.has-store $(VENV)/.has-redis $(VENV)/.has-audit $(VENV)/.has-jav
 	@$(BIN)/python -m chaos.replicas --seconds $$(( ($(SECONDS) + 2) / 3 ))
 	@$(BIN)/python -m chaos.store --seconds $$(( ($(SECONDS) + 2) / 3 ))
 	@$(BIN)/python -m chaos.homes --seconds $$(( ($(SECONDS) + 2) / 3 ))
+	@$(BIN)/python -m chaos.places --seconds $$(( ($(SECONDS) + 2) / 3 ))
 	@$(BIN)/python -m chaos.backups --seconds $$(( ($(SECONDS) + 4) / 5 ))
 	@$(BIN)/python -m chaos.upgrade --seconds $$(( ($(SECONDS) + 9) / 10 ))
 	@$(BIN)/python -m chaos.rollbacks --seconds $(SECONDS)

@@ -1,4 +1,4 @@
-"""`make demo-store`: a queue, a rate limiter and sessions on three sites, of which one is cut off and killed."""
+"""`make demo-store`: a queue, a rate limiter, sessions and a place on three sites; one is cut off and killed."""
 
 from __future__ import annotations
 
@@ -32,6 +32,21 @@ def run_tasks(site: SiteProcess, numbers: range) -> None:
     with application(site.url) as app:
         results = [app.send_task("work", (number,)) for number in numbers]
         show(f"sum of {len(results)} results", sum(each.get(90) for each in results), sum(n * n for n in numbers))
+
+
+def keep_in_europe(paris: SiteProcess, lima: SiteProcess, tokyo: SiteProcess) -> None:
+    """Make a place, use it from a site that does not hold it, and move it."""
+    print("The keys eu:* get a place at paris; a client at tokyo writes one")
+    tokyo.causal("PLACE", "eu:*", "paris")
+    tokyo.client.set("eu:user:7", "Ada Lovelace")
+    show("read at tokyo", tokyo.client.get("eu:user:7").decode(), "Ada Lovelace")
+    for holder in (paris, lima):
+        if holder is lima:
+            print("The place moves to lima")
+            tokyo.causal("PLACE", "eu:*", "lima")
+        show("sites that hold it", [x.name for x in (paris, lima, tokyo) if x.client.keys("eu:*")], [holder.name])
+    show("read at tokyo", tokyo.client.get("eu:user:7").decode(), "Ada Lovelace")
+    show("it is in tokyo's files", any(b"Lovelace" in x.read_bytes() for x in tokyo.folder.glob("tokyo*")), False)
 
 
 def main() -> None:
@@ -71,6 +86,7 @@ def main() -> None:
         show("sites at which user 8 is logged in", sum(site.client.exists("session:8") for site in sites), 0)
         for site in sites:
             show(f"digest of all data at {site.name:5}", site.causal("DIGEST").decode(), digest)
+        keep_in_europe(*sites)
 
 
 if __name__ == "__main__":

@@ -50,6 +50,12 @@ async def level(*lines):
             assert await line(f"CAUSAL AFTER {token} 60000") == "OK"
 
 
+def errors(reply):
+    if isinstance(reply, list):
+        return [error for each in reply for error in errors(each)]
+    return [reply] if isinstance(reply, str) and reply.startswith("-") else []
+
+
 def keys_at(sites, name):
     """Also those that a site does not show."""
     keyspace = sites.engine(name).replica.keyspace
@@ -85,6 +91,12 @@ def test_any_site_answers_for_any_key_and_only_holders_keep_it(tmp_path):
         assert await tokyo("WATCH eu:a") == "OK"
         await paris("INCR eu:a")
         assert await tokyo.pipeline("MULTI", "INCR eu:a", "EXEC", "GET eu:a") == ["OK", "QUEUED", None, "5"]
+
+        await paris("XADD eu:x 5-1 f v")
+        with sites.apart("london"):  # its entry comes late, and below the one that the reader has passed
+            late, later = await london("XADD eu:x * f v"), await asyncio.sleep(0.01) or await paris("XADD eu:x * f v")
+            assert later in str(await tokyo("XREAD STREAMS eu:x 5-1"))
+        assert late in str(await tokyo(f"XREAD BLOCK 9000 STREAMS eu:x {later}"))
 
         assert await tokyo("BLPOP eu:q 0.5") is None
         gone = await sites.dial("tokyo")
@@ -153,7 +165,7 @@ def test_a_marker_is_in_no_byte_that_another_site_gets_or_keeps(tmp_path):
             *("SET lock:a 1", f"GET {key}", "SET lock:b 1", f"SET all {'x' * 4000}"),
             *("MULTI", f"APPEND {key}:s MARKER", "PUBLISH news PUBLIC", "EXEC"),
         )
-        assert "'-" not in str(replies)
+        assert not errors(replies)
 
     async def scenario(sites, paris, london, tokyo):
         listeners = [await sites.dial(name) for name in ("london", "tokyo")]
@@ -193,10 +205,12 @@ def test_a_marker_is_in_no_byte_that_another_site_gets_or_keeps(tmp_path):
     placed(tmp_path, scenario, homes=[(b"lock:*", "paris")], **settings)
 
 
+PREFIXES = ("eu", "eu:fr", "all")
 WRITES = (
     "INCR {p}:n{k}", "INCRBYFLOAT {p}:f{k} 0.5", "APPEND {p}:a{k} {v}", "SET {p}:s{k} {v} EX 9000", "DEL {p}:s{k}",
     "HINCRBY {p}:h{k} f{v} 1", "EXPIRE {p}:h{k} 9000", "RPUSH {p}:l{k} {v}", "LPOP {p}:l{k}", "ZINCRBY {p}:z{k} 1 {v}",
     "XADD {p}:x{k} * f {v}", "SADD {p}:large {v}", "SREM {p}:large {v}", "SET {p}:brief{k} {v} PX 200", "DEL {p}:n{k}",
+    "XREADGROUP GROUP g c{v} COUNT 1 STREAMS {p}:x{k} >",
 )  # fmt: skip
 
 
@@ -208,16 +222,18 @@ def test_places_move_while_clients_work_and_each_reads_its_writes(tmp_path, seed
     async def work(line, name):
         count = 0
         while not ends.is_set():
-            prefix, count = rng.choice(("eu", "eu:fr", "all")), count + 1
+            prefix, count = rng.choice(PREFIXES), count + 1
             writes = [rng.choice(WRITES).format(p=prefix, k=rng.randrange(2), v=rng.randrange(9)) for _ in range(3)]
             replies = await line.pipeline(*writes, f"INCR eu:fr:{name}", "INCR eu:total", f"GET eu:fr:{name}")
-            assert "'-" not in str(replies)
+            assert not errors(replies)
             assert replies[-3::2] == [count, str(count)]
             await asyncio.sleep(rng.uniform(0, 0.4))
         return count
 
     async def scenario(sites, *lines):
         await lines[0].pipeline(f"SADD old {' '.join(map(str, range(1100)))}", "RENAME old eu:large")
+        await lines[0].pipeline(*(f"XGROUP CREATE {p}:x{k} g 0 MKSTREAM" for p in PREFIXES for k in range(2)))
+        await level(*lines)
         workers = [asyncio.create_task(work(await sites.dial(name), name)) for name in THREE]
         steps = ["eu:* paris,london", "eu:* tokyo", "eu:fr:* paris", 'eu:* ""', "eu:* london", "eu:fr:* london,tokyo"]
         for step in [*steps, "eu:* tokyo,paris"]:
@@ -338,7 +354,7 @@ def test_holders_find_a_difference_and_replay_lost_writes_among_themselves(tmp_p
         await whole(sites)
         paris = await sites.dial("paris")
         for _ in range(2):
-            assert "'-" not in str([await paris("CAUSAL LOST REPLAY")])
+            assert not errors(await paris("CAUSAL LOST REPLAY"))
             assert await paris.pipeline("GET eu:MARKER", "GET all") == ["1", "1"]
         await level(paris, tokyo)
         assert b"MARKER" not in sites.network.heard["tokyo"]

@@ -13,12 +13,15 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import msgspec
 
 from causalcast.store.data.copies import Row
-from causalcast.store.data.operations import Forward
+from causalcast.store.data.groups import Position
+from causalcast.store.data.operations import Forward, Name
 
 if TYPE_CHECKING:
     from causalcast.store.engine.engine import Engine
 
 Cut: TypeAlias = dict[str, int]
+Followed: TypeAlias = dict[Name, tuple[bytes, Position]]
+"""`Client.followed_streams` of the keys that a request names, which goes to the holder and back."""
 
 
 class Run(msgspec.Struct, array_like=True, tag=0):
@@ -26,6 +29,7 @@ class Run(msgspec.Struct, array_like=True, tag=0):
 
     forward: Forward
     holders: tuple[str, ...]
+    followed: Followed = {}
 
 
 class Prepare(msgspec.Struct, array_like=True, tag=1):
@@ -75,6 +79,7 @@ class Result(msgspec.Struct, array_like=True):
     run: str = ""
     members: list[str] = []
     cut: Cut = {}
+    followed: Followed = {}
 
 
 encode: Final = msgspec.msgpack.Encoder().encode

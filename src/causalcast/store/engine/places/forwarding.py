@@ -13,7 +13,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from causalcast import CallError, member_name
-from causalcast.store.data.operations import LACKS_SCRIPT, NEVER, Forward, Name, Place
+from causalcast.store.commands.streams import MAX_FOLLOWED_STREAMS
+from causalcast.store.data.operations import LACKS_SCRIPT, NEVER, Name, Place
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.homes.forwarding import drop, gather, prepare, refuse_all, request_for
 from causalcast.store.engine.places.calls import Result, Run, call
@@ -90,17 +91,24 @@ class Forwarding:
         if not (blocks or watches):
             gather(client, request, sources, partial(self._belongs, place))
         writes = any(engine.command(args).replicates for unit in (request.commands, *request.more) for args in unit)
+        run = Run(request, place.holders)
+        if client.followed_streams:
+            names = (client.db.name(key) for entry, args in steps for key in entry.keys(args))
+            run.followed = {name: client.followed_streams[name] for name in names if name in client.followed_streams}
         try:
-            site, replies = await self._ask(place, request, sources, writes=writes, blocks=blocks)
+            site, result = await self._ask(place, run, sources, writes=writes, blocks=blocks)
         except ReplyError as error:
             if client.queued is not None:
                 engine.end_transaction(client)
             return refuse_all(client, request, error)
         engine.sites.read_clock()
-        if not replies or (watches and self._places.place_of(steps) != place):
+        if not (replies := result.replies) or (watches and self._places.place_of(steps) != place):
             return engine.execute(client, request_of(client, steps))
         if client.queued is not None:
             engine.end_transaction(client)
+        client.followed_streams |= result.followed
+        while len(client.followed_streams) > MAX_FOLLOWED_STREAMS:
+            del client.followed_streams[next(iter(client.followed_streams))]
         if writes:
             session.wrote = place.holders, site
         if watches:
@@ -122,8 +130,8 @@ class Forwarding:
             self._engine.waiting.watch(client, name)
 
     async def _ask(
-        self, place: Place, request: Forward, sources: dict[bytes, bytes], *, writes: bool, blocks: bool
-    ) -> tuple[str, list[bytes]]:
+        self, place: Place, run: Run, sources: dict[bytes, bytes], *, writes: bool, blocks: bool
+    ) -> tuple[str, Result]:
         """Return a holder with its replies, of which there are none if the place has moved. Raises `ReplyError`."""
         engine, config = self._engine, self._engine.config
         limit, connected = time.monotonic() + config.home_timeout / 1000, engine.sites.connected()
@@ -135,31 +143,31 @@ class Forwarding:
             if not writes and site != holders[-1]:
                 seconds = min(seconds, config.failover_timeout / 1000)
             engine.sites.read_clock()
-            request.not_after_ms = engine.replica.now + int(1000 * seconds) + engine.homes.clock_offsets.get(name, 0)
+            run.forward.not_after_ms = (
+                engine.replica.now + int(1000 * seconds) + engine.homes.clock_offsets.get(name, 0)
+            )
             try:
                 with contextlib.nullcontext() if blocks else engine.draining.request():
-                    refusal, replies = await self._try(site, Run(request, place.holders), sources, blocks, seconds)
+                    result = await self._try(site, run, sources, blocks, seconds)
             except (CallError, TimeoutError) as error:
-                refusal, replies = "it has not answered", []
+                result = Result("it has not answered")
                 if writes and (isinstance(error, TimeoutError) or error.delivered):
                     self._failed[site] = time.monotonic()
                     raise ReplyError(f"PLACEDOWN {name} has not answered; it may have run the command") from None
-            if not refusal or self._places.table.by_pattern.get(place.pattern) != place:
-                return site, replies
-            self._failed[site], reason = time.monotonic(), f"{name} was asked, but {refusal}"
+            if result.refusal in {"", MOVED} or self._places.table.by_pattern.get(place.pattern) != place:
+                return site, result
+            self._failed[site], reason = time.monotonic(), f"{name} was asked, but {result.refusal}"
         raise ReplyError(
             f"PLACEDOWN '{shown(place.pattern)}' is kept at {','.join(place.sites)}, and {reason}; nothing was written"
         )
 
-    async def _try(
-        self, site: str, run: Run, sources: dict[bytes, bytes], blocks: bool, seconds: float
-    ) -> tuple[str, list[bytes]]:
+    async def _try(self, site: str, run: Run, sources: dict[bytes, bytes], blocks: bool, seconds: float) -> Result:
         run.forward.needs, run.forward.scripts = list(sources), []
         result = await call(self._engine, site, run, None if blocks else seconds)
         if result.replies == [LACKS_SCRIPT]:
             run.forward.needs, run.forward.scripts = [], list(sources.values())
             result = await call(self._engine, site, run, seconds)
-        return result.refusal, result.replies
+        return result
 
     def at_last_write(self, client: Client, args: Arguments, here: Wait) -> Wait:
         """Return the wait for a command about a client's last write: at the site where that has run."""
@@ -171,9 +179,10 @@ class Forwarding:
     async def ask_about(self, client: Client, place: Place, args: Arguments) -> Encoded:
         """Return a holder's reply to a command about a whole place, however long it takes. Raises `ReplyError`."""
         if self._places.serving.scope(client) is None:
-            _, replies = await self._ask(place, request_for(client, "", [args], None), {}, writes=True, blocks=True)
-            if replies:
-                return Encoded(replies[0])
+            run = Run(request_for(client, "", [args], None), place.holders)
+            _, result = await self._ask(place, run, {}, writes=True, blocks=True)
+            if result.replies:
+                return Encoded(result.replies[0])
         raise ReplyError(f"TRYAGAIN '{shown(place.pattern)}' has moved meanwhile")
 
     async def ask_only(
