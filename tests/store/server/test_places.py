@@ -210,7 +210,7 @@ WRITES = (
     "INCR {p}:n{k}", "INCRBYFLOAT {p}:f{k} 0.5", "APPEND {p}:a{k} {v}", "SET {p}:s{k} {v} EX 9000", "DEL {p}:s{k}",
     "HINCRBY {p}:h{k} f{v} 1", "EXPIRE {p}:h{k} 9000", "RPUSH {p}:l{k} {v}", "LPOP {p}:l{k}", "ZINCRBY {p}:z{k} 1 {v}",
     "XADD {p}:x{k} * f {v}", "SADD {p}:large {v}", "SREM {p}:large {v}", "SET {p}:brief{k} {v} PX 200", "DEL {p}:n{k}",
-    "XREADGROUP GROUP g c{v} COUNT 1 STREAMS {p}:x{k} >",
+    "XREADGROUP GROUP g c{v} COUNT 1 STREAMS {p}:x{k} >", "HPEXPIRE {p}:h{k} 500 FIELDS 1 f{v}",
 )  # fmt: skip
 
 
@@ -241,7 +241,10 @@ def test_places_move_while_clients_work_and_each_reads_its_writes(tmp_path, seed
             await level(*lines)
         ends.set()
         total = sum(await asyncio.gather(*workers))
-        await asyncio.sleep(1)
+        await level(*lines)
+        for name in THREE:  # wherever its deadline was given, all that expires goes
+            while sites.engine(name).replica.keyspace.expiring or "brief" in str(keys_at(sites, name)):
+                await asyncio.sleep(0.5)
         await level(*lines)
         digests = [
             [await line(f"CAUSAL DIGEST {each}") for line in lines] for each in ("", "eu:*", "eu:fr:*")
