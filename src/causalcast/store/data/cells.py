@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import math
-from functools import reduce
 from itertools import groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.datatypes.crdts.cell import Cell
-from causalcast.store.data.hyperloglog import raised
+from causalcast.store.data.hyperloglog import all_raised, raised
 from causalcast.store.numbers import decimal_sum, integer_sum
 
 if TYPE_CHECKING:
@@ -36,6 +35,12 @@ class BytesCell(Cell):
         if type(known) is bytes:
             self.cached = integer_sum(known, amount)
 
+    def follow(self, patch: Any, stamp: bytes) -> Any:
+        """Apply a patch that has seen all others, and return the value. It must not be the first."""
+        self.cached = self.patched(self.value, patch) if type(patch) is not int else self.plus(self.value, patch)
+        self.patches.append((stamp, patch))
+        return self.cached
+
     @staticmethod
     def patched(value: Any, patch: Any) -> Any:
         if patch[0] == RAISE_REGISTERS:
@@ -59,7 +64,7 @@ class BytesCell(Cell):
                 value = decimal_sum(b"0" if value is None else value, map(itemgetter(1), run))
                 continue
             if kind == RAISE_REGISTERS:
-                value = reduce(self.patched, run, value)
+                value = all_raised(value, list(run))
                 continue
             buffer = bytearray(value or b"")
             for patch in run:

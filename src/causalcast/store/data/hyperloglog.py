@@ -112,6 +112,15 @@ def raised(value: bytes | None, entries: bytes, dense: bool) -> bytes:
     return _raised_dense(value, entries)
 
 
+def all_raised(value: bytes | None, patches: list[tuple[int, bytes, bool]]) -> bytes | None:
+    """Return what `raised` gives for one patch after the other. Once it is dense, they cost one copy together."""
+    for number, (_, entries, dense) in enumerate(patches):
+        if value is not None and is_sketch(value) and is_dense(value):
+            return raised(value, b"".join([each[1] for each in patches[number:]]), True)
+        value = raised(value, entries, dense)
+    return value
+
+
 def _length(value: bytes, at: int) -> int:
     """Return the number of registers in the run at an offset."""
     if at >= len(value) or at + _width(value, at) > len(value):
@@ -168,12 +177,14 @@ def _dense_rank(value: bytes, index: int) -> int:
 
 
 def _raised_dense(value: bytes, entries: bytes) -> bytes:
+    """Here the entries may have any order."""
     buffer = bytearray(value)
     for place in range(0, len(entries), 3):
         index, rank = entries[place] << 8 | entries[place + 1], entries[place + 2]
-        old = _dense_rank(value, index)
+        at, shift = _HEADER_BYTES + (6 * index >> 3), 6 * index & 7
+        old = (buffer[at] | (buffer[at + 1] << 8 if shift > 2 else 0)) >> shift & 63
         if rank > old:
-            at, bits = _HEADER_BYTES + (6 * index >> 3), (old ^ rank) << (6 * index & 7)
+            bits = (old ^ rank) << shift
             buffer[at] ^= bits & 0xFF
             if bits >> 8:
                 buffer[at + 1] ^= bits >> 8

@@ -436,12 +436,19 @@ class Keyspace:
             self.storage.changed_keys.add(name)
         if not lease:
             key.covered = False
-        size = part.size
-        self.storage.patched(name, part, WHOLE, patch[1], context)
-        cell = part.cell(WHOLE)
-        cell.patch(patch[1], context)
-        part.show(WHOLE, cell.value)
-        key.size += (growth := part.size - size)
+        if self._recording:
+            self.storage.patched(name, part, WHOLE, patch[1], context)
+        else:
+            self.storage.changed_fields.add((name, _STRING, WHOLE))
+        cell: Any = part.unsettled.get(WHOLE)
+        if cell is not None and type(cell) is not bytes and cell.patches:
+            value = cell.follow(patch[1], context.stamp)
+        else:
+            (cell := part.cell(WHOLE)).patch(patch[1], context)
+            value = cell.value
+        growth, part.items[WHOLE] = len(value) - len(part.items[WHOLE]), value
+        part.size += growth
+        key.size += growth
         self.size += growth
         if name in self.interest:
             self.touched.append(name)

@@ -245,7 +245,7 @@ class Replica:
         key = keyspace.keys.get(name)
         if name in keyspace.counters and (write.ends or write.assign or write.kind != _STRING):
             key = keyspace.expand(name)  # since the write removes its sums
-        if key is not None:
+        if key is not None and not (write.patch and write.kind == _STRING and len(key.parts) == (_STRING in key.parts)):
             write.observed = key.observed(write)
         self.keyspace.write(write, self.emit(write))
 
