@@ -152,3 +152,16 @@ def test_an_entry_that_fails_is_not_recorded_and_an_edited_file_is_read(tmp_path
         loss.replay()
     loss.file.path.write_text("\ufeff" + text.partition("\n")[2].replace("\n", "\r\n") + "\nincr old\n", "utf-8")
     assert (loss.replay(), loss.site("mget k old")) == ({"replayed": 1, "other-lines": 1}, [b"1", None])
+
+
+def test_lost_writes_neither_shorten_a_fields_life_nor_outlive_it_and_lost_registers_unite(tmp_path):
+    loss = Loss(
+        tmp_path,
+        before=["hsetex k ex 900 fields 3 ended 1 prolonged 1 counted 1", "pfadd seen a"],
+        lost=["hincrby k ended 1", "hincrby k counted 1", "hexpire k 5 fields 1 prolonged", "pfadd seen b"],
+        since=["hdel k ended", "pfadd seen c"],
+    )
+    assert loss.replay() == {"replayed": 4, "key-has-ended": 1, "withheld-maybe-newer": 1}
+    assert loss.site("hgetall k") == {b"prolonged": b"1", b"counted": b"2"}
+    assert loss.site("httl k fields 2 prolonged counted") == [900, 900]
+    assert (loss.site("pfcount seen"), loss.site("dbsize")) == (3, 2)

@@ -260,3 +260,13 @@ def test_only_entries_write_the_keys_of_a_home_with_several_sites(tmp_path):
         await paris.until("dbsize", 0)
 
     run(tmp_path, scenario, homes=[(b"h*", "paris,tokyo")])
+
+
+def test_a_home_with_several_sites_removes_expired_fields_everywhere(tmp_path):
+    @at_three_sites(tmp_path)
+    async def _(sites):
+        lines = [await sites.dial(name) for name in NAMES]
+        assert await lines[2].pipeline("hsetex h px 1 fields 2 a 1 b 2", "hsetex h ex 900 fields 1 c 3") == [1, 1]
+        for line in lines:
+            await line.until("hgetall h", ["c", "3"])
+        await clock.until(lambda: [len(sites.engine(name).databases[0].values["Ah"]) for name in NAMES] == [1] * 3)
