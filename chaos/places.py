@@ -86,8 +86,8 @@ def move(sites: list[SiteProcess], rng: random.Random, ends: threading.Event, ou
 
 def _is_whole(site: SiteProcess, size: int) -> bool:
     figures = site.client.info("causal")
-    settled = not (figures["places_incomplete"] or figures["places_changing"])
-    return bool(figures["sites"] == figures["sites_connected"] == size and settled)
+    linked = figures["sites"] == figures["sites_connected"] == size
+    return linked and not (figures["places_incomplete"] or figures["places_changing"])
 
 
 def settle(cluster: Cluster) -> dict[str, list[SiteProcess]]:

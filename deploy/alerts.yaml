@@ -78,6 +78,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.site }} cannot write some keys. CAUSAL HOMES shows whose home is away."
+      - alert: CausalcastPlaceUnreachable
+        expr: causalcast_store_places_unreachable > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.site }} cannot serve some keys. CAUSAL PLACES shows whose holders are away."
       - alert: CausalcastHomeMissing
         expr: causalcast_store_missing_home == 1
         for: 1m

@@ -192,6 +192,17 @@ tests:
           - exp_labels: {severity: critical, site: paris}
             exp_annotations:
               summary: "paris cannot write some keys. CAUSAL HOMES shows whose home is away."
+  - interval: 1m
+    input_series:
+      - {series: 'causalcast_store_places_unreachable{site="paris"}', values: 0x60 1x90}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastPlaceUnreachable}
+      - eval_time: 140m
+        alertname: CausalcastPlaceUnreachable
+        exp_alerts:
+          - exp_labels: {severity: critical, site: paris}
+            exp_annotations:
+              summary: "paris cannot serve some keys. CAUSAL PLACES shows whose holders are away."
   # No alarm for a cache that evicts, a site without maxmemory, the lag of an absent site, or a loss of days ago.
   - interval: 2m
     input_series:

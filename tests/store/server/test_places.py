@@ -309,6 +309,36 @@ def test_of_two_changes_at_once_at_most_one_is_made(tmp_path):
     placed(tmp_path, scenario)
 
 
+def test_a_write_that_dies_with_its_holder_is_given_up_and_stops_nobody(tmp_path):
+    async def scenario(sites, _paris, london, tokyo):
+        sites.network.cut([frozenset(("paris", "london"))])
+        assert await tokyo.pipeline("SET eu:question 1", "SET answer 1") == ["OK", "OK"]
+        await sites.kill("paris")
+        await asyncio.sleep(1)
+        assert await london.pipeline("GET answer", "SET eu:own 1") == [None, "OK"]
+        assert (await tokyo("GET eu:question")).startswith("-PLACEDOWN")  # it must not go back in time
+        await tokyo("CAUSAL EVICT paris")
+        await london.until("GET answer", "1")
+        assert await tokyo("MGET eu:question eu:own") == [None, "1"]
+        assert sites.servers["london"].site.report()["voided_batches"] == 1
+
+    placed(tmp_path, scenario)
+
+
+def test_a_joiner_gets_the_keys_of_a_place_that_ends_during_its_copy(tmp_path):
+    async def scenario(sites, paris, _tokyo):
+        await paris("SET eu:a 1")
+        copies = [sites.servers[name].site.group._running.table.copies for name in sites.servers]
+        joining = asyncio.create_task(sites.start("lima"))
+        await clock.until(lambda: any(copies))
+        with sites.apart("lima"):
+            assert await paris('CAUSAL PLACE eu:* ""') == "OK"
+        await joining
+        assert keys_at(sites, "lima") == ["eu:a"]
+
+    placed(tmp_path, scenario, ("paris", "tokyo"), [Place(b"eu:*", ("paris",))])
+
+
 def test_the_last_holder_does_not_go_unawares_and_lost_keys_do_not_come_back_empty(tmp_path):
     async def scenario(sites, paris, tokyo):
         await tokyo("SET eu:a 1")

@@ -126,7 +126,8 @@ class Forwarding:
     def _watch(self, client: Client, session: Session, keys: Arguments, digests: list[bytes]) -> None:
         session.digests = {name: digest for name, digest in session.digests.items() if name in client.watched}
         for name, digest in zip(map(client.db.name, keys), digests, strict=False):
-            session.digests.setdefault(name, digest)
+            if not self._places.has(name):
+                session.digests.setdefault(name, digest)
             self._engine.waiting.watch(client, name)
 
     async def _ask(

@@ -9,7 +9,7 @@
    hold the keys no more remove them.
 
 Whatever fails, the giver says `CANCELLED`, also after a restart. The change of a giver that is out of the group has
-ended too. Writes pause for about two round trips. Each site needs time O(its keys), in steps.
+ended too. Writes pause for about three round trips. Each site needs time O(its keys), in steps.
 """
 
 from __future__ import annotations
@@ -381,7 +381,7 @@ class Moving:
         """Send keys to the sites that take them. If `confirmed`, these have them on their disks afterwards."""
         flying: deque[asyncio.Task[Result]] = deque()
         try:
-            for chunks in self._chunks(groups, takers, runs):
+            for chunks in self._chunks(groups, takers):
                 for site, chunk in chunks.items():
                     subject = Receive(runs[site].run, runs[site].chunks, chunk)
                     runs[site].chunks += 1
@@ -398,7 +398,7 @@ class Moving:
             _abandon(flying)
 
     def _chunks(
-        self, groups: Iterable[list[Name]], takers: Callable[[Name], Collection[str]], sites: Collection[str]
+        self, groups: Iterable[list[Name]], takers: Callable[[Name], Collection[str]]
     ) -> Iterator[dict[str, list[copies.Row]]]:
         """Yield by site the rows of one step, or nothing after a step that has filled no chunk."""
         chunks: dict[str, list[copies.Row]] = {}
