@@ -38,10 +38,8 @@ HEADINGS = {
     "other_pause_cpu_ms": "Its CPU (ms)",
     # Places
     "memory_mb": "Memory of a site for its keys (MB)",
-    "memory_share": "Share of the memory",
-    "sent_bytes": "Bytes between sites for a write",
-    "traffic_share": "Share of the traffic",
-    "cpu_us": "CPU of all sites for a write (µs)",
+    "pipelined_bytes": "Bytes between sites for a write, in pipelines of 50",
+    "single_bytes": "The same, one write at a time",
     # Data types
     "writer_us": "CPU at the writer (µs)",
     "other_member_us": "CPU at another member (µs)",

@@ -148,7 +148,10 @@ class Moving:
         for place in places.table.places:
             present = places.present(place)
             givers = present if place.holders else self._listed(place)  # keys that are lost do not come back empty
-            if set(self._listed(place)) - set(present) and min(reached.intersection(givers), default="") == self._me:
+            lacking = set(self._listed(place)).difference(present)
+            # A joiner takes calls once it has announced itself.
+            ready = lacking and lacking <= {self._me, *engine.formats.announced}
+            if ready and min(reached.intersection(givers), default="") == self._me:
                 alike = [x for x in places.table.places if (x.holders, {*x.sites}) == (place.holders, {*place.sites})]
                 return await self._attempt(alike)
         if places.awaited:
