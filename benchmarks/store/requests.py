@@ -71,12 +71,15 @@ def _consume(port: int, depth: int, count: int) -> None:
     """Consumers read one entry with each request, and then acknowledge one with each."""
     with contextlib.ExitStack() as stack:
         links = [stack.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(CLIENTS)]
+        reads = [wire("XREADGROUP", "GROUP", "g", name, "COUNT", 1, "STREAMS", "group", ">") for name in range(CLIENTS)]
         for _ in range(count // depth // CLIENTS // 2):
-            for name, link in enumerate(links):
-                link.sendall(wire("XREADGROUP", "GROUP", "g", name, "COUNT", 1, "STREAMS", "group", ">") * depth)
-            read = [re.findall(r"1-\d+", _lines(link, 13 * depth).decode()) for link in links]
-            for link, ids in zip(links, read, strict=True):
-                link.sendall(b"".join(wire("XACK", "group", "g", each) for each in ids))
+            for link, read in zip(links, reads, strict=True):
+                link.sendall(read * depth)
+            ids = [re.findall(r"1-\d+", _lines(link, 13 * depth).decode()) for link in links]
+            # All are made first, so that they arrive as close together as those of `redis-benchmark`.
+            acknowledgements = [b"".join(wire("XACK", "group", "g", each) for each in own) for own in ids]
+            for link, request in zip(links, acknowledgements, strict=True):
+                link.sendall(request)
             for link in links:
                 assert _lines(link, depth) == b":1\r\n" * depth
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from causalcast.store.commands.common import Options
 from causalcast.store.commands.streams import (
     FORMAT,
+    Read,
     Request,
     by_key,
     is_shared,
@@ -31,22 +32,23 @@ from causalcast.store.data.groups import (
     UNKNOWN,
     Group,
     delivery,
-    encode,
     parse_delivery,
     preceding,
     prefix_for,
 )
-from causalcast.store.data.runs import RUN_ELEMENTS
+from causalcast.store.data.positions import deliver, unread
+from causalcast.store.data.runs import RUN_ELEMENTS, Runs
 from causalcast.store.data.values import Stream
 from causalcast.store.engine.client import Block, Client
 from causalcast.store.errors import SYNTAX, ReplyError, shown
-from causalcast.store.numbers import INT_MAX, integer
+from causalcast.store.numbers import INT_MAX, Integer, integer
 from causalcast.store.resp import NULL_ARRAY, Arguments, Reply
 from causalcast.store.table import command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+_Changes: TypeAlias = dict[bytes, Any]
 SERVED_MS: Final = 100
 """The time at which a consumer was last served is written at most this often, so its idle time may be so much more."""
 REMOVED_AT_ONCE: Final = 2000
@@ -78,7 +80,7 @@ def _pending(stream: Stream, group: Group, low: bytes, high: bytes, consumer: by
             yield field, *parse_delivery(stream.items[prefix + field])
 
 
-def _bounded(count: int, group: Group, consumer: bytes) -> int:
+def _bounded(count: Integer, group: Group, consumer: bytes) -> Integer:
     return min(count, MAX_DELIVERED_BYTES // (len(group.prefix) + len(consumer) + _DELIVERY_BYTES) + 1)
 
 
@@ -87,7 +89,7 @@ def _acknowledgement(client: Client, key: bytes) -> bytes | None:
     return ACKNOWLEDGED if is_shared(client, key) else None
 
 
-def _serve(client: Client, key: bytes, group: Group, consumer: bytes, changes: dict[bytes, Any]) -> None:
+def _serve(client: Client, key: bytes, group: Group, consumer: bytes, changes: _Changes) -> None:
     """Write what a consumer has got."""
     db, served = client.db, group.served.get(consumer)
     now: int = db.replica.now
@@ -145,7 +147,7 @@ def _create(client: Client, args: Arguments) -> Reply:
     if prefix + LEASE in stream.items:
         raise ReplyError("BUSYGROUP Consumer Group name already exists")
     client.engine.formats.require(FORMAT, "a consumer group")
-    changes = {prefix + LEASE: LEASED, prefix + POSITION: encode(positions.position_at(stream, last, read))}
+    changes = {prefix + LEASE: LEASED, prefix + POSITION: positions.position_at(stream, last, read).dump()}
     # A top that a concurrent DEL has not seen keeps the stream once the group is destroyed.
     client.db.update(key, Stream, changes | starting_top(client, stream))
     client.db.notify("t", "xgroup-create", key)
@@ -160,7 +162,7 @@ def _setid(client: Client, args: Arguments) -> Reply:
         raise _misused(args)
     last = stream.top if args[4] == b"$" else parse_id(args[4], True)
     position = positions.position_at(stream, last, read, group.position().generation + 1)
-    client.db.update(args[2], Stream, {group.prefix + POSITION: encode(position)})
+    client.db.update(args[2], Stream, {group.prefix + POSITION: position.dump()})
     client.db.notify("t", "xgroup-setid", args[2])
     return "OK"
 
@@ -202,58 +204,55 @@ def _delete_consumer(client: Client, args: Arguments) -> Reply:
 # Reading and acknowledging
 
 
-def _sources(client: Client, request: Request) -> list[tuple[bytes, bytes | None]]:
-    """Return each key with the ID after which its history is asked for, or `None` for new entries."""
-    sources: list[tuple[bytes, bytes | None]] = []
-    for key, text in zip(request.keys, request.ids, strict=True):
-        if client.woken_by and client.db.kind(key) is not Stream:
-            raise ReplyError("NOGROUP the stream key no longer exists")
-        _group(client, key, request.group, " in XREADGROUP with GROUP option")
-        if text == b"$":
-            raise ReplyError(
-                "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this "
-                "consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return "
-                "an empty result set."
-            )
-        sources.append((key, None if text == b">" else parse_id(text)))
-    return sources
+def _source(client: Client, request: Request, at: Integer) -> tuple[Stream, Group, bytes | None]:
+    """Return a request's stream, its group, and the ID that its history begins after; `None` asks for new entries."""
+    key, text = request.keys[at], request.ids[at]
+    if client.woken_by and client.db.kind(key) is not Stream:
+        raise ReplyError("NOGROUP the stream key no longer exists")
+    stream, group = _group(client, key, request.group, " in XREADGROUP with GROUP option")
+    if text == b"$":
+        raise ReplyError(
+            "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this "
+            "consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return "
+            "an empty result set."
+        )
+    return stream, group, None if text == b">" else parse_id(text)
 
 
 @command("xreadgroup", -7, "write blocking @stream", read_keys)
 def _xreadgroup(client: Client, args: Arguments) -> Reply:
     if client.woken_by and client.last:
         client.engine.statistics.commands[client.last].calls -= 1  # it was counted when it blocked
-    request = Request(client, args, True)
-    sources = _sources(client, request)
-    if len(sources) == 1:
-        found = _read(client, request, sources)
+    request: Request = Request(client, args, True)
+    if len(request.keys) == 1:
+        found = _read(client, request, 0)
     else:
         with client.engine.atomic():
-            found = _read(client, request, sources)
+            found = [each for at in range(len(request.keys)) for each in _read(client, request, at)]
     if found:
         return by_key(client, found)
     return NULL_ARRAY if request.timeout is None else Block(request.keys, Stream.kind, request.timeout)
 
 
-def _read(client: Client, request: Request, sources: list[tuple[bytes, bytes | None]]) -> list[tuple[bytes, Reply]]:
-    found = []
-    for key, after in sources:
-        stream, group = _group(client, key, request.group)
-        if after is not None:
-            found.append((key, _history(client, request, key, stream, group, after)))
-            continue
-        position = group.position()
-        if entries := positions.unread(stream, position, _bounded(request.count, group, request.consumer)):
-            ids = [entry[0] for entry in entries]
-            positions.deliver(stream, position, ids)
-            changes = {group.prefix + POSITION: encode(position)}
-            if request.acknowledges:
-                prefix, value = group.prefix + PENDING, delivery(client.db.replica.now, 1, request.consumer)
-                for each in ids:
-                    changes[prefix + each] = value
-            _serve(client, key, group, request.consumer, changes)
-            found.append((key, replies(entries)))
-    return found
+def _read(client: Client, request: Request, at: Integer) -> Read:
+    """Return a key of a request with what is read from it, unless there is nothing new."""
+    stream, group, after = _source(client, request, at)
+    key = request.keys[at]
+    if after is not None:
+        return [(key, _history(client, request, key, stream, group, after))]
+    position = group.position()
+    entries = unread(stream, position, _bounded(request.count, group, request.consumer))
+    if not entries:
+        return []
+    ids = [entry[0] for entry in entries]
+    deliver(stream, position, ids)
+    changes = {group.prefix + POSITION: position.dump()}
+    if request.acknowledges:
+        prefix, value = group.prefix + PENDING, delivery(client.db.replica.now, 1, request.consumer)
+        for each in ids:
+            changes[prefix + each] = value
+    _serve(client, key, group, request.consumer, changes)
+    return [(key, replies(entries))]
 
 
 def _history(client: Client, request: Request, key: bytes, stream: Stream, group: Group, after: bytes) -> Reply:
@@ -280,7 +279,7 @@ class Awaited:
         count = request.count if request.count < INT_MAX // most else 0  # without a count, one request takes all
         for key in request.keys:
             stream, group = _group(self._client, key, request.group)
-            entries = len(positions.unread(stream, group.position(), count * (most - 1) + 1))
+            entries = len(unread(stream, group.position(), count * (most - 1) + 1))
             found = max(found, -(-entries // (count or 1)))
         return found
 
@@ -291,7 +290,8 @@ def awaited(client: Client, args: Arguments) -> Awaited | None:
     if request.timeout is None or set(request.ids) != {b">"}:
         return None
     try:
-        _sources(client, request)
+        for at in range(len(request.keys)):
+            _source(client, request, at)
     except ReplyError:
         if client.woken_by:
             raise
@@ -302,13 +302,14 @@ def awaited(client: Client, args: Arguments) -> Awaited | None:
 @command("xack", -4, "write fast @stream")
 def _xack(client: Client, args: Arguments) -> Reply:
     stream = client.db.read(args[1], Stream)
-    group = stream.by_name.get(args[2])
+    group: Group | None = stream.by_name.get(args[2])
     if group is None or not group.exists:
         return 0
+    items: Runs = stream.items
     prefix, value, changes = group.prefix + PENDING, _acknowledgement(client, args[1]), {}
     for text in args[3:]:
         field = prefix + parse_id(text)
-        if stream.items.get(field) is not None:
+        if items.get(field) is not None:
             changes[field] = value
     client.db.update(args[1], Stream, changes, False)
     return len(changes)
@@ -379,7 +380,7 @@ class _Claims:
             position = positions.position_at(self.stream, last, position.read, position.generation)
         else:
             position.advance(last, positions.ends_of(self.stream))
-        self.changes[self.group.prefix + POSITION] = encode(position)
+        self.changes[self.group.prefix + POSITION] = position.dump()
 
     def write(self) -> None:
         """Make the changes."""

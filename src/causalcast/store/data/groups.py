@@ -19,13 +19,14 @@ position has bounds for each lane. Entries that nothing can overtake, such as th
 
 from __future__ import annotations
 
+from functools import lru_cache
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from causalcast.datatypes.crdts.cell import Cell
-from causalcast.datatypes.timeline import dot_of
+from causalcast.datatypes.timeline import EPOCH_AT, ORIGIN_AT, dot_of
 from causalcast.store.data.runs import Runs
 from causalcast.store.primitives import big_endian, joined, number, part
 
@@ -88,25 +89,31 @@ def parse_delivery(value: bytes) -> tuple[int, int, bytes]:
     return number(value, 0, 8), number(value, 8, 16), value[16:]
 
 
-class Position(msgspec.Struct, array_like=True, gc=False):
+class Position:
     """The entries that a reader has passed. An entry is *new* if it lies above its lane's start and in no span."""
 
-    generation: int = 0
-    """Each XGROUP SETID raises it, and so beats the reads that it has not seen."""
-    last: bytes = NO_ID
-    read: int = UNKNOWN
-    """Redis's `entries-read`."""
-    floor: bytes = NO_ID
-    """The start of the lanes that are not listed."""
-    lanes: dict[bytes, list[bytes]] = {}
-    """The start, then the ascending bounds of the spans that were delivered, each without its lower bound."""
+    __slots__ = ("floor", "generation", "lanes", "last", "read")
+
+    def __init__(self, generation: int, last: bytes, read: int, floor: bytes, lanes: dict[bytes, list[bytes]]) -> None:
+        self.generation = generation
+        """Each XGROUP SETID raises it, and so beats the reads that it has not seen."""
+        self.last, self.read = last, read
+        """Redis's `last-delivered-id` and `entries-read`."""
+        self.floor = floor
+        """The start of the lanes that are not listed."""
+        self.lanes = lanes
+        """The start, then the ascending bounds of the spans that were delivered, each without its lower bound."""
+
+    def dump(self) -> bytes:
+        """Return the value of its field."""
+        return _encode((self.generation, self.last, self.read, self.floor, self.lanes))
 
     def gaps(self, lane: bytes) -> list[tuple[bytes, bytes]]:
         """Return the ranges of a lane's new IDs, each without its lower bound."""
-        bounds = self.lanes.get(lane)
-        if bounds is None:
-            return [(self.floor, LAST_ID)]
-        gaps = [(bounds[at], bounds[at + 1]) for at in range(0, len(bounds) - 1, 2) if bounds[at] != bounds[at + 1]]
+        bounds, gaps = self.lanes.get(lane) or [self.floor], []
+        for at in range(0, len(bounds) - 1, 2):
+            if bounds[at] != bounds[at + 1]:
+                gaps.append((bounds[at], bounds[at + 1]))
         gaps.append((bounds[-1], LAST_ID))
         return gaps
 
@@ -123,8 +130,13 @@ class Position(msgspec.Struct, array_like=True, gc=False):
         self.lanes, self.last = lanes, max(self.last, to)
 
 
-encode: Final = msgspec.msgpack.Encoder().encode
-decode_position: Final = msgspec.msgpack.Decoder(Position).decode
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(tuple[int, bytes, int, bytes, dict[bytes, list[bytes]]]).decode
+
+
+def load_position(value: bytes) -> Position:
+    """The inverse of `Position.dump`."""
+    return Position(*_decode(value))
 
 
 def _united(start: bytes, several: list[list[bytes]]) -> list[bytes]:
@@ -143,7 +155,7 @@ def _joined(positions: list[Position]) -> Position:
     generation = max([each.generation for each in positions])
     positions = [each for each in positions if each.generation == generation]
     last, read = max([(each.last, each.read) for each in positions])
-    result = Position(generation, last, read, min([each.floor for each in positions]))
+    result = Position(generation, last, read, min([each.floor for each in positions]), {})
     for lane in sorted({lane for each in positions for lane in each.lanes}):
         several = [each.lanes.get(lane) or [each.floor] for each in positions]
         result.lanes[lane] = _united(min([bounds[0] for bounds in several]), several)
@@ -179,7 +191,7 @@ class GroupCell(Cell):
 
 class _PositionCell(GroupCell):
     def merged(self, values: list[bytes]) -> bytes | None:
-        return values[0] if len(values) == 1 else encode(_joined(list(map(decode_position, values))))
+        return values[0] if len(values) == 1 else _joined(list(map(load_position, values))).dump()
 
 
 class _PendingCell(GroupCell):
@@ -190,6 +202,23 @@ class _PendingCell(GroupCell):
         return delivery(at_ms, max([parse_delivery(each)[1] for each in values]), consumer)
 
 
+class Acknowledgement(_PendingCell):
+    """The cell of a field with one acknowledgement and nothing else. Those of a batch share it, so it never changes."""
+
+    def settle(self, horizon: int) -> bool:
+        return number(self.assigned[0][0], EPOCH_AT, ORIGIN_AT) <= horizon
+
+    def own(self) -> GroupCell:
+        """Return an equal cell that can be changed."""
+        return _PendingCell(None, self.assigned[:])
+
+
+@lru_cache(maxsize=8)
+def acknowledgement(stamp: Stamp) -> Acknowledgement:
+    """Return the cell for the acknowledgements with a stamp."""
+    return Acknowledgement(None, [(stamp, ACKNOWLEDGED)])
+
+
 _CELLS: Final = {LEASE: GroupCell, POSITION: _PositionCell, CONSUMER: GroupCell, PENDING: _PendingCell}
 
 
@@ -197,6 +226,17 @@ def cell_type_of(field: bytes) -> type[GroupCell]:
     """Return the type of cell for a field of a group."""
     at = _sort_at(field)
     return _CELLS[field[at : at + 1]]
+
+
+def index(groups: dict[bytes, Group], field: bytes, old: bytes | None, new: bytes | None) -> None:
+    """Have a stream's groups, by name, follow the change of a field."""
+    name = part(field, _NAME_AT, _sort_at(field))
+    group = groups.get(name)
+    if group is None:
+        group = groups[name] = Group(name)
+    group.swap(field, old, new)
+    if not group.fields:
+        del groups[name]
 
 
 class Group:
@@ -214,7 +254,7 @@ class Group:
 
     def position(self) -> Position:
         """Return a copy of the position."""
-        return Position() if self._position is None else decode_position(self._position)
+        return Position(0, NO_ID, UNKNOWN, NO_ID, {}) if self._position is None else load_position(self._position)
 
     def consumers(self) -> list[bytes]:
         """Return the names of the consumers. One that a site has deleted stays while it has pending entries."""
@@ -224,11 +264,16 @@ class Group:
         """Return the number of pending entries, in O(consumers)."""
         return sum(map(len, self.owned.values()))
 
-    def swap(self, sort: bytes, subject: bytes, old: bytes | None, new: bytes | None) -> None:
+    def swap(self, field: bytes, old: bytes | None, new: bytes | None) -> None:
         """Follow the change of a field."""
+        at = len(self.prefix)
+        sort, subject = part(field, at, at + 1), part(field, at + 1, len(field))
         self.fields += (new is not None) - (old is not None)
         if sort == PENDING:
-            before, after = None if old is None else old[16:], None if new is None else new[16:]
+            before, after = (
+                None if old is None else part(old, 16, len(old)),
+                None if new is None else part(new, 16, len(new)),
+            )
             if before == after:
                 return
             if before is not None:

@@ -104,6 +104,8 @@ class Key(msgspec.Struct, eq=False, gc=False):
 
     def observed(self, write: Write) -> Observed | None:
         """The running sums that `write` removes, for its author to send along."""
+        if len(self.parts) == 1 and Stream.kind in self.parts:
+            return None  # a stream has no sums
         observed: Observed = {}
         for kind, part in self.parts.items():
             clears = write.ends or kind != write.kind

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from causalcast.store.data import positions
 from causalcast.store.data.groups import (
@@ -14,13 +14,14 @@ from causalcast.store.data.groups import (
     PENDING,
     POSITION,
     delivery,
-    encode,
     parse_delivery,
     preceding,
     prefix_for,
 )
 from causalcast.store.data.values import Stream
 from causalcast.store.rdb.model import Group, Pending, Value
+
+_NO_WORDS: Final = b"\x90"
 
 
 def exported_groups(stream: Stream) -> list[Group]:
@@ -49,12 +50,12 @@ def imported_stream(value: Value) -> tuple[bytes, Any, dict[bytes, bytes]]:
     stream, fields = Stream(), {}
     stream.show(Stream.top_field("any"), top)
     for field, _ in entries:
-        stream.show(field, encode([]))
+        stream.show(field, _NO_WORDS)
     for group in value.groups or ():
         prefix = prefix_for(group.name)
         read = positions.read_until(stream, group.last_id) if group.read is None else group.read
         fields[prefix + LEASE] = LEASED
-        fields[prefix + POSITION] = encode(positions.position_at(stream, group.last_id, read))
+        fields[prefix + POSITION] = positions.position_at(stream, group.last_id, read).dump()
         for name, ids in group.consumers.items():
             fields[prefix + CONSUMER + name] = group.served_ms[name].to_bytes(8)
             fields.update((prefix + PENDING + each, delivery(*group.pending[each], name)) for each in ids)

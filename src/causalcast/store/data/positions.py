@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 def position_at(stream: Stream, last: bytes, read: int = UNKNOWN, generation: int = 0) -> Position:
     """Return the position that skips the entries up to `last`: those here, or all if that ID is yet to come."""
     if last > stream.top:
-        return Position(generation, last, read, last)
+        return Position(generation, last, read, last, {})
     return Position(generation, last, read, NO_ID, {lane: [min(last, end)] for lane, end in ends_of(stream).items()})
 
 
@@ -34,12 +34,14 @@ def unread(stream: Stream, position: Position, count: int) -> list[tuple[bytes, 
         for low, high in position.gaps(lane):
             ids += index.fields_after(low, high, count)
     ids.sort()
-    found = [(field, items.get(field)) for field in ids[:count]]
+    found = [(field, items[field]) for field in ids[:count]]
     if len(found) == count:
         end = min(end, ids[count - 1])
     for low, high in position.gaps(NO_LANE):
+        if low >= end:
+            break
         left = count
-        for field, entry in items.after(max(low, BEFORE_ENTRIES), min(high, end)) if low < end else ():
+        for field, entry in items.after(max(low, BEFORE_ENTRIES), min(high, end)):
             if not entry.startswith(LANE_MARK):
                 found.append((field, entry))
                 left -= 1

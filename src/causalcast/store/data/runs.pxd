@@ -21,7 +21,7 @@ cdef class Runs:
     cpdef list fields_after(self, bytes low, bytes high, Py_ssize_t count)
     @cython.locals(fields=list, values=list, index=Py_ssize_t, at=Py_ssize_t, count=Py_ssize_t)
     cpdef bytes swap(self, bytes field, bytes value)
-    @cython.locals(runs=list)
+    @cython.locals(runs=list, low=Py_ssize_t, middle=Py_ssize_t, high=Py_ssize_t)
     cdef Py_ssize_t _run_of(self, bytes field) except -1
     @cython.locals(first=Py_ssize_t, last=Py_ssize_t)
     cdef tuple _position(self, Py_ssize_t rank)

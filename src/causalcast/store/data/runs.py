@@ -136,13 +136,13 @@ class Runs:
     def fields_after(self, low: bytes, high: bytes, count: int) -> list[bytes]:
         """Return the first `count` fields of `after`."""
         found: list[bytes] = []
-        for index in range(self._run_of(low), self._run_of(high) + 1):
+        for index in range(self._run_of(low), len(self._runs)):
             fields = _columns(self._runs[index])[0]
             start = bisect_right(fields, low)
-            found += fields[start : start + min(count - len(found), bisect_right(fields, high, start) - start)]
-            if len(found) == count:
+            found += fields[start : start + min(count - len(found), len(fields))]
+            if len(found) == count or (found and found[-1] > high):
                 break
-        return found
+        return found if not found or found[-1] <= high else found[: bisect_right(found, high)]
 
     def swap(self, field: bytes, value: bytes | None) -> bytes | None:
         """Set a field, or remove it if `value` is `None`; returns the value that it had."""
@@ -189,7 +189,16 @@ class Runs:
         runs = self._runs
         if len(runs) == 1 or field < _first(runs[1]):
             return 0
-        return len(runs) - 1 if field >= _first(runs[-1]) else bisect_right(runs, field, 1, key=_first) - 1
+        low, high = 1, len(runs) - 1
+        if field >= _first(runs[high]):
+            return high
+        while high - low > 1:  # `bisect` would call its key through Python
+            middle = (low + high) >> 1
+            if field < _first(runs[middle]):
+                high = middle
+            else:
+                low = middle
+        return low
 
     def _position(self, rank: int) -> tuple[int, int]:
         """Return the index of a rank's run, and its own there."""

@@ -16,7 +16,16 @@ from causalcast.datatypes.timeline import Stamp, dot_of, epoch_of
 from causalcast.store.data import groups
 from causalcast.store.data.cells import BytesCell, ScoreCell
 from causalcast.store.data.field_deadlines import TimedCell, value_of
-from causalcast.store.data.groups import NO_ID, Group, cell_type_of, is_of_group, lease_of
+from causalcast.store.data.groups import (
+    NO_ID,
+    Acknowledgement,
+    Group,
+    acknowledgement,
+    cell_type_of,
+    index,
+    is_of_group,
+    lease_of,
+)
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.runs import Runs
 from causalcast.store.primitives import number
@@ -411,7 +420,7 @@ class Stream(Ordered):
         if self._lanes is None:  # the view of a packed row
             self._lanes = {}
             for field, entry in self.items.after(groups.BEFORE_ENTRIES):
-                self._index(field, None, entry)
+                self._index_entry(field, None, entry)
         return self._lanes
 
     def plain(self) -> Any:
@@ -428,7 +437,9 @@ class Stream(Ordered):
     def cell(self, field: bytes) -> Cell:
         if is_of_group(field):
             found = self.unsettled.get(field)
-            if found is None or isinstance(found, bytes):
+            if type(found) is Acknowledgement:
+                self.unsettled[field] = found.own()
+            elif found is None or isinstance(found, bytes):
                 value = self.items.get(field)
                 self.unsettled[field] = cell_type_of(field)(value, [(found, value)] if found else [])
         return Value.cell(self, field)
@@ -449,20 +460,18 @@ class Stream(Ordered):
                 seen = [stamp for stamp in seen if dot_of(stamp)[0] != context.origin]
             elif context.missed and lease not in self.items:
                 value = None
+            found = self.unsettled.get(field)
+            replaces = found is None or (type(found) is bytes and (not context.missed or context.saw(found)))
+            if replaces and value is not None and not seen:
+                self.unsettled[field] = context.stamp if value else acknowledgement(context.stamp)
+                self.show(field, value or None)
+                return
             if seen or value == groups.ACKNOWLEDGED:
-                self._assign_in_cell(field, [value, *seen] if seen else value, context)
+                cell = self.cell(field)
+                cell.assign([value, *seen] if seen else value, None, context)
+                self.show(field, cell.value)
                 return
         Value.assign(self, field, value, observed, context)
-
-    def _assign_in_cell(self, field: bytes, value: Any, context: Context) -> None:
-        found = self.unsettled.get(field)
-        if type(value) is bytes and (found is None or (type(found) is bytes and context.saw(found))):
-            # The usual acknowledgement replaces all.
-            cell = self.unsettled[field] = cell_type_of(field)(None, [(context.stamp, value)])
-        else:
-            cell = self.cell(field)
-            cell.assign(value, None, context)
-        self.show(field, cell.value)
 
     def _stamps(self, field: bytes) -> list[Stamp]:
         found = self.unsettled.get(field)
@@ -487,22 +496,18 @@ class Stream(Ordered):
         items: Runs = self.items
         old = items.swap(field, value)
         if len(field) == len(NO_ID):
-            self._index(field, old, value)
+            self._index_entry(field, old, value)
         elif old is not value:
             self.first += (value is not None) - (old is not None)
             if is_of_group(field):
-                name, sort, subject = groups.parse(field)
-                group = self.by_name.get(name) or self.by_name.setdefault(name, Group(name))
-                group.swap(sort, subject, old, value)
-                if not group.fields:
-                    del self.by_name[name]
+                index(self.by_name, field, old, value)
             elif value is None:
                 del self.tops[field]
             else:
                 self.tops[field] = value
         return old
 
-    def _index(self, field: bytes, old: bytes | None, new: bytes | None) -> None:
+    def _index_entry(self, field: bytes, old: bytes | None, new: bytes | None) -> None:
         lanes = self._lanes
         assert lanes is not None
         if old is not None and old[0] == _LANE_MARK:

@@ -204,7 +204,7 @@ def _stream(cursor: _Cursor, version: int) -> Value:
     if version >= 2:
         cursor.stream_id()  # the first
         deleted = cursor.stream_id()
-        counters = cursor.length(), deleted
+        counters = min(cursor.length(), 2**63 - 1), deleted
     groups = [_group(cursor, version) for _ in cursor.times()]
     value = Value(STREAM, (top, entries), groups=groups or None, counters=counters if groups else None)
     if version >= 4:

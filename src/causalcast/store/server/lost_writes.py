@@ -271,7 +271,7 @@ def _on_group(key: bytes, field: bytes, value: bytes | None, changes: dict[bytes
     if sort == groups.PENDING and not value:
         yield [b"XACK", key, name, Stream.text(subject)]
     elif sort == groups.POSITION and value:
-        position = groups.decode_position(value)
+        position = groups.load_position(value)
         if groups.lease_of(field) in changes:
             yield [b"XGROUP", b"CREATE", key, name, Stream.text(position.last), b"MKSTREAM"]
         elif position.generation and all(len(bounds) == 1 for bounds in position.lanes.values()):
