@@ -32,7 +32,7 @@ from causalcast.audit.mapping.files import find_logs
 from causalcast.audit.mapping.intake import read_logs, read_rows
 from causalcast.audit.mapping.offer import MOST_RECORDS, add_offer, offer_for, offer_for_rows
 from causalcast.audit.reading import reader
-from causalcast.audit.reading.quarantine import BadRows, name_notes, parser_notes, time_notes
+from causalcast.audit.reading.quarantine import BadRows, name_notes, parser_notes, time_notes, void_notes
 from causalcast.audit.reading.sources import Inputs, find_inputs, refuse_changed
 from causalcast.audit.reading.storage import by_connector, connectors, is_remote, output_folder, unseen_by_executors
 from causalcast.audit.result import NOT_ASKED
@@ -391,6 +391,7 @@ class _Audit:
         not_judged = dict(sorted((not_judged | dict.fromkeys(self.unwanted, NOT_ASKED)).items()))
         said = [*notes.not_judged_notes(not_judged), *notes.unread_notes(unread), *time_notes(intake.facts)]
         said += [*parser_notes(intake.facts), *translation.notes, *name_notes(logged | set(judged.known.absent))]
+        said += void_notes(intake.facts)
         said += [f"Findings of properties that were not asked for, and do not count: {dropped}."] if dropped else []
         return add_carried(replace(result, notes=(*result.notes, *said), not_judged=not_judged), carried)
 

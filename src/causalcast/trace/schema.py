@@ -7,7 +7,7 @@
 | event | string | all | one of `EVENTS` |
 | origin, counter | string, int64 | `MESSAGE_EVENTS` | the message: its broadcaster and its number there, from 1 |
 | topic | string | where topics are used | default: one topic, the group |
-| peer | string | send, receive, evict | the other process |
+| peer | string | send, receive, evict | the other process; on deliver, `VOID` marks a lost payload |
 | time_ns | int64 | any | local clock, for latency only, never for order |
 | payload_bytes, overhead_bytes | int64 | broadcast, send | bytes of the application; everything else on the wire |
 | context | list of [origin, counter] | broadcast | the tag as sent, if there is one |
@@ -32,6 +32,9 @@ OTHER_SCHEMA: Final = "trace schema "
 WHAT_IS_READ: Final = f", and what is read here is schema {SCHEMA_VERSION}"
 MAX_VERSION: Final = 50
 """Characters of a version that are shown."""
+
+VOID: Final = "(void)"
+"""The `peer` of a `deliver` row whose payload was lost: the application got only the message's place in the order."""
 
 MESSAGE_EVENTS: Final = frozenset({"broadcast", "deliver", "stable", "send", "receive"})
 MEMBERSHIP_EVENTS: Final = frozenset({"join", "leave", "evict", "crash", "recover", "subscribe", "unsubscribe"})

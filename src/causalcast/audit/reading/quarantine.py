@@ -46,6 +46,8 @@ class Facts(msgspec.Struct):
     """The lowest and the highest time."""
     notes: set[str] = set()
     """Assumptions that the parser made."""
+    void: int = 0
+    """Deliveries whose payload was lost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +116,12 @@ def parser_notes(spans: Iterable[tuple[str, Facts]]) -> list[str]:
         f"{min(paths)}{f' and {len(paths) - 1} more' if len(paths) > 1 else ''}: {note}."
         for note, paths in sorted(files.items())
     ]
+
+
+def void_notes(spans: Iterable[tuple[str, Facts]]) -> list[str]:
+    """Return a note on the deliveries that count in the order, although their payloads were given up."""
+    count = sum(facts.void for _, facts in spans)
+    return [f"Void deliveries, whose payloads were lost with their senders: {count:,}."] if count else []
 
 
 def name_notes(names: Iterable[str]) -> list[str]:

@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.events import RECEIVE, SEND
+from causalcast.audit.events import DELIVER, RECEIVE, SEND
 from causalcast.audit.reading import parquet_rows, tables, text, values
 from causalcast.audit.reading.csv_rows import csv_chunks
 from causalcast.audit.reading.formats import File
@@ -25,6 +25,7 @@ from causalcast.audit.reading.json_rows import document_chunks, line_chunks
 from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
 from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.tables import Chunk, Reject
+from causalcast.trace.schema import VOID
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -268,6 +269,7 @@ def _note(usable: pa.Table, facts: Facts) -> None:
     if peers.null_count < usable.num_rows:
         event = np.asarray(usable.column("event"))
         facts.peers.update(peers.filter(pa.array((event == SEND) | (event == RECEIVE))).unique().drop_null().tolist())
+        facts.void += pc.sum(pc.equal(peers.filter(pa.array(event == DELIVER)), VOID)).as_py() or 0
 
 
 def _chunks(span: Span, facts: Facts) -> Iterable[Chunk]:
