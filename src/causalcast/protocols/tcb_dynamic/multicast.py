@@ -235,6 +235,17 @@ class Multicast:
         payload = self.payloads.get((dot.origin, dot.counter, header.check))
         return None if payload is None else (payload, dot.topic[1:], header.to)
 
+    def may_become_void(self, dot: DottedMessage) -> bool:
+        """Whether `dot` is a multicast that some recipient is not known to have taken."""
+        if not self.is_on or (header := header_of(dot.payload, dot.topic)) is None:
+            return False
+        recipients = self.recipients(stream_of(dot.topic[1:], header.to))
+        return self._membership.ordering.holders((dot.origin, dot.counter), recipients) < len(recipients)
+
+    def is_void(self, dot: RawDot, topic: str) -> bool | None:
+        """Whether a message of `topic` whose header was passed on is void; `None` unless this process holds `topic`."""
+        return dot in self._voids.get(topic, ()) if topic in self.held else None
+
     def unshared(self) -> list[ProcessId]:
         """The other recipients of own messages that none of them is known to have taken."""
         membership, names = self._membership, set[str]()

@@ -3,7 +3,7 @@
 A stream is a held topic, or a topic together with named recipients. A sender that is a recipient writes into each
 header how many messages of the stream were void for it. If a receiver counts another number in the message's past, the
 sender had applied one that is lost, and the effect must not come without its cause. A void message is remembered by
-its dot until it is stable: from then on it is in the past of all that comes. Source: ours.
+its dot, so that its sender can be told. Once it is stable it is in the past of all that comes. Source: ours.
 """
 
 from __future__ import annotations
@@ -25,6 +25,13 @@ class Voids(msgspec.Struct, array_like=True):
     total: int = 0
     recent: dict[str, list[int]] = {}
     """By origin, the counters of those that may not be stable, in order."""
+    stable: dict[str, list[int]] = {}
+    """Those of the others."""
+
+    def __contains__(self, dot: RawDot) -> bool:
+        origin, counter = dot
+        lists = self.recent.get(origin, []), self.stable.get(origin, [])
+        return any(each[(place := bisect_left(each, counter)) : place + 1] == [counter] for each in lists)
 
     def add(self, origin: ProcessId, counter: int) -> None:
         """One more is void."""
@@ -38,11 +45,13 @@ class Voids(msgspec.Struct, array_like=True):
     def cut(self, is_in: Callable[[RawDot], bool]) -> Voids:
         """Those in such a past."""
         recent = {origin: each[: _place(origin, each, is_in)] for origin, each in self.recent.items()}
-        return Voids(self.within(is_in), recent)
+        return Voids(self.within(is_in), recent, dict(self.stable))
 
     def sweep(self, is_over: Callable[[ProcessId, int], bool]) -> None:
-        """Forget the dots of the stable ones."""
-        self.recent = {origin: each for origin, each in self.recent.items() if each and not is_over(origin, each[-1])}
+        """Set the stable ones apart."""
+        for origin, each in list(self.recent.items()):
+            if not each or is_over(origin, each[-1]):
+                self.stable[origin] = self.stable.get(origin, []) + self.recent.pop(origin)
 
 
 def _place(origin: ProcessId, counters: list[int], is_in: Callable[[RawDot], bool]) -> int:

@@ -23,6 +23,7 @@ from causalcast import (
     UnsupportedByStackError,
     Voided,
 )
+from causalcast import open as open_group
 from causalcast.audit import assert_causal
 from causalcast.protocols.tcb_dynamic import backlog, payloads
 from causalcast.runtime.hosts.dynamic import admission, bootstrap
@@ -283,7 +284,7 @@ def test_an_evicted_last_holder_keeps_its_journal_until_an_operator_decides(clus
 
     async def decide():
         await asyncio.sleep(3)
-        assert "lacks the topic 'fr', held only at paris" in paris.group.status().conflict
+        assert "reaches no other holder of 'fr' than paris" in paris.group.status().conflict
         await paris.group.resync("london")
 
     async def soon():
@@ -358,6 +359,18 @@ def test_the_audit_passes_such_traces_and_finds_an_inversion_across_topics(clust
     swapped = {first: replace(first, seq=second.seq), second: replace(second, seq=first.seq)}
     with pytest.raises(AssertionError, match=r"london delivered tokyo:1 .* before paris:1"):
         assert_causal([swapped.get(row, row) for row in rows])
+
+
+def test_the_audit_says_how_many_deliveries_were_void(cluster, tmp_path):
+    paris, london, tokyo = (Site(cluster, name, trace=tmp_path) for name in ("paris", "london", "tokyo"))
+    cluster.run(paris.group.begin_multicast())
+    cluster.partition("london")
+    for _ in range(2):
+        paris.multicast(b"void", "", to=["london"])
+    cluster.advance(1), cluster.kill("paris"), cluster.heal()
+    tokyo.group.evict("paris")
+    assert_at_rest(london, tokyo)
+    assert "Void deliveries, whose payloads were lost with their senders: 2." in assert_causal(tmp_path).notes
 
 
 def test_payloads_for_an_absent_holder_wait_on_disk(cluster, limits):
@@ -436,3 +449,73 @@ def test_holders_are_equal_whatever_fails_while_topics_move(seed):
             holders = [site for site in sites if topic in site.group.held]
             assert all(site.has(topic) == holders[0].has(topic) for site in holders)
             assert seed % 2 or holders[0].has(topic) == sorted(expected)
+
+
+def rejoin(site, *topics):
+    """Start an evicted member again, and let it hold topics at once, as a program does."""
+
+    async def start():
+        group = open_group(site.name, listen=listen, journal=journal, **member.options)
+        member.current = group
+        await group.__aenter__()
+        for topic in topics:
+            await group.hold(topic)
+
+    cluster, member = site.cluster, site.cluster._members[site.name]
+    listen, journal = f"{member.host}:7400", cluster._place(member) / "journal"
+    cluster.run(start())
+    cluster.advance(5)
+
+
+@pytest.mark.parametrize("pause", [0, 30])
+@pytest.mark.parametrize(("to", "holds"), [("holders", True), ("holders", False), (("london",), False)])
+def test_an_evicted_sender_is_told_of_a_multicast_that_became_void(cluster, sites, to, holds, pause):
+    paris, london, tokyo = sites
+    topic = "eu" if to == "holders" else ""
+    cluster.partition("tokyo")  # so that nothing becomes stable
+    paris.multicast(b"kept", topic, to=to)
+    cluster.advance(1)
+    cluster.partition("london")
+    tag = paris.multicast(b"void", topic, to=to)
+    cluster.advance(5), cluster.kill("paris"), cluster.heal()
+    tokyo.group.evict("paris")
+    cluster.advance(3 + pause)
+    assert london.told(Voided) == [Voided(tag, topic)]
+    rejoin(paris, *["eu"] * holds)
+    assert paris.told(Lost) == [Lost(tag.dot, b"void", topic, certain=holds, to=to)]
+
+
+def test_an_evicted_holder_is_not_told_of_a_multicast_whose_acknowledgement_alone_was_lost(cluster, sites):
+    paris, london, tokyo = sites
+    paris.multicast(b"kept")
+    while not london.has():
+        cluster.advance(0.0001)
+    cluster.kill("paris"), tokyo.group.evict("paris"), cluster.advance(3)
+    rejoin(paris, "eu")
+    assert (paris.told(Lost), paris.has()) == ([], [b"kept"])
+
+
+@pytest.mark.parametrize("evicted", [["paris", "london"], ["paris"]])
+def test_an_evicted_holder_keeps_its_topic_unless_the_group_reaches_another_holder(cluster, sites, evicted):
+    paris, london, tokyo = sites
+    paris.multicast(b"precious")
+    cluster.settle(), cluster.kill("paris"), cluster.kill("london")
+    for name in evicted:
+        tokyo.group.evict(name)
+    cluster.advance(3)
+    conflicts = []
+
+    async def watch():
+        await asyncio.sleep(20)
+        conflicts.append(paris.group.status().conflict)
+        await paris.group.close()
+
+    watching = cluster._loop.create_task(watch())
+    with pytest.raises(GroupClosedError):
+        cluster.restart("paris")
+    cluster.run(watching)
+    assert "tokyo reaches no other holder of 'eu'" in conflicts[0]
+    if "london" not in evicted:
+        cluster.restart("london")
+        rejoin(paris, "eu")
+        assert paris.has() == london.has() == [b"precious"]

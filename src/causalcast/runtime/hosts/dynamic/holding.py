@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.state import Table
     from causalcast.runtime.links.dynamic_mesh import DynamicMesh
     from causalcast.runtime.links.rpc import Rpc
+    from causalcast.runtime.transport.address import Address
 
 
 class Round(msgspec.Struct, frozen=True):
@@ -45,6 +46,9 @@ class Round(msgspec.Struct, frozen=True):
     needed: dict[str, int] | None = None
     """It has paused, and asks for a cut that covers these dots."""
 
+
+ASKED_AT_ONCE: Final = 128
+"""So many names of topics fit into one `Question`."""
 
 _ROUND: Final = msgspec.msgpack.Decoder(Round)
 _CUT: Final[msgspec.msgpack.Decoder[Cut | None]] = msgspec.msgpack.Decoder(Cut | None)
@@ -73,6 +77,8 @@ class Holding:
         """By topic: it is held or dropped by one call at a time."""
         self._pausing = asyncio.Lock()
         self._waits: list[str] = []
+        self.preparing = 0
+        """While it is not 0, `Lost` events wait: only a holder can tell what is void, and send it again as before."""
 
     @property
     def multicast(self) -> Multicast:
@@ -100,6 +106,15 @@ class Holding:
             self._host.perform(Step("drop" if role == COMING else "stay", topic))
         if role < HOLDING and topic not in self.multicast.held and self._host.is_member:
             self._table.discard(topic)
+
+    @contextlib.contextmanager
+    def prepare(self) -> Iterator[None]:
+        """Count a block in `preparing`."""
+        self.preparing += 1
+        try:
+            yield
+        finally:
+            self.preparing -= 1
 
     @contextlib.contextmanager
     def _waiting(self, what: str) -> Iterator[None]:
@@ -296,6 +311,30 @@ class Holding:
     def held_alone(self) -> list[str]:
         """The topics whose state no other member is known to keep."""
         return sorted(topic for topic in self.multicast.held if not self.multicast.holders.heirs(topic))
+
+    def is_kept_without(self, name: ProcessId, topic: str) -> bool:
+        """Whether a holder of `topic` other than `name` is this member, or is connected to it."""
+        may_copy_from, is_connected = self.multicast.may_copy_from, self._mesh.is_connected
+        return any(
+            each == self._host.name or (may_copy_from(topic, each) and is_connected(each))
+            for each in self.multicast.holders.of(topic)
+            if each != name
+        )
+
+    async def missing_at(self, address: Address) -> str | None:
+        """A held topic of which the member there reaches no other holder. Raises `LinkError`.
+
+        An evicted member cannot tell by itself: the other holders may have been evicted with it.
+        """
+        held = sorted(self.multicast.held)
+        for first in range(0, len(held), ASKED_AT_ONCE):
+            topics = tuple(held[first : first + ASKED_AT_ONCE])
+            answer = await self._mesh.ask(address, Question(member_name(self._host.name), topics=topics))
+            if isinstance(answer, LinkError):
+                raise answer
+            if missing := {*topics} - {*answer.kept}:
+                return min(missing)
+        return None
 
     async def drop(self, topic: str, check: Callable[[], None], *, force: bool) -> None:
         """See `Group.drop`."""

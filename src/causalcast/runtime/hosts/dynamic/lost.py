@@ -4,6 +4,9 @@ The list has every unstable message that the group may lack, of any origin. The 
 in its own history: at once, while it still knows most stamps, and again when the old identity's eviction is decided,
 since nothing more can arrive then. What remains is *lost* if the group has fewer messages of that origin, another
 stamp or another run. Otherwise it is *unproven* if the histories had forked, and kept if not.
+
+An own multicast whose header is kept may still be void. A next identity that holds its topic knows. For any other it is
+unproven, unless all recipients were known to have taken it.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from msgspec.structs import replace
 
 from causalcast.model import Dot, Lost
 from causalcast.protocols.tcb_dynamic.stamps import Fate
+from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -45,7 +49,7 @@ def with_unconfirmed(
             origin: shared.get(origin, 0) if origin in mine.holds or not comparison.is_forked else 0
             for origin in counts.keys() - theirs.holds
         }
-    listed = list(_listed(protocol, after, doubted))
+    listed = list(_listed(protocol, after, doubted, me))
     unconfirmed = (*will.unconfirmed, *(each for each, _ in listed))
     return replace(will, unconfirmed=unconfirmed, runs=(*_runs(will), *(run for _, run in listed)), identity=me)
 
@@ -56,9 +60,12 @@ def unconfirmed(protocol: DynamicProtocol, origins: Mapping[ProcessId, int]) -> 
 
 
 def _listed(
-    protocol: DynamicProtocol, after: Mapping[ProcessId, int], doubted: set[ProcessId]
+    protocol: DynamicProtocol, after: Mapping[ProcessId, int], doubted: set[ProcessId], me: ProcessId = ""
 ) -> Iterator[tuple[Lost, int]]:
-    for each, run in protocol.unstable_messages(after):
+    own = {me: 0} if me and protocol.multicast.is_on else {}
+    for each, run in protocol.unstable_messages({**after, **own}):
+        if each.counter <= after.get(each.origin, each.counter) and not protocol.multicast.may_become_void(each):
+            continue
         if (opened := protocol.multicast.opened(each)) is not None:
             dot, (payload, topic, to) = Dot(each.origin, each.counter), opened
             certain = each.origin not in doubted
@@ -77,11 +84,21 @@ def _fates(will: Will, protocol: DynamicProtocol) -> list[tuple[Lost, int, Fate]
         for each, run in zip(will.unconfirmed, _runs(will), strict=True)
     ]
     proven = {(each.dot.origin, run): each.dot.counter for each, run, fate in fates if fate is Fate.KEPT}
-    return [
-        (each, run, fate)
-        for each, run, fate in fates
-        if fate is Fate.LOST or each.dot.counter > proven.get((each.dot.origin, run), 0)
-    ]
+    found = []
+    for each, run, fate in fates:
+        is_kept = fate is not Fate.LOST and each.dot.counter <= proven.get((each.dot.origin, run), 0)
+        if fate is not Fate.LOST and _is_own_multicast(each, will):
+            is_void = protocol.multicast.is_void(each.dot, each.topic) if each.to == "holders" else None
+            if is_void is not False:
+                found.append((each, run, Fate.LOST if is_void else Fate.UNKNOWN))
+                continue
+        if not is_kept:
+            found.append((each, run, fate))
+    return found
+
+
+def _is_own_multicast(each: Lost, will: Will) -> bool:
+    return each.to is not None and member_name(each.dot.origin) == member_name(will.identity)
 
 
 def narrowed(will: Will, protocol: DynamicProtocol) -> Will:
@@ -98,6 +115,8 @@ def is_decided(will: Will, protocol: DynamicProtocol) -> bool:
     """Whether none of the messages in `will` can arrive any more."""
     if not will.unconfirmed:
         return True
+    if protocol.multicast.may_be_stuck:  # a payload may be about to become void
+        return False
     return not protocol.evicts_anybody and (will.identity or will.unconfirmed[0].dot.origin) not in protocol.present()
 
 

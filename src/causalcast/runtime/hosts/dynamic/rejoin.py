@@ -141,10 +141,11 @@ class Rejoin:
             with contextlib.suppress(LinkError):  # it is asked again
                 comparison = None if is_rival else await self._detector.compare(address, answer)
                 lacks = is_rival or (comparison is not None and bool(comparison.theirs.lacks))
-                alone = host.holding.held_alone()
-                if not (lacks or alone) or options.apply is None or self._is_chosen(answer):
+                is_free = options.apply is None or self._is_chosen(answer)
+                topic = None if lacks or is_free else await host.holding.missing_at(address)
+                if is_free or not (lacks or topic):
                     return self._will(address, comparison, is_rival=is_rival)
-                what = "lacks data that was stable at" if lacks else f"lacks the topic {alone[0]!r}, held only at"
+                what = "lacks data that was stable at" if lacks else f"reaches no other holder of {topic!r} than"
                 conflict = (
                     f"{name} {what} {member_name(host.name)}; resync from {name} to give that "
                     "data up, or found the group here to go on with it"
