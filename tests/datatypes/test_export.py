@@ -122,3 +122,18 @@ def test_a_node_loads_into_a_journal_and_exports_from_a_group(tmp_path: Path) ->
         assert_one_line(done, 0, "exported")
         assert keeper["text"] == "héllo 🌍"
     assert Path(file).read_bytes() == STORED.read_bytes()
+
+
+def test_a_node_exports_the_names_that_it_holds_and_says_which_it_lacks(tmp_path: Path) -> None:
+    address, file = free_address(), tmp_path / "file"
+    with SyncReplica(datatypes.open("paris", listen=address, holds=["eu", "us"])) as paris:
+        paris["eu"], paris["us"] = "Lisbon", "Boston"
+        guest = "node", "guest", "--listen", "127.0.0.1:0", "--join", address, "--hold"
+        assert_one_line(invoke(*guest, "uk", "--export", str(file)), 2, "no member holds 'uk'")
+        done = invoke(*guest, "eu", "--export", str(file))
+        assert (done.returncode, "the export lacks 'us'" in done.stderr) == (0, True)
+        assert ("Lisbon" in file.read_text(), "Boston" in file.read_text()) == (True, False)
+        paris["eu"] = "Porto"
+        with SyncReplica(datatypes.open("tokyo", listen="127.0.0.1:0", join=address)):
+            assert_one_line(invoke(*guest, "eu", "--load", str(file)), 0, "loaded")
+        assert paris["eu"] == "Lisbon"

@@ -211,3 +211,104 @@ def test_holders_agree_and_lose_nothing_while_names_change_hands(seed):
         for member in members:
             assert not cluster[member].differences
             assert not cluster[member]._document.root.tagged
+
+
+def test_a_copied_name_in_pieces_has_its_versions_clones_and_deadlines(cluster):
+    paris, tokyo = cluster["paris"], cluster.replica("rome", history=100, compare_every=1)
+    cluster.run(paris.hold("sessions"))
+    paris.expiring("sessions").set("ana", 1, seconds=20)
+    entries = paris.map("eu")
+    with paris.batch():
+        entries.update({str(number): number for number in range(5000)})
+    for number in range(101):  # a checkpoint waits for more writes than `history`
+        entries["0"] = number
+    entries.text("note").append("one three")
+    cluster.advance(3)
+    assert paris._document.holdings.held["eu"].storage._layers
+    version, token = entries.text("note").version(), paris.token()
+    entries.text("note").insert(0, "zero ")
+    for _ in range(2):
+        cluster.settle(), cluster.run(tokyo.hold("eu")), cluster.run(tokyo.hold("sessions"))
+        assert tokyo.clone(token)["eu"]["note"] == "one three"
+        assert tokyo.clone() == paris.value
+        tokyo.map("eu").text("note").edit([(4, 0, "two ")], version=version)
+        cluster.run(tokyo.drop("eu")), cluster.run(tokyo.drop("sessions"))
+        sessions = tokyo.expiring("sessions")
+        cluster.advance(5)
+    cluster.run(tokyo.hold("sessions")), cluster.run(tokyo.hold("eu"))
+    assert dict(sessions) == {"ana": 1}
+    cluster.kill("paris"), cluster.advance(20), cluster.kill("rome")
+    assert cluster.restart("rome").get("sessions") is None
+    assert cluster["rome"]["eu"] == cluster["london"]["eu"]
+    assert (len(cluster["rome"]["eu"]), cluster["rome"]["eu"]["note"]) == (5001, "zero one two two three")
+
+
+def test_two_first_holders_at_once_have_each_others_writes(cluster):
+    async def begin(replica):
+        await replica.hold("new")
+        replica.counter("new").increment()
+
+    async def both():
+        await asyncio.gather(begin(cluster["paris"]), begin(cluster["tokyo"]))
+
+    cluster.run(both()), cluster.advance(2)
+    assert [cluster[name].get("new") for name in cluster.running] == [2, None, 2]
+
+
+def test_an_absent_member_does_not_delay_replicated_after_a_write_that_all_its_holders_have(cluster):
+    paris = cluster["paris"]
+    cluster.run(paris.hold("fr")), cluster.kill("tokyo")
+    paris["fr"] = paris["all"] = 1
+    cluster.run(paris.replicated(2, timeout=1))
+
+
+@pytest.mark.parametrize("blocking", [False, True])
+def test_a_holder_whose_heir_is_away_is_told_so_and_stays(cluster, blocking):
+    cluster.kill("london")
+    with pytest.raises(LastHolderError, match="'eu' over from paris within 5 s"):
+        cluster.blocking("paris").leave() if blocking else cluster.run(cluster["paris"].leave())
+    cluster["paris"]["eu"] = 1
+    cluster.restart("london")
+    cluster.blocking("paris").leave() if blocking else cluster.run(cluster["paris"].leave())
+    assert cluster["london"]["eu"] == 1
+
+
+@pytest.mark.parametrize("seed", range(SEEDS - 1))
+def test_every_write_is_kept_or_reported_through_evictions_and_joins(seed):
+    names, members = ["a", "b"], ["paris", "london", "tokyo"]
+    with Cluster(seed) as cluster:
+        cluster.replica("keeper", holds=names, compare_every=2)
+        for member, holds in zip(members, (names, ["a"], []), strict=True):
+            cluster.replica(member, holds=holds, compare_every=2)
+        rng, written, lost = cluster.random, {name: set() for name in [*names, "all"]}, []
+        for number in range(40):
+            member, name, draw = rng.choice(members), rng.choice(list(written)), rng.random()
+            replica = cluster[member]
+            if draw < 0.15:
+                cluster.partition(rng.sample(cluster.running, rng.randint(0, 2)))
+            elif draw < 0.25:
+                cluster.kill(member), cluster.heal()
+                cluster["keeper"].group.evict(member)
+                cluster.advance(rng.choice((0.01, 3)))
+                cluster.restart(member), cluster.advance(3)
+                lost += cluster[member].lost
+            elif draw < 0.35 and name != "all":
+                with contextlib.suppress(TimeoutError):
+                    cluster.run(replica.drop(name) if name in replica.held else replica.hold(name), 3)
+            elif name == "all" or name in replica.held:
+                with replica.batch():
+                    replica.map(name).set("set").add(number)
+                    replica.map(name).text("text").insert(0, "x")
+                cluster.run(replica.replicated()), cluster.advance(rng.choice((0, 0.1)))
+                written[name].add(number)
+        cluster.heal(), cluster.advance(10)
+        told = {each.writes[0].arguments[0]: each.certain for each in lost}
+        for name, numbers in written.items():
+            values = cluster["keeper"].get(name, {})
+            kept = {*values.get("set", ())}
+            assert numbers - kept <= told.keys()
+            assert not any(told.get(number) for number in kept)
+            assert len(values.get("text", "")) == len(kept)
+            for replica in map(cluster.__getitem__, members):
+                assert replica.get(name, {}) == (values if name in {"all", *replica.held} else {})
+                assert not replica.differences

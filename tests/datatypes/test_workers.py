@@ -295,3 +295,31 @@ def test_every_option_of_a_group_is_typed_or_refused() -> None:
     for options in ({"journal": "x"}, {"durability": "none"}, {"listen": "a:0"}, {"timeout": -1}, {"join": ["a"]}):
         with pytest.raises((TypeError, ValueError)):
             datatypes.worker("folder", **options)
+
+
+@pytest.mark.parametrize("header", ["lost", "kept"])
+def test_an_evicted_worker_applies_its_writes_to_held_names_again(cluster, start, header) -> None:
+    (a,), (b,), (c,) = start("a", holds=["eu", "us"]), start("b", join="a", holds=["eu", "us"]), start("c", join="a")
+    network = cluster._loop.network
+    network.divide({"b": 0} if header == "lost" else {"a": 0})
+    b.counter("eu").increment(), b.text("us").append("one"), b.text("us").append(" two")
+    cluster.advance(1)
+    network.divide({"b": 0})
+    c.group.evict("b-0")
+    cluster.advance(3), cluster.heal(), cluster.advance(20)
+    assert a == b.value == {"eu": 1, "us": "one two"}
+    assert (b.lost, c.value) == ([], {})
+
+
+@pytest.mark.parametrize(("before", "after"), [([], ["eu"]), (["eu"], []), (["eu"], ["eu", "us"])])
+@pytest.mark.parametrize("first_slot", ["old", "new"])
+def test_a_deploy_with_fewer_workers_and_other_names_loses_nothing(cluster, start, before, after, first_slot) -> None:
+    workers = start("a", holds=before if first_slot == "old" else []) + start("aa", holds=before)
+    for name in before:
+        workers[-1].counter(name).increment()
+    together(cluster, (each.replicated() for each in workers))
+    together(cluster, (each.close() for each in workers))
+    (worker,) = start("a", holds=after)
+    cluster.advance(25)
+    assert (worker.value, worker.held) == (dict.fromkeys(before, 1), {*before, *after})
+    assert (len(worker.group.members), worker.group.status().unstable) == (1, 0)

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 from causalcast.datatypes.documents.holdings import PLACES
 from causalcast.datatypes.errors import InvalidValueError
 from causalcast.datatypes.values import checked_text, refusal
-from causalcast.model import Dropped, Held, Skipped, Voided
+from causalcast.model import Dropped, Held, LastHolderError, Skipped, Voided
 from causalcast.printable import logger_named
+from causalcast.runtime.limits import LINGER_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -99,13 +100,21 @@ class Holder:
             raise InvalidValueError(f"{name!r:.80} has a value that every member keeps: delete it, then hold the name")
 
     async def drop_all(self, timeout: float | None) -> None:
-        """Hand all names over before a leave. Raises `LastHolderError` and `TimeoutError`."""
-        group = self._host.group
-        if self._comparers and len(group.members) > 1 and group.status().phase == "member":
-            async with asyncio.timeout(timeout):
-                # The names that nobody else holds come first, so that a refusal finds nothing dropped.
-                for name in sorted(group.held, key=lambda each: len(group.holdings[each])):
+        """Hand all names over before a leave, each within `timeout`. Raises `LastHolderError`."""
+        group, seconds = self._host.group, LINGER_S if timeout is None else timeout
+        if not self._comparers or len(group.members) == 1 or group.status().phase != "member":
+            return
+        holdings = group.holdings
+        # The names that nobody else holds come first, so that a refusal finds nothing dropped.
+        for name in sorted(group.held, key=lambda each: (len(holdings[each]), each)):
+            try:
+                async with asyncio.timeout(seconds):
                     await group.drop(name)
+            except TimeoutError:
+                raise LastHolderError(
+                    f"no other holder has taken {name!r:.80} over from {group.name} within {seconds:g} s: "
+                    "leave again when one is back, or with force=True to give up what it lacks"
+                ) from None
 
     async def replicated(self, members: int, after: int) -> None:
         """Wait for own writes to held names. The last needs `members` holders, unless the counter `after` is later."""
@@ -119,7 +128,7 @@ class Holder:
                 continue
             if tag.counter == last:
                 await group.replicated(tag, members)
-            while tag.counter > self.stable and group.holders(tag) < members:  # a stable one is at all its holders
+            while tag.counter > self.stable and group.holders(tag) < min(members, len(group.holdings[name])):
                 await asyncio.sleep(POLL_S)
                 self._host.check_open()
 

@@ -378,7 +378,10 @@ class Replica(SharedMap):
         await self._host.stop(timeout, leave=False)
 
     async def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
-        """Leave the group for good, and close. Without `force` it first calls `drop` for each held name."""
+        """Leave the group for good, and close. Without `force` it first calls `drop` for each held name.
+
+        Raises `LastHolderError`, and stays, if no other holder takes one over within `timeout` seconds (default 5).
+        """
         if not force:
             await self._host.holder.drop_all(timeout)
         await self._host.stop(timeout, leave=True)

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.datatypes.host import GroupHost
 from causalcast.datatypes.workers.slots import Slots
-from causalcast.model import CausalcastError
+from causalcast.model import CausalcastError, LastHolderError
 from causalcast.printable import logger_named
 from causalcast.runtime import InvalidAddressError, JoinError, JournalError, member_name
 from causalcast.runtime.transport.address import Address
@@ -213,7 +213,10 @@ class Caretaker:
         for name in host.document.holdings.held.keys() - heir.document.holdings.held.keys():
             if len(host.group.holdings[name]) == 1:
                 await heir.holder.hold(name, anew=False)
-        await host.holder.drop_all(None)
+        try:
+            await host.holder.drop_all(None)
+        except LastHolderError:  # the other holders are away, or are vacant slots that go at the same time
+            return False
         self._own.answer_for(slot.identities)
         slot.mark_leaving()
         await host.stop(None, leave=True)
