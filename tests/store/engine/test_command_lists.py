@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import causalcast.store.engine.engine  # noqa: F401 - fills the table
+from causalcast.store.engine.absent_commands import exists_elsewhere
 from causalcast.store.engine.command_docs import documented
 from causalcast.store.table import every_command
 
@@ -23,3 +24,7 @@ def test_the_documented_arguments_fit_the_arity():
         entry, words = table[name.decode()], 1 + name.count(b"|") + least(described.get(b"arguments", ()))
         assert entry.subcommands or words == abs(entry.arity), name
         assert described[b"summary"].endswith(b"."), name
+
+
+def test_no_command_that_the_store_has_is_listed_as_absent():
+    assert not list(filter(exists_elsewhere, every_command()))

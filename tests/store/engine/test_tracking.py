@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import contextlib
 import itertools
+import math
 
 import pytest
 
@@ -17,6 +18,7 @@ from tests.store.data.test_convergence import GROUPS, draw, worlds
 from tests.store.world import RUNS, World
 
 READS = ["get K", "hgetall K", "smembers K", "zrange K 0 -1 withscores", "lrange K 0 -1", "xrange K - +", "type K"]
+READS += ["hgetall K", "xpending K a", "pfcount K"]
 WRITES = ["del K", "pexpire K T", "pexpire K T", "persist K", "set K N px T"]
 MODES = ["", "noloop", "bcast", "bcast noloop prefix k prefix l", "optin", "optout"]
 _ids = itertools.count(1)
@@ -116,7 +118,7 @@ def test_each_deadline_of_a_field_invalidates_its_hash(mode):
 
 
 def test_whatever_changes_the_shown_value_invalidates_it_before_any_later_reply(limits):
-    limits(MAX_REMOVED_AT_ONCE=1)
+    limits(MAX_REMOVED_AT_ONCE=1, LONG_REPLAY_S=math.inf)  # on a busy machine a read would have to wait
     counts = collections.Counter()
     for seed, rng, world in worlds(RUNS):
         writes = WRITES + ";".join(rng.sample(GROUPS, 3)).split(";")

@@ -8,21 +8,17 @@ from __future__ import annotations
 from typing import Final
 
 _NAMES: Final = """
-    arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop
-    arring arscan arseek arset client|caching client|capa client|getredir client|import-source client|no-touch
-    client|setinfo client|tracking client|trackinginfo clusterscan cluster|addslots cluster|addslotsrange
+    arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring
+    arscan arseek arset client|capa client|import-source clusterscan cluster|addslots cluster|addslotsrange
     cluster|bumpepoch cluster|cancelslotmigrations cluster|count-failure-reports cluster|countkeysinslot
     cluster|delslots cluster|delslotsrange cluster|failover cluster|flushslot cluster|flushslots cluster|forget
-    cluster|getkeysinslot cluster|getslotmigrations cluster|help cluster|info cluster|keyslot cluster|links
-    cluster|meet cluster|migrateslots cluster|migration cluster|myid cluster|myshardid cluster|nodes cluster|replicas
+    cluster|getkeysinslot cluster|getslotmigrations cluster|help cluster|info cluster|keyslot cluster|links cluster|meet
+    cluster|migrateslots cluster|migration cluster|myid cluster|myshardid cluster|nodes cluster|replicas
     cluster|replicate cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|shards
     cluster|slaves cluster|slot-stats cluster|slots cluster|syncslots commandlog commandlog|get commandlog|help
-    commandlog|len commandlog|reset command|docs delex delifeq digest function|dump function|restore function|stats
-    hotkeys hotkeys|get hotkeys|help hotkeys|reset
-    hotkeys|start hotkeys|stop increx latency|doctor
-    latency|graph memory|doctor msetex pfdebug pfselftest restore-asking
-    script|debug script|show stralgo trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange
-    vrem vsetattr vsim waitaof xackdel xcfgset xdelex xidmprecord xnack
+    commandlog|len commandlog|reset digest hotkeys hotkeys|get hotkeys|help hotkeys|reset hotkeys|start hotkeys|stop
+    increx msetex pfdebug pfselftest restore-asking script|show stralgo trimslots vadd vcard vdim vemb vgetattr vinfo
+    vismember vlinks vrandmember vrange vrem vsetattr vsim xackdel xcfgset xdelex xidmprecord xnack
     @array @bloom @cms @cuckoo @json @search @tdigest @timeseries @topk
 """
 _ABSENT: Final = frozenset(_NAMES.split())
