@@ -52,13 +52,13 @@ def passed(source: Path, title: str, port: int, protocol: str) -> set[str]:
 
 def main() -> int:
     """Compare; status 1 if the store fails a test that it should pass."""
-    source, excused, status = fetch(), re.compile("|".join(skipped("redis_py.skip"))), 0
+    source, excused, status = fetch(), skipped("redis_py.skip"), 0
     for protocol in sys.argv[1:] or ("2", "3"):
         with redis_server() as port:
             theirs = passed(source, "redis", port, protocol)
         with tempfile.TemporaryDirectory() as folder, Cluster(Path(folder), direct=True) as cluster:
             ours = passed(source, "store", cluster.add("judged", "--durability", "interval").port, protocol)
-        failed = sorted(name for name in theirs - ours if not excused.search(name))
+        failed = sorted(name for name in theirs - ours if not any(re.search(each, name) for each in excused))
         print(f"RESP{protocol}: Redis passes {len(theirs)}, the store {len(theirs & ours)} of these", end="; ")
         print(f"{len(failed)} failures are not in the skip file", *failed, sep="\n  ", flush=True)
         status |= bool(failed or not theirs)

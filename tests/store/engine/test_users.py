@@ -136,3 +136,11 @@ def test_no_password_shows_in_the_refusal_of_an_acl_file(tmp_path):
     with pytest.raises(StoreError, match="line 2") as raised:
         Users(file=private(tmp_path / "acl", "\nuser app on >my hunter2 ~*"))
     assert "hunter2" not in str(raised.value)
+
+
+def test_a_repeated_denial_is_one_entry_of_the_log(node):
+    node("acl setuser app on nopass +acl")
+    node("auth app x")
+    assert not any(allowed(node, "get k", "dbsize", "get l"))
+    entries = [(each[b"object"], each[b"count"], each[b"entry-id"]) for each in node("acl log")]
+    assert entries == [(b"get", 2, 0), (b"dbsize", 1, 1)]

@@ -6,7 +6,9 @@ import asyncio
 
 import pytest
 
+from causalcast.store.data.operations import Place
 from tests.store.server import nearby
+from tests.store.server.test_places import placed
 
 SITES = ("paris", "tokyo", "lima")
 
@@ -67,3 +69,15 @@ def test_requests_that_run_at_a_home_keep_the_cache_true(tmp_path, home):
         assert (heard + await until_pong(noloop)).count(gone("h")) == 1
 
     nearby.run(tmp_path, scenario, SITES[: 3 if "," in home else 2], [(b"h", home)])
+
+
+def test_no_cache_keeps_a_key_whose_writes_do_not_reach_its_site(tmp_path):
+    async def scenario(sites, paris, tokyo):
+        plain, bcast = await tracking(sites), await tracking(sites, "bcast")
+        assert await tokyo("get eu:a") is None
+        assert await until_pong(bcast) == [gone("eu:a")]
+        assert await until_pong(plain, "get us:a", "get eu:a") == [None, None, gone("eu:a")]
+        assert await paris("causal place us:* paris") == "OK"
+        assert await plain.read() == ["invalidate", None]
+
+    placed(tmp_path, scenario, SITES[:2], [Place(b"eu:*", ("paris",))])

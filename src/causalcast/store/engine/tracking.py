@@ -149,12 +149,22 @@ class Tracking:
         if (tracker := self.trackers.get(client)) is not None and tracker.noloop:
             self._asking[tracker] = request
 
-    def answered(self, client: Client, request: Forward) -> None:
-        """Invalidate what a request may have read at its home, where no change is tracked. Its reply comes next."""
+    def answered(self, client: Client, request: Forward, *, held: bool = True) -> None:
+        """Invalidate what a request may have read at another site, where no change is tracked. Its reply comes next.
+
+        Unless the keys are `held` here too, no write to them arrives, so clients with BCAST must not keep them either.
+        """
+        for key in _keys(request, reads=True) if self.prefixes and not held else ():
+            self._invalidate(key, None)
         if (tracker := self.trackers.get(client)) is not None:
             self._due.setdefault(tracker, {}).update((key, key) for key in _keys(request, reads=True))
 
     # Announcing
+
+    def invalidate_all(self) -> None:
+        """Have every cache emptied."""
+        if self.trackers:
+            self._keyspace.note(Flush(0, {}))
 
     def deliver(self) -> None:
         """Send all that is due, unless a transaction or script is running."""

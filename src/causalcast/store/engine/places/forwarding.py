@@ -115,7 +115,7 @@ class Forwarding:
             self._watch(client, session, steps[0][1][1:], replies[1:])
             del replies[1:]
         drop(client, len(replies) - 1)
-        engine.tracking.answered(client, request)
+        engine.tracking.answered(client, request, held=False)
         engine.statistics.events["forwarded_commands"] += len(replies)
         return Encoded(b"".join(replies))
 

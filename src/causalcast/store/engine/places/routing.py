@@ -118,6 +118,7 @@ class Places:
         if change.stage == Change.DONE:
             logger.info("the places are now: %s", " ".join(map(describe, stored.places)) or "none")
             self._engine.sites.placed()
+            self._engine.tracking.invalidate_all()
             self._disturb(before)
 
     def _disturb(self, before: Table) -> None:
