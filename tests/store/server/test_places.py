@@ -265,16 +265,21 @@ def test_places_move_while_clients_work_and_each_reads_its_writes(tmp_path, seed
     placed(tmp_path, scenario, places=(), compare_interval=1000)
 
 
-@pytest.mark.parametrize(("victim", "stage"), [("paris", 1), ("tokyo", 1), ("tokyo", 2), ("london", 2)])
-def test_a_crash_during_a_move_loses_nothing(tmp_path, victim, stage):
+@pytest.mark.parametrize(
+    ("victim", "stage", "evicted"),
+    [("paris", 1, False), ("paris", 1, True), ("tokyo", 1, False), ("tokyo", 2, False), ("london", 2, False)],
+)
+def test_a_crash_during_a_move_loses_nothing(tmp_path, victim, stage, evicted):
     async def scenario(sites, paris, london, _tokyo):
         await paris.pipeline(*(f"SET eu:{n} {n}" for n in range(50)))
         london.send("CAUSAL PLACE eu:* tokyo") if victim == "tokyo" else paris.send("CAUSAL PLACE eu:* tokyo")
-        places = sites.engine("london" if victim == "tokyo" else "paris").places
+        places = sites.engine("london" if victim == "tokyo" or evicted else "paris").places
         while not (any(x.stage == stage for x in places.changes.values()) or places.table.places[0].sites != EU.sites):
             await asyncio.sleep(0.01)
         await sites.kill(victim)
         await asyncio.sleep(1)
+        if evicted:
+            assert await london.pipeline("CAUSAL EVICT paris", "INCR eu:0") == ["OK", 1]
         await sites.start(victim)
         await whole(sites)
         holders = sites.engine("tokyo").places.table.places[0].sites
