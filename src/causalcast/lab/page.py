@@ -97,7 +97,7 @@ def _unbroken(text: str) -> Markup:
     from markupsafe import Markup  # noqa: PLC0415 - it comes with Jinja, an optional dependency
 
     whole = Markup('<span class="whole">{}</span>')
-    parts = []
+    parts: list[str] = []
     for place, piece in enumerate(re.split(r"`([^`]+)`", text)):
         if place % 2:
             parts.append(Markup("<code>{}</code>").format(piece))
