@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
@@ -11,6 +12,8 @@ from uuid import UUID
 import pytest
 
 from causalcast import datatypes
+from causalcast.cli.keeper import Keeper
+from causalcast.daemon import control
 from causalcast.datatypes import FormatError, SyncReplica, VersionError
 from causalcast.datatypes.crdts.map import TYPES
 from causalcast.datatypes.handles import HANDLES
@@ -137,3 +140,13 @@ def test_a_node_exports_the_names_that_it_holds_and_says_which_it_lacks(tmp_path
         with SyncReplica(datatypes.open("tokyo", listen="127.0.0.1:0", join=address)):
             assert_one_line(invoke(*guest, "eu", "--load", str(file)), 0, "loaded")
         assert paris["eu"] == "Lisbon"
+
+
+def test_a_keeper_that_is_the_last_holder_refuses_to_leave(cluster) -> None:
+    keeper, other, asked = cluster.replica("keeper", holds=["eu"]), cluster.replica("other"), asyncio.Event()
+    assert "last holder of 'eu'" in cluster.run(control._answer(keeper.group, asked, "leave")).error
+    cluster.run(other.hold("eu")), cluster.settle(), cluster.kill("other")
+    assert cluster.run(control._answer(keeper.group, asked, "leave")).leaves
+    with pytest.raises(TimeoutError):
+        cluster.run(Keeper(keeper, None, None).wait_to_leave(asked), 7)
+    assert (asked.is_set(), keeper.held) == (False, {"eu"})

@@ -140,6 +140,9 @@ async def _answer(group: Group, leave: asyncio.Event, question: str) -> Answer:
             return Answer(error=f"the members of {kind!r} are fixed: {group.name} cannot leave")
         if group.status().phase == "joining":
             return Answer(error=f"{group.name} is still starting: ask again when `status --check` says ready")
+        holdings = group.holdings if group.can_multicast and len(group.members) > 1 else {}
+        if alone := sorted(topic for topic, holders in holdings.items() if holders == (group.identity,)):
+            return Answer(error=f"{group.name} is the last holder of {alone[0]!r}: have another member hold it first")
         leave.set()
         return Answer(leaves=True)
     return Answer(error=f"{question[:80]!r} is no question; ask status, found, evict NAME, resync NAME or leave")

@@ -235,12 +235,13 @@ class Multicast:
         payload = self.payloads.get((dot.origin, dot.counter, header.check))
         return None if payload is None else (payload, dot.topic[1:], header.to)
 
-    def may_become_void(self, dot: DottedMessage) -> bool:
-        """Whether `dot` is a multicast that some recipient is not known to have taken."""
+    def may_become_void(self, dot: DottedMessage, gone: Collection[ProcessId]) -> bool:
+        """Whether `dot` is an own multicast that some holder, or every named recipient but those `gone`, may lack."""
         if not self.is_on or (header := header_of(dot.payload, dot.topic)) is None:
             return False
-        recipients = self.recipients(stream_of(dot.topic[1:], header.to))
-        return self._membership.ordering.holders((dot.origin, dot.counter), recipients) < len(recipients)
+        others = {*self.recipients(stream_of(dot.topic[1:], header.to))} - {dot.origin, *gone}
+        have = self._membership.ordering.holders((dot.origin, dot.counter), others)
+        return have < len(others) and not (header.to and have)
 
     def is_void(self, dot: RawDot, topic: str) -> bool | None:
         """Whether a message of `topic` whose header was passed on is void; `None` unless this process holds `topic`."""

@@ -485,6 +485,20 @@ def test_an_evicted_sender_is_told_of_a_multicast_that_became_void(cluster, site
     assert paris.told(Lost) == [Lost(tag.dot, b"void", topic, certain=holds, to=to)]
 
 
+@pytest.mark.parametrize("together", [False, True])
+def test_a_named_recipient_vouches_for_a_multicast_unless_it_is_evicted_too(cluster, sites, together):
+    paris, _, tokyo = sites
+    Site(cluster, "rome"), tokyo.hold()
+    cluster.settle(), cluster.partition("rome")
+    tag = paris.multicast(b"x", "", to=["london", "rome"])
+    cluster.advance(1), cluster.kill("paris")
+    if together:
+        cluster.kill("london"), tokyo.group.evict("london")
+    tokyo.group.evict("paris"), cluster.heal(), cluster.advance(5)
+    rejoin(paris)
+    assert paris.told(Lost) == [Lost(tag.dot, b"x", certain=False, to=("london", "rome"))] * together
+
+
 def test_an_evicted_holder_is_not_told_of_a_multicast_whose_acknowledgement_alone_was_lost(cluster, sites):
     paris, london, tokyo = sites
     paris.multicast(b"kept")

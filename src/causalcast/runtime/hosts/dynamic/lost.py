@@ -6,7 +6,7 @@ since nothing more can arrive then. What remains is *lost* if the group has fewe
 stamp or another run. Otherwise it is *unproven* if the histories had forked, and kept if not.
 
 An own multicast whose header is kept may still be void. A next identity that holds its topic knows. For any other it is
-unproven, unless all recipients were known to have taken it.
+unproven, unless recipients were known to have taken it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from causalcast.protocols.tcb_dynamic.stamps import Fate
 from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Collection, Iterator, Mapping
 
     from causalcast.model import ProcessId
     from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
@@ -49,7 +49,8 @@ def with_unconfirmed(
             origin: shared.get(origin, 0) if origin in mine.holds or not comparison.is_forked else 0
             for origin in counts.keys() - theirs.holds
         }
-    listed = list(_listed(protocol, after, doubted, me))
+    gone = {origin for origin, column in comparison.other.columns.items() if column.final} if comparison else set()
+    listed = list(_listed(protocol, after, doubted, me, gone))
     unconfirmed = (*will.unconfirmed, *(each for each, _ in listed))
     return replace(will, unconfirmed=unconfirmed, runs=(*_runs(will), *(run for _, run in listed)), identity=me)
 
@@ -60,11 +61,15 @@ def unconfirmed(protocol: DynamicProtocol, origins: Mapping[ProcessId, int]) -> 
 
 
 def _listed(
-    protocol: DynamicProtocol, after: Mapping[ProcessId, int], doubted: set[ProcessId], me: ProcessId = ""
+    protocol: DynamicProtocol,
+    after: Mapping[ProcessId, int],
+    doubted: set[ProcessId],
+    me: ProcessId = "",
+    gone: Collection[ProcessId] = (),
 ) -> Iterator[tuple[Lost, int]]:
     own = {me: 0} if me and protocol.multicast.is_on else {}
     for each, run in protocol.unstable_messages({**after, **own}):
-        if each.counter <= after.get(each.origin, each.counter) and not protocol.multicast.may_become_void(each):
+        if each.counter <= after.get(each.origin, each.counter) and not protocol.multicast.may_become_void(each, gone):
             continue
         if (opened := protocol.multicast.opened(each)) is not None:
             dot, (payload, topic, to) = Dot(each.origin, each.counter), opened
