@@ -189,7 +189,7 @@ def test_a_marker_is_in_no_byte_that_another_site_gets_or_keeps(tmp_path):
         await write(paris)
         await sites.kill("paris")
         assert await london("CAUSAL EVICT paris") == "OK"
-        await clock.until(lambda: len(sites.engine("tokyo").sites.others()) == 2)
+        await clock.until(lambda: all(len(sites.engine(name).sites.others()) == 2 for name in sites.servers))
         assert await london("CAUSAL HOME lock:* london") == "OK"
         await write(london)
         await sites.start("paris")

@@ -32,6 +32,9 @@ def test_each_call_gets_its_own_reply_and_no_journal_has_either(tmp_path):
             with pytest.raises(CallError) as refused:
                 await a.call("b", b"nobody answers yet")
             assert not refused.value.delivered
+            b.answer_calls(lambda *_: 1 / 0)
+            with pytest.raises(CallError, match="has failed to reply"):
+                await a.call("b", b"")
             b.answer_calls(reverse)
             requests = [b"marker" * n for n in (*range(100), 500_000)]
             assert await asyncio.gather(*(a.call("b", x) for x in requests)) == [b"a" + x[::-1] for x in requests]

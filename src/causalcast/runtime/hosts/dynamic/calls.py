@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import logging
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import msgspec
@@ -26,12 +27,16 @@ if TYPE_CHECKING:
 
     Handler: TypeAlias = Callable[[ProcessId, bytes], Awaitable[bytes]]
 
+logger = logging.getLogger("causalcast")
+
 
 class _Part(msgspec.Struct, array_like=True, gc=False):
     """A request or its reply. Without a body, the caller has given up, or the callee has refused."""
 
     number: int
     body: bytes | None = None
+    failed: bool = False
+    """The handler has raised."""
 
 
 _PART: Final = msgspec.msgpack.Decoder(_Part)
@@ -45,7 +50,7 @@ class _Outgoing:
         """There is one while the line is open."""
         self.tried = asyncio.Event()
         self.reason = "the line was closed"
-        self.replies: dict[int, asyncio.Future[bytes | None]] = {}
+        self.replies: dict[int, asyncio.Future[_Part]] = {}
 
 
 class Calls:
@@ -68,17 +73,18 @@ class Calls:
         if (rpc := line.rpc) is None or rpc.error is not None:
             raise CallError(f"{member} cannot be called: {line.reason}", delivered=False)
         number = next(self._numbers)
-        reply: asyncio.Future[bytes | None] = asyncio.get_running_loop().create_future()
+        reply: asyncio.Future[_Part] = asyncio.get_running_loop().create_future()
         line.replies[number] = reply
         rpc.send(_Part(number, request))
         try:
-            body = await reply
+            part = await reply
         finally:
             if line.replies.pop(number, None) is not None and rpc.error is None:
                 rpc.send(_Part(number))
-        if body is None:
-            raise CallError(f"{member} takes no calls now", delivered=False)
-        return body
+        if part.body is None:
+            why = "has failed to reply; see its log" if part.failed else "takes no calls now"
+            raise CallError(f"{member} {why}", delivered=part.failed)
+        return part.body
 
     async def _keep(self, member: ProcessId, line: _Outgoing) -> None:
         if (address := self._mesh.address_of(member)) is None:
@@ -93,7 +99,7 @@ class Calls:
                 while True:
                     part = await self._read(rpc)
                     if (reply := line.replies.pop(part.number, None)) is not None and not reply.done():
-                        reply.set_result(part.body)
+                        reply.set_result(part)
         except LinkError as error:
             line.reason = error.reason
 
@@ -127,7 +133,11 @@ class Calls:
         running: dict[int, asyncio.Task[None]] = {}
 
         async def answer(handler: Handler, number: int, request: bytes) -> None:
-            rpc.send(_Part(number, await handler(rpc.peer, request)))
+            try:
+                rpc.send(_Part(number, await handler(rpc.peer, request)))
+            except Exception as error:
+                logger.error("%s: the handler of a call of %s has raised %r", self._mesh.me.name, rpc.peer, error)
+                rpc.send(_Part(number, failed=True))
             running.pop(number, None)
 
         rpc.keep_open()

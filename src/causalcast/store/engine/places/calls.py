@@ -13,14 +13,16 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import msgspec
 
 from causalcast.store.data.copies import Row
-from causalcast.store.data.groups import Position
+from causalcast.store.data.groups import Position, load_position
 from causalcast.store.data.operations import Forward, Name
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from causalcast.store.engine.engine import Engine
 
 Cut: TypeAlias = dict[str, int]
-Followed: TypeAlias = dict[Name, tuple[bytes, Position]]
+Followed: TypeAlias = dict[Name, tuple[bytes, bytes]]
 """`Client.followed_streams` of the keys that a request names, which goes to the holder and back."""
 
 
@@ -87,6 +89,16 @@ decode_call: Final = msgspec.msgpack.Decoder(Call).decode
 _decode_result: Final = msgspec.msgpack.Decoder(Result).decode
 
 
+def dump_followed(streams: dict[Name, tuple[bytes, Position]], names: Iterable[Name]) -> Followed:
+    """Return what a client knows of these streams."""
+    return {name: (streams[name][0], streams[name][1].dump()) for name in names if name in streams}
+
+
+def load_followed(followed: Followed) -> dict[Name, tuple[bytes, Position]]:
+    """The inverse of `dump_followed`."""
+    return {name: (last, load_position(position)) for name, (last, position) in followed.items()}
+
+
 def cut_of(engine: Engine) -> Cut:
     """Return what a site has applied, with its open batch, which then leaves soon."""
     replica = engine.replica
@@ -106,7 +118,9 @@ async def reach(engine: Engine, cut: Cut) -> None:
 
 async def call(engine: Engine, site: str, subject: Subject, seconds: float | None = None) -> Result:
     """Return a site's reply once all that it depends on is here. Raises `CallError` and `TimeoutError`."""
-    async with asyncio.timeout(seconds):
+    async with asyncio.timeout(seconds) as limit:
         result = _decode_result(await engine.sites.call(site, encode(Call(cut_of(engine), subject))))
+        if seconds is None:  # only the command may block
+            limit.reschedule(asyncio.get_running_loop().time() + engine.config.home_timeout / 1000)
         await reach(engine, result.cut)
     return result

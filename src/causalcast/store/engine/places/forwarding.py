@@ -17,7 +17,7 @@ from causalcast.store.commands.streams import MAX_FOLLOWED_STREAMS
 from causalcast.store.data.operations import LACKS_SCRIPT, NEVER, Name, Place
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.homes.forwarding import drop, gather, prepare, refuse_all, request_for
-from causalcast.store.engine.places.calls import Result, Run, call
+from causalcast.store.engine.places.calls import Result, Run, call, dump_followed, load_followed
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.resp import NULL_ARRAY, Encoded
 
@@ -94,7 +94,7 @@ class Forwarding:
         run = Run(request, place.holders)
         if client.followed_streams:
             names = (client.db.name(key) for entry, args in steps for key in entry.keys(args))
-            run.followed = {name: client.followed_streams[name] for name in names if name in client.followed_streams}
+            run.followed = dump_followed(client.followed_streams, names)
         try:
             site, result = await self._ask(place, run, sources, writes=writes, blocks=blocks)
         except ReplyError as error:
@@ -106,7 +106,7 @@ class Forwarding:
             return engine.execute(client, request_of(client, steps))
         if client.queued is not None:
             engine.end_transaction(client)
-        client.followed_streams |= result.followed
+        client.followed_streams |= load_followed(result.followed)
         while len(client.followed_streams) > MAX_FOLLOWED_STREAMS:
             del client.followed_streams[next(iter(client.followed_streams))]
         if writes:
@@ -199,7 +199,7 @@ class Forwarding:
         request.not_after_ms = NEVER
         try:
             result = await call(self._engine, site, Run(request, holders))
-        except CallError:
+        except (CallError, TimeoutError):
             result = Result("it has not answered")
         if result.refusal:
             raise ReplyError(f"PLACEDOWN this needs {member_name(site) or 'a holder'}, but {result.refusal}")

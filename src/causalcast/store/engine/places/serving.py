@@ -41,7 +41,7 @@ class Guest(Client):
         request = run.forward
         Client.__init__(self, engine, user_with(tuple(request.rules)), request.database)
         self.id, self.resp3, self.address = next(engine.client_ids), request.resp3, f"{origin}:0"
-        self.holders, self.followed_streams = run.holders, run.followed
+        self.holders, self.followed_streams = run.holders, calls.load_followed(run.followed)
         self.placed = Session((run.holders, engine.replica.identity))
         self._args: Arguments = []
         self._woken: asyncio.Future[Reply] | None = None
@@ -162,7 +162,7 @@ class Serving:
         finally:
             self.guests.remove(guest)
             engine.release(guest)
-        return Result(replies=replies, followed=guest.followed_streams)
+        return Result(replies=replies, followed=calls.dump_followed(guest.followed_streams, guest.followed_streams))
 
     async def _run(self, guest: Guest, request: Forward, replies: list[bytes]) -> None:
         engine, first = self._engine, request.commands[0] if request.watched is None else [b"exec"]
