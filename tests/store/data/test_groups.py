@@ -13,6 +13,9 @@ from causalcast.store.data.groups import is_of_group
 from causalcast.store.data.rows import parse_field_row
 from causalcast.store.data.runs import Runs
 from causalcast.store.errors import ReplyError
+from causalcast.store.rdb.model import Entry
+from causalcast.store.rdb.reading import read_payload
+from causalcast.store.transfer.writes import commands
 from tests.store.world import RUNS, World
 
 PLAIN = ("add", "add", "add", "add", "read", "read", "read", "ack", "ack", "claim", "create", "xdel", "noack")
@@ -280,3 +283,35 @@ def test_a_read_without_a_count_takes_a_backlog_in_parts_that_fit_a_message(limi
         node(f"xadd k * f {number}")
     parts = [words_of(node("xreadgroup group g c streams k >")) for _ in range(3)]
     assert (max(map(len, parts)), list(map(int, itertools.chain(*parts)))) == (16, list(range(40)))
+
+
+@pytest.mark.parametrize("way", ["payload", "commands"])
+@pytest.mark.parametrize("read", [0, 1, 4, 7])
+@pytest.mark.parametrize("removal", ["xlen k", "xtrim k maxlen 5", "xtrim k maxlen 0"])
+def test_a_copy_of_a_group_knows_how_many_entries_it_has_still_to_deliver(way, read, removal):
+    node = World().nodes[0]
+    node("xgroup create k g 0 mkstream")
+    for each in range(1, 8):
+        node(f"xadd k {each} f v")
+    for _ in range(read):
+        node("xreadgroup group g c count 1 streams k >")
+    node(removal)
+    payload = node("dump k")
+    restore = [[b"restore", b"l", b"0", payload]]
+    for words in restore if way == "payload" else commands(Entry(0, b"l", read_payload(payload))):
+        assert not isinstance(node("", *words), ReplyError)
+    node("xadd l 8 f v")
+    lag = node("xinfo groups l")[0][b"lag"]
+    assert lag == len(words_of(node("xreadgroup group g c streams l >")))
+    assert node("xinfo groups l")[0][b"lag"] == 0
+
+
+def test_the_digest_of_a_site_covers_each_change_of_a_group(sites):
+    world, first, second = sites
+    first("xadd k 1 f v")
+    lines = "xgroup create k g 0;xgroup createconsumer k g c;xreadgroup group g c streams k >;xclaim k g d 0 1"
+    for line in [*lines.split(";"), "xack k g 1", "xgroup setid k g 0", "xgroup destroy k g"]:
+        world.exchange()
+        assert first("causal digest") == second("causal digest")
+        first(line)
+        assert first("causal digest") != second("causal digest"), line

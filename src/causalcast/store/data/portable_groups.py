@@ -13,13 +13,14 @@ from causalcast.store.data.groups import (
     NO_ID,
     PENDING,
     POSITION,
+    UNKNOWN,
     delivery,
     parse_delivery,
     preceding,
     prefix_for,
 )
 from causalcast.store.data.values import Stream
-from causalcast.store.rdb.model import Group, Pending, Value
+from causalcast.store.rdb.model import Group, Pending, Value, counted
 
 _NO_WORDS: Final = b"\x90"
 
@@ -45,6 +46,7 @@ def exported_groups(stream: Stream) -> list[Group]:
 
 def imported_stream(value: Value) -> tuple[bytes, Any, dict[bytes, bytes]]:
     """Return the top, the entries and the fields of the groups, for `Database.restore`."""
+    value = counted(value)
     last, entries = value.content
     top = Stream.top_value(last, *(value.counters or (len(entries), NO_ID)))
     stream, fields = Stream(), {}
@@ -53,7 +55,7 @@ def imported_stream(value: Value) -> tuple[bytes, Any, dict[bytes, bytes]]:
         stream.show(field, _NO_WORDS)
     for group in value.groups or ():
         prefix = prefix_for(group.name)
-        read = positions.read_until(stream, group.last_id) if group.read is None else group.read
+        read = UNKNOWN if group.read is None else group.read
         fields[prefix + LEASE] = LEASED
         fields[prefix + POSITION] = positions.position_at(stream, group.last_id, read).dump()
         for name, ids in group.consumers.items():

@@ -7,13 +7,18 @@ number is a row, so it outlasts restarts and absences, and an older release refu
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import msgspec
 
 from causalcast import member_name
 from causalcast.store.errors import ReplyError
 
 if TYPE_CHECKING:
     from causalcast.store.engine.engine import Engine
+
+_ROW: Final = "!readers"
 
 
 class Formats:
@@ -23,12 +28,29 @@ class Formats:
         self._engine = engine
         self.announced: dict[str, int] = {}
         """By identity, from the last `Probe` that this process has received."""
+        row = engine.replica.own_rows.get(_ROW)
+        self._stored: dict[str, int] = msgspec.msgpack.decode(row) if row else {}
+        """What earlier processes have heard, so that a restart need not wait for a site that is away."""
+
+    def hear(self, identity: str, newest: int) -> None:
+        """Note the newest format that a site reads."""
+        replica, self.announced[identity] = self._engine.replica, newest
+        if self._stored.get(identity, replica.format) != newest:
+            others = self._engine.sites.others()
+            self._stored = {each: self._stored[each] for each in others if each in self._stored} | {identity: newest}
+            replica.store_later(_ROW, partial(msgspec.msgpack.encode, self._stored))
 
     def lagging(self, number: int) -> list[str]:
         """Return the names of the sites that are not known to read a format."""
         if number <= self._engine.replica.format:
             return []
-        return sorted(member_name(each) for each in self._engine.sites.others() if self.announced.get(each, 0) < number)
+        known = self._stored | self.announced
+        return sorted(member_name(each) for each in self._engine.sites.others() if known.get(each, 0) < number)
+
+    def is_first_release(self, site: str) -> bool:
+        """Return whether the site with this name has said that it reads only format 1."""
+        others = self._engine.sites.others() if self._engine.replica.format == 1 else ()
+        return any(self.announced.get(each) == 1 for each in others if member_name(each) == site)
 
     def adopt(self, number: int) -> bool:
         """Begin to write a format if all sites read it, and return whether its operations may be sent."""

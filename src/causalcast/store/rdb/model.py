@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
 import anycrc
@@ -87,6 +89,18 @@ class Library(msgspec.Struct, frozen=True, gc=False):
     """The source of a library of functions."""
 
     code: bytes
+
+
+def counted(value: Value) -> Value:
+    """Return a stream whose groups know their lag. If it has no counters, they begin with the entries that it has."""
+    if value.counters or not value.groups:
+        return value
+    top, entries = value.content
+    groups = [
+        each._replace(read=bisect_right(entries, each.last_id, key=itemgetter(0)) if each.last_id <= top else -1)
+        for each in value.groups
+    ]
+    return msgspec.structs.replace(value, groups=groups, counters=(len(entries), bytes(ID_BYTES)))
 
 
 def id_text(stream_id: bytes) -> bytes:

@@ -78,7 +78,7 @@ class Target:
             if found is None:
                 requests[key] = [[b"DEL", key]]
             elif writable and isinstance(found, Entry):
-                requests[key] = atomically(commands(found, has_pxat=self.server.has_exact_deadlines))
+                requests[key] = atomically(commands(found, from_redis_7=self.server.has_exact_deadlines))
         replies = iter(self._insist(list(chain.from_iterable(requests.values())), self.database(database)))
         count = len(requests)
         for key, request in requests.items():

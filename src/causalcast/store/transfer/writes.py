@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.store.data.portable import obstacle, unkept
 from causalcast.store.errors import ReplyError
-from causalcast.store.rdb.model import HASH, ID_BYTES, LIST, SET, STREAM, STRING, ZSET, Entry, Value, id_text
+from causalcast.store.rdb.model import HASH, ID_BYTES, LIST, SET, STREAM, STRING, ZSET, Entry, Value, counted, id_text
 from causalcast.store.rdb.writing import payload
 
 if TYPE_CHECKING:
@@ -67,10 +67,13 @@ def _elements(value: Value) -> Iterable[Iterable[bytes]]:
     return value.content.items() if value.kind == HASH else zip(value.content)
 
 
-def commands(entry: Entry, *, has_pxat: bool = True) -> list[Arguments]:
-    """Return the commands that replace a key, without what the store does not keep. It must have no `obstacle`."""
-    key, value = entry.key, entry.value
-    if value.kind == STRING and entry.deadline is not None and has_pxat:
+def commands(entry: Entry, *, from_redis_7: bool = True) -> list[Arguments]:
+    """Return the commands that replace a key, without what the store does not keep. It must have no `obstacle`.
+
+    Unless `from_redis_7`, they are for an earlier server, which lacks PXAT and the counters of streams.
+    """
+    key, value = entry.key, counted(entry.value) if from_redis_7 else entry.value
+    if value.kind == STRING and entry.deadline is not None and from_redis_7:
         return [[b"SET", key, value.content, b"PXAT", b"%d" % entry.deadline]]
     if value.kind == STRING:
         made = [[b"SET", key, value.content]]

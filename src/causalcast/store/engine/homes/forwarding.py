@@ -18,6 +18,7 @@ from causalcast.store.commands.stream_groups import Awaited, awaited
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward
 from causalcast.store.data.values import List, SortedSet
 from causalcast.store.engine.client import Block, Wait
+from causalcast.store.engine.first_commands import FIRST_COMMANDS
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError
 from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, Several, encode
 from causalcast.store.table import find
@@ -53,6 +54,7 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
     Raises `ReplyError` if it is refused at once.
     """
     engine, block, claim = client.engine, None, None
+    _require_known(client, home, steps)
     if client.queued is None and steps[0][0].name in _POPS:
         if (block := _block_despite_elements(client, *steps[0])) is None:
             return None
@@ -82,6 +84,12 @@ def forward(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -
     if watched is None and "blocking" in steps[0][0].flags:
         return Wait(partial(send_alone, client, request))
     return Wait(partial(_send_run, client, request, sources), finite=True)
+
+
+def _require_known(client: Client, home: str, steps: list[tuple[Command, Arguments]]) -> None:
+    for entry, _ in steps:
+        if entry.name not in FIRST_COMMANDS and client.engine.formats.is_first_release(home):
+            raise ReplyError(f"ERR '{entry.name}' would run at the home {home}, whose release lacks it: upgrade {home}")
 
 
 def prepare(client: Client, steps: list[tuple[Command, Arguments]], sources: dict[bytes, bytes]) -> list[Arguments]:
