@@ -86,7 +86,7 @@ def act(rng, node, kind, history):
         return
     if position:
         assert {each[0]: each[1] for each in node("xpending k g - + 999")} == owners
-        assert not entries or node("xinfo groups k")[0][b"lag"] == len(new_of(entries, position))
+        assert node("xinfo groups k")[0][b"lag"] == len(new_of(entries, position))
     done = Done(kind, node.slot, (), b"", subject=b"%d" % len(history))
     if kind == "add":
         done.ids = [node("xadd k * f", done.subject)]
@@ -315,3 +315,16 @@ def test_the_digest_of_a_site_covers_each_change_of_a_group(sites):
         assert first("causal digest") == second("causal digest")
         first(line)
         assert first("causal digest") != second("causal digest"), line
+
+
+@pytest.mark.parametrize("removal", ["xdel k 1 2", "xtrim k maxlen 0"])
+def test_an_emptied_stream_has_no_lag_after_reads_at_two_sites(removal, sites):
+    world, first, second = sites
+    first("xgroup create k g 0 entriesread 0 mkstream")
+    world.exchange()
+    for node, line in (first, "xadd k 1 f v"), (second, "xadd k 2 f v"):
+        node(line)
+        node("xreadgroup group g c streams k >")
+    world.exchange()
+    first(removal)
+    assert [first("xinfo groups k")[0][each] for each in (b"entries-read", b"lag")] == [2, 0]

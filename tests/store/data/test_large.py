@@ -38,6 +38,8 @@ FILLS = {
     "list": "rpush K a b c d e",
     "stream": "xadd K * a 1",
 }
+EDITS = [next(each for each in GROUPS if word in each) for word in ("hsetex", "srem", "zrem", "lpop", "xgroup")]
+"""For each of `FILLS`."""
 CHANGES = (
     "del K;pexpire K T;persist K;set K N;set F N;incr F;incr F;append F N;flushall;"
     "rename k l;rename l k;rename k l;copy k l replace"
@@ -132,7 +134,7 @@ def history(seed, done):
     rng = random.Random(seed)
     world = upgraded(World(rng.choice((1, 2, 2, 3, 3)), unjournaled={rng.randrange(4)}))
     kinds = rng.sample(range(len(FILLS)), rng.choice((1, 1, 2)))
-    templates = [CHANGES, *(f"{GROUPS[3 + each]};" + f"{[*FILLS.values()][each]};" * 3 for each in kinds)]
+    templates = [CHANGES, *(f"{EDITS[each]};" + f"{[*FILLS.values()][each]};" * 3 for each in kinds)]
     templates = [*filter(None, ";".join(templates).split(";"))]
     seen, requests = [], []
     for _ in range(3):
@@ -467,3 +469,29 @@ def test_the_garbage_collector_tracks_nothing_of_settled_data():
     assert tracked() == []
     node.restart()
     assert tracked() == []
+
+
+@pytest.mark.parametrize("line", ["rename k l", "copy k l"])
+@pytest.mark.parametrize("steps", range(1, 4))
+@pytest.mark.parametrize("author", range(2))
+def test_fields_that_expire_during_a_transfer_go_at_every_site(line, steps, author, limits):
+    limits(MAX_SENT_AT_ONCE=1, MAX_PACKED_ELEMENTS=2, STEP_ELEMENTS=2)
+    world = upgraded(World(2))
+    node = world.nodes[author]
+    node(FILLS["hash"].replace("K", "k"))
+    node("hpexpire k 10 fields 4 a b d e")
+    world.settle()
+    request = Request(node, line)
+    for _ in range(steps):
+        request.step()
+    world.exchange()
+    world.now += 20
+    world.nodes[0].sweep()
+    request.finish()
+    for _ in range(2):
+        world.exchange()
+        assert node.content() == world.nodes[1 - author].content()
+        world.now += 10_000
+        for each in world.nodes:
+            each.sweep()
+    assert node.content()["Al"][0] == ("h", [(b"c", b"3")])

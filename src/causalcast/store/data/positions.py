@@ -71,9 +71,10 @@ def deliver(stream: Stream, position: Position, ids: list[bytes]) -> None:
 
 
 def progress(stream: Stream, position: Position) -> tuple[int | None, int | None]:
-    """Return `entries-read` and `lag`. Redis's arithmetic needs one order, so entries in lanes are counted."""
+    """Return `entries-read` and `lag`. Redis's arithmetic needs one order, so after any lane entries are counted."""
     added, read = stream.added, None if position.read == UNKNOWN else position.read
-    if lanes := stream.lanes():
+    lanes = stream.lanes()
+    if lanes or stream.has_had_lanes:
         lag = 0
         for lane, index in lanes.items():
             lag += sum(index.rank(high + b"\0") - index.rank(low + b"\0") for low, high in position.gaps(lane))

@@ -415,6 +415,11 @@ class Stream(Ordered):
             deleted = max(deleted, top[24:40])
         return deleted
 
+    @property
+    def has_had_lanes(self) -> bool:
+        """Whether some site has added entries in a lane, be they gone by now."""
+        return any(top[40:] for top in self.tops.values())
+
     def lanes(self) -> dict[bytes, Runs]:
         """The IDs of the entries of each lane but `NO_LANE`."""
         if self._lanes is None:  # the view of a packed row
