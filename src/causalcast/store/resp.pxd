@@ -3,7 +3,7 @@ cimport cython
 from causalcast.store.primitives cimport add_bulk, add_bytes, add_line, split_requests
 
 cdef dict _STATUSES, _AGGREGATES
-cdef unsigned char _COLON
+cdef unsigned char _COLON, _STAR
 
 cpdef encode_into(bytearray output, reply, bint resp3)
 @cython.locals(start=Py_ssize_t, end=Py_ssize_t)

@@ -61,7 +61,7 @@ _AGGREGATES: Final[dict[type, int]] = dict(
     zip((list, tuple, Pairs, Several, Members, Push, dict), b"****~>%", strict=True)
 )
 _STATUSES: Final = {"OK": b"+OK\r\n", "QUEUED": b"+QUEUED\r\n"}
-_COLON: Final = ord(":")
+_COLON, _STAR = b":*"
 
 
 def encode(reply: Reply, resp3: bool = False) -> bytes:
@@ -82,7 +82,7 @@ def encode_into(output: bytearray, reply: Reply, resp3: bool) -> None:
         add_bytes(output, _STATUSES.get(reply) or b"+%b\r\n" % _line(reply))
     elif reply is None:
         add_bytes(output, b"_\r\n" if resp3 else b"$-1\r\n")
-    elif kind in _AGGREGATES:
+    elif kind is list or kind in _AGGREGATES:
         _add_aggregate(output, reply, resp3)
     else:
         add_bytes(output, _scalar(reply, resp3))
@@ -92,7 +92,7 @@ def _add_aggregate(output: bytearray, reply: Reply, resp3: bool) -> None:
     kind, start = type(reply), len(output)
     elements = flat(reply.items()) if kind is dict else flat(reply) if kind is Pairs and not resp3 else reply
     if kind is not Several:
-        add_line(output, _AGGREGATES[kind if resp3 else list], len(reply if resp3 else elements))
+        add_line(output, _AGGREGATES[kind] if resp3 else _STAR, len(reply if resp3 else elements))
     end = start + MAX_REPLY_BYTES
     for each in elements:
         if type(each) is bytes:

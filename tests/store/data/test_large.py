@@ -16,11 +16,12 @@ from causalcast import State
 from causalcast.store.data import disposal
 from causalcast.store.data.cut import Cut, Merge
 from causalcast.store.data.digests import Digests
+from causalcast.store.data.key import Key
 from causalcast.store.data.keyspace import TRANSFERS
 from causalcast.store.data.large import LargeKeys
 from causalcast.store.data.operations import Move, unpack
 from causalcast.store.data.rows import parse_field_row
-from causalcast.store.data.values import KINDS
+from causalcast.store.data.values import KINDS, Value
 from causalcast.store.engine import transfers
 from causalcast.store.engine.client import Client, Wait
 from causalcast.store.engine.transfers import Transfers
@@ -453,6 +454,9 @@ def test_the_garbage_collector_tracks_nothing_of_settled_data():
             each = left.pop()
             if isinstance(each, msgspec.Struct):
                 left += msgspec.structs.astuple(each)
+            elif isinstance(each, Key | Value):
+                found += [each] * gc.is_tracked(each)
+                left += each.containers() if isinstance(each, Value) else [each.parts]
             elif not isinstance(each, type):
                 found += [each] * (gc.is_tracked(each) and not isinstance(each, tuple))
                 left += each.values() if isinstance(each, dict) else gc.get_referents(each)

@@ -301,7 +301,7 @@ def awaited(client: Client, args: Arguments) -> Awaited | None:
 
 @command("xack", -4, "write fast @stream")
 def _xack(client: Client, args: Arguments) -> Reply:
-    stream = client.db.read(args[1], Stream)
+    stream: Stream = client.db.read(args[1], Stream)
     group: Group | None = stream.by_name.get(args[2])
     if group is None or not group.exists:
         return 0

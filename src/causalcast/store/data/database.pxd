@@ -3,6 +3,7 @@ cimport cython
 from causalcast.store.data cimport packed, rows
 from causalcast.store.data.keyspace cimport Keyspace
 from causalcast.store.data.replica cimport Replica
+from causalcast.store.data.values cimport Value
 from causalcast.store.primitives cimport part, prefixed, u64
 
 cdef Py_ssize_t _LAST_SHARD, _MAX_REMEMBERED_BYTES
@@ -24,8 +25,9 @@ cdef class Database:
     cpdef notify_removal(self, str category, str event, bytes key)
     cpdef str name(self, bytes key)
     cpdef bint live(self, str name) except -1
-    @cython.locals(shard=dict, row=bytes, at=u64)
+    @cython.locals(shard=dict, row=bytes, at=u64, value=Value)
     cdef _live(self, str name)
+    @cython.locals(value=Value)
     cdef _find(self, bytes key)
     @cython.locals(row=bytes)
     cdef _collection(self, bytes key, kind)
@@ -34,6 +36,7 @@ cdef class Database:
     cdef str _letter_of(self, kind)
     cpdef bytes string(self, bytes key)
     cpdef read(self, bytes key, kind)
+    @cython.locals(value=Value)
     cpdef Py_ssize_t length(self, bytes key, kind) except -1
     cpdef field(self, bytes key, kind, bytes field)
     cpdef tuple element(self, bytes key, Py_ssize_t index)

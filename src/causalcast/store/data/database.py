@@ -87,7 +87,8 @@ class Database:
                 return row
             at = rows.compact_deadline(row) if row[0] else packed.deadline(row)
             return None if at < self.replica.now else row
-        if found.expiring is not None and found.overdue(self.replica.now) == len(found.items):
+        value: Value = found
+        if value.expiring is not None and value.overdue(self.replica.now) == len(value.items):
             return None
         deadline = self.deadlines.get(name)
         return None if deadline is not None and deadline < self.replica.now else found
@@ -101,9 +102,11 @@ class Database:
         """The row or the up-to-date `Value` of a key that has not expired."""
         name = self.name(key)
         found = self._live(name)
-        if found is not None and type(found) is not bytes and found.outdated:
-            self.replica.replayed = name
-            found.refresh()
+        if found is not None and type(found) is not bytes:
+            value = found
+            if value.outdated:
+                self.replica.replayed = name
+                value.refresh()
         return found
 
     def _collection(self, key: bytes, kind: type[Value]) -> Any:
@@ -158,7 +161,8 @@ class Database:
         found = self._collection(key, kind)
         if found is None or type(found) is bytes:
             return 0 if found is None else packed.length(found)
-        return len(found.items) - (0 if found.expiring is None else found.overdue(self.replica.now))
+        value: Value = found
+        return len(value.items) if value.expiring is None else len(value.items) - value.overdue(self.replica.now)
 
     def field(self, key: bytes, kind: type[Value], field: bytes) -> Any:
         """The value of a collection's field, or `None`. Raises `ReplyError`."""

@@ -55,26 +55,29 @@ _decode_header: Final = msgspec.msgpack.Decoder(_Header).decode
 _NOTHING: Final[dict[Any, Any]] = {}
 
 
-class Key(msgspec.Struct, eq=False, gc=False):
+class Key:
     """A key that is no compact string. A write costs O(fields it names); one that ends the key, O(all fields).
 
     Keys and values are in no cycle. They are hidden from the garbage collector, whose passes would stop the site.
     """
 
-    name: Name
-    parts: dict[str, Value] = {}
-    heads: tuple[tuple[bytes, str], ...] = ()
-    """Stamp and kind of the unsettled writes that no other has seen."""
-    deadlines: tuple[Deadline, ...] = ()
-    leases: tuple[bytes, ...] = ()
-    covered: bool = False
-    """Whether an end of the newest lease is known to take everything. If not, the next touch begins a lease."""
-    size: int = 0
-    """Bytes that the key space has counted for this key."""
-    adopted: bytes = b""
-    """The stamp of the `Move` that has brought its value, until that is stable: see `LargeKeys`."""
-    due: list[bytes] | None = None
-    """The fields that a pass of `settle` has yet to visit."""
+    __slots__ = ("adopted", "covered", "deadlines", "due", "heads", "leases", "name", "parts", "size")
+
+    def __init__(self, name: Name) -> None:
+        self.name = name
+        self.parts: dict[str, Value] = {}
+        self.heads: tuple[tuple[bytes, str], ...] = ()
+        """Stamp and kind of the unsettled writes that no other has seen."""
+        self.deadlines: tuple[Deadline, ...] = ()
+        self.leases: tuple[bytes, ...] = ()
+        self.covered = False
+        """Whether an end of the newest lease is known to take everything. If not, the next touch begins a lease."""
+        self.size = 0
+        """Bytes that the key space has counted for this key."""
+        self.adopted = b""
+        """The stamp of the `Move` that has brought its value, until that is stable: see `LargeKeys`."""
+        self.due: list[bytes] | None = None
+        """The fields that a pass of `settle` has yet to visit."""
 
     def shown(self) -> Value | None:
         """The value that commands see."""
@@ -273,7 +276,9 @@ class Key(msgspec.Struct, eq=False, gc=False):
 
     def hide(self) -> None:
         """Hide the containers that its values have by now from the garbage collector."""
-        hide(self.parts, *(each for part in self.parts.values() for each in msgspec.structs.astuple(part)))
+        hide(self, self.parts)
+        for part in self.parts.values():
+            hide(part, *part.containers())
 
     def row(self) -> bytes | None:
         """All but the fields, as it is stored."""

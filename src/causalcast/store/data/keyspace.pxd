@@ -2,7 +2,9 @@ cimport cython
 
 from causalcast.store.data cimport packed, rows
 from causalcast.store.data.counters cimport Counter, counter_for
+from causalcast.store.data.key cimport Key
 from causalcast.store.data.packed cimport Packer
+from causalcast.store.data.values cimport Value
 from causalcast.store.primitives cimport joined, u64, with_digits
 
 cdef u64 NEVER
@@ -24,6 +26,7 @@ cdef class Keyspace:
     cdef bint _recording
     cdef public object storage, conflicts, large
     cdef dict _shards, _written
+    cdef set _changed_fields
     cdef Packer _packer
     cdef object _context, _reverter
     cdef bint _missed
@@ -37,8 +40,14 @@ cdef class Keyspace:
     cpdef put(self, str name, bytes value, u64 deadline, context)
     cpdef bint is_one_row(self, str name) except -1
     cdef _enter(self, context)
-    @cython.locals(name=str)
+    @cython.locals(name=str, key=Key)
     cpdef write(self, write, context)
+    @cython.locals(name=str, kind=str, part=Value, size="long long", growth="long long", changed=set)
+    cdef bint _assign(self, Key key, write, dict changes, context) except -1
+    @cython.locals(name=str, part=Value, growth="long long")
+    cdef bint _patch(self, Key key, write, tuple patch, context) except -1
+    @cython.locals(name=str, shown=Value)
+    cpdef _show(self, Key key)
     @cython.locals(kind=str, shard=dict, old=bytes, row=bytes)
     cdef bint _write_short(self, str name, write, context) except -1
     @cython.locals(shard=dict, old=bytes, base=bytes, row=bytes, counter=Counter)
@@ -51,7 +60,7 @@ cdef class Keyspace:
     cdef _write_row(self, str name, dict shard, bytes old, bytes row, bint noticed)
     @cython.locals(had=u64, at=u64)
     cdef _place(self, str name, dict shard, bytes old, bytes row)
-    @cython.locals(counter=Counter)
+    @cython.locals(counter=Counter, key=Key)
     cpdef settle(self, str name, long long horizon)
     cpdef bytes lease(self, str name)
     cpdef find(self, str name)

@@ -100,6 +100,7 @@ class Keyspace:
         """Without them each `Write` goes to `Key.apply`, to which tests hold the short forms."""
         self.storage = Storage(state, self.keys)
         self._written, self._recording = self.storage.written, True
+        self._changed_fields = self.storage.changed_fields
         self.large = LargeKeys(self, self._key, self._show)
         self._packer = Packer()
         self._context: Any = None
@@ -405,7 +406,7 @@ class Keyspace:
                 return False
             self.unsettled.add(name)
             self.storage.changed_keys.add(name)
-        size, changed = part.size, self.storage.changed_fields
+        size, changed = part.size, self._changed_fields
         for field, value in changes.items():
             changed.add((name, kind, field))
             part.assign(field, value, None, context)
@@ -439,7 +440,7 @@ class Keyspace:
         if self._recording:
             self.storage.patched(name, part, WHOLE, patch[1], context)
         else:
-            self.storage.changed_fields.add((name, _STRING, WHOLE))
+            self._changed_fields.add((name, _STRING, WHOLE))
         cell: Any = part.unsettled.get(WHOLE)
         if cell is not None and type(cell) is not bytes and cell.patches:
             value = cell.follow(patch[1], context.stamp)

@@ -92,7 +92,7 @@ def items(row: bytes) -> dict[bytes, Any]:
 
 def view(row: bytes) -> Value:
     """Return the content as a value of its own, which no write changes."""
-    return KINDS[kind_of(row)].of(items(row), len(row))
+    return KINDS[kind_of(row)](items(row), len(row))
 
 
 def expand(row: bytes, key: Key) -> None:

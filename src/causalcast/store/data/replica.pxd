@@ -1,5 +1,6 @@
 cimport cython
 
+from causalcast.store.data.key cimport Key
 from causalcast.store.data.keyspace cimport Keyspace
 from causalcast.store.data.places cimport Places
 from causalcast.store.primitives cimport u64
@@ -24,7 +25,7 @@ cdef class Replica:
     cdef _append(self, operation)
     cpdef put(self, str name, bytes value, u64 deadline)
     cpdef edit(self, str name, str kind, dict changes, tuple add, bytes lease, at)
-    @cython.locals(name=str)
+    @cython.locals(name=str, key=Key)
     cpdef write(self, write)
     cpdef dict placed(self, bytes left, bytes right, list elements)
 

@@ -1,11 +1,12 @@
 cimport cython
 
-from causalcast.store.primitives cimport number, part
+from causalcast.store.primitives cimport compare, number
 
 cdef Py_ssize_t _LENGTH_BYTES
 
 cdef tuple _columns(run)
-cpdef bytes _first(run)
+@cython.locals(first=bytes)
+cdef bint _precedes(bytes field, run) except -1
 
 @cython.final
 @cython.no_gc

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import msgspec
 
-from causalcast.store.primitives import number, part
+from causalcast.store.primitives import compare, number
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -55,8 +55,12 @@ def _columns(run: Any) -> _Open:
     return _unpacked(run) if type(run) is bytes else run
 
 
-def _first(run: Any) -> bytes:
-    return part(run, _LENGTH_BYTES, _LENGTH_BYTES + number(run, 0, _LENGTH_BYTES)) if type(run) is bytes else run[0][0]
+def _precedes(field: bytes, run: Any) -> bool:
+    """Return whether a field sorts before the first of a run."""
+    if type(run) is bytes:
+        return compare(run, _LENGTH_BYTES, _LENGTH_BYTES + number(run, 0, _LENGTH_BYTES), field) > 0
+    first: bytes = run[0][0]
+    return compare(first, 0, len(first), field) > 0
 
 
 class Runs:
@@ -187,14 +191,14 @@ class Runs:
 
     def _run_of(self, field: bytes) -> int:
         runs = self._runs
-        if len(runs) == 1 or field < _first(runs[1]):
+        if len(runs) == 1 or _precedes(field, runs[1]):
             return 0
         low, high = 1, len(runs) - 1
-        if field >= _first(runs[high]):
+        if not _precedes(field, runs[high]):
             return high
         while high - low > 1:  # `bisect` would call its key through Python
             middle = (low + high) >> 1
-            if field < _first(runs[middle]):
+            if _precedes(field, runs[middle]):
                 high = middle
             else:
                 low = middle

@@ -6,12 +6,11 @@ A new type is a subclass of `Value` with a letter of its own in `KINDS`; replica
 from __future__ import annotations
 
 from itertools import filterfalse
-from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple
 
 import msgspec
 from sortedcontainers import SortedList
 
-from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.timeline import Stamp, dot_of, epoch_of
 from causalcast.store.data import groups
 from causalcast.store.data.cells import BytesCell, ScoreCell
@@ -33,6 +32,7 @@ from causalcast.store.primitives import number
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from causalcast.datatypes.crdts.cell import Cell
     from causalcast.datatypes.timeline import Context
 
 FIELD_OVERHEAD: Final = 150
@@ -52,29 +52,32 @@ class _Row(NamedTuple):
 _decode_row: Final = msgspec.msgpack.Decoder(_Row).decode
 
 
-class Value(msgspec.Struct, eq=False, gc=False):
+class Value:
     """Fields and their values. Commands read `items`; only `Key` writes."""
 
-    kind: ClassVar[str]
-    title: ClassVar[str]
+    __slots__ = ("_pool", "expiring", "items", "outdated", "size", "unsettled")
+
+    kind: ClassVar[str] = ""
+    title: ClassVar[str] = ""
     cell_type: ClassVar[type[Cell]] = BytesCell
     overhead: ClassVar[int] = FIELD_OVERHEAD
 
-    items: Any = {}
-    """A dict, or `Runs`."""
-    unsettled: dict[bytes, Stamp | Cell] = {}
-    """A stamp stands for a cell that holds one assignment and nothing else."""
-    outdated: set[bytes] | None = None
-    """Fields whose `items` await `refresh`. A late patch replays those after it, and partitions make many late."""
-    size: int = 0
-    _pool: list[bytes] | None = None
-    expiring: SortedList[tuple[int, bytes]] | None = None
-    """Deadline and field for each of `items` that is a pair, if there is one. Only a hash has such."""
+    def __init__(self, items: dict[bytes, Any] | None = None, size: int = 0) -> None:
+        """It is empty, or the settled value with these few fields."""
+        self.items: Any = {} if items is None else items
+        """A dict, or `Runs`."""
+        self.unsettled: dict[bytes, Stamp | Cell] = {}
+        """A stamp stands for a cell that holds one assignment and nothing else."""
+        self.outdated: set[bytes] | None = None
+        """Fields whose `items` await `refresh`. A late patch replays those after it, and partitions make many late."""
+        self.size = size
+        self._pool: list[bytes] | None = None
+        self.expiring: SortedList[tuple[int, bytes]] | None = None
+        """Deadline and field for each of `items` that is a pair, if there is one. Only a hash has such."""
 
-    @classmethod
-    def of(cls, items: dict[bytes, Any], size: int) -> Self:
-        """The settled value with these few fields."""
-        return cls(items, size=size)
+    def containers(self) -> list[object]:
+        """The objects that hold its fields."""
+        return [self.items, self.unsettled, self.outdated, self._pool, self.expiring]
 
     def __len__(self) -> int:
         return len(self.items)
@@ -268,31 +271,36 @@ class Value(msgspec.Struct, eq=False, gc=False):
 class String(Value):
     """A string while it is edited or in conflict; otherwise it is a compact row."""
 
+    __slots__ = ()
     kind, title = "s", "string"
 
 
 class Hash(Value):
     """Fields and values."""
 
+    __slots__ = ()
     kind, title = "h", "hash"
 
 
 class Set(Value):
     """Members are fields with empty values."""
 
+    __slots__ = ()
     kind, title = "u", "set"
 
 
 class SortedSet(Value):
     """Members are fields, scores their values. A change, a rank or a position costs O(log n)."""
 
+    __slots__ = ("order",)
     kind, title, cell_type = "z", "zset", ScoreCell
 
-    order: SortedList[tuple[float, bytes]] = msgspec.field(default_factory=SortedList)
+    def __init__(self, items: dict[bytes, Any] | None = None, size: int = 0) -> None:
+        Value.__init__(self, items, size)
+        self.order: SortedList[tuple[float, bytes]] = SortedList(zip(self.items.values(), self.items, strict=True))
 
-    @classmethod
-    def of(cls, items: dict[bytes, Any], size: int) -> Self:
-        return cls(items, size=size, order=SortedList(zip(items.values(), items, strict=True)))
+    def containers(self) -> list[object]:
+        return [*Value.containers(self), self.order]
 
     def clear(self) -> None:
         Value.clear(self)
@@ -311,13 +319,12 @@ class SortedSet(Value):
 class Ordered(Value):
     """A value whose fields are kept sorted, in `Runs`."""
 
+    __slots__ = ()
     overhead = 0
 
-    items: Runs = msgspec.field(default_factory=Runs)
-
-    @classmethod
-    def of(cls, items: dict[bytes, Any], size: int) -> Self:
-        return cls(Runs(items), size=size)
+    def __init__(self, items: dict[bytes, Any] | None = None, size: int = 0) -> None:
+        Value.__init__(self, items, size)
+        self.items: Runs = Runs(items)
 
     def compact(self) -> None:
         self.items.close()
@@ -330,6 +337,7 @@ class Ordered(Value):
 class List(Ordered):
     """Fields are places: see `places`."""
 
+    __slots__ = ()
     kind, title = "l", "list"
 
     def plain(self) -> Any:
@@ -344,23 +352,23 @@ class Stream(Ordered):
     lane. An entry is its words in MessagePack, after `LANE_MARK` and its lane if it has one.
     """
 
+    __slots__ = ("_lanes", "by_name", "first", "laneless_end", "tops")
     kind, title = "x", "stream"
     ID_BYTES: ClassVar[int] = groups.ID_BYTES
 
-    first: int = 0
-    """The rank of the first entry."""
-    tops: dict[bytes, bytes] = {}
-    by_name: dict[bytes, Group] = {}
-    """The groups."""
-    laneless_end: bytes = NO_ID
-    """No entry without a lane lies above it."""
-    _lanes: dict[bytes, Runs] | None = {}
+    def __init__(self, items: dict[bytes, Any] | None = None, size: int = 0) -> None:
+        Ordered.__init__(self, items, size)
+        self.tops: dict[bytes, bytes] = dict(self.items.between(0, self.items.rank(groups.GROUPS))) if items else {}
+        self.first = len(self.tops)
+        """The rank of the first entry."""
+        self.by_name: dict[bytes, Group] = {}
+        """The groups."""
+        self.laneless_end = NO_ID
+        """No entry without a lane lies above it."""
+        self._lanes: dict[bytes, Runs] | None = None if items else {}
 
-    @classmethod
-    def of(cls, items: dict[bytes, Any], size: int) -> Self:
-        runs = Runs(items)
-        tops = dict(runs.between(0, runs.rank(groups.GROUPS)))
-        return cls(runs, size=size, first=len(tops), tops=tops, _lanes=None)
+    def containers(self) -> list[object]:
+        return [*Value.containers(self), self.tops, self.by_name, self._lanes]
 
     def clear(self) -> None:
         Value.clear(self)
