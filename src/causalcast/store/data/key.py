@@ -252,6 +252,7 @@ class Key:
                 for field in part.items:
                     changing(self, part, field)
         self.parts = {} if shown is None else {shown.kind: shown}
+        hide(self.parts)
         self.heads, self.covered, self.due = (), True, None
         if shown is not None and 0 < (at := self.deadline(shown.kind)) < NEVER:
             self.deadlines = (Deadline(max(self.leases), shown.kind, at),)
@@ -261,7 +262,7 @@ class Key:
 
     def unsettled_fields(self) -> int:
         """The number of fields with metadata."""
-        return sum(len(part.unsettled) for part in self.parts.values())
+        return sum([len(part.unsettled) for part in self.parts.values()])
 
     def _next_due(self) -> list[bytes] | None:
         """The fields for this call of `settle`, or `None` for all."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import collections
 import heapq
 from functools import partial
+from gc import is_tracked
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
@@ -649,13 +650,16 @@ class Keyspace:
             key.size = 0
             self.shard(name).pop(name, None)
             self._set_deadline(name, NEVER)
-            if not key.heads and not any(part.unsettled for part in key.parts.values()):
+            if not (key.heads or key.unsettled_fields()):
                 del self.keys[name]
                 self.unsettled.discard(name)
         else:
             key.size = KEY_OVERHEAD + len(name) + shown.size
             self.size += key.size
-            self.shard(name)[name] = shown
+            shard = self.shard(name)
+            shard[name] = shown
+            if is_tracked(shard) or is_tracked(self.keys):  # in plain Python, a key or value makes its dict known
+                hide(shard, self.keys)
             if key.deadlines or name in self.deadlines[name[0]]:
                 self._set_deadline(name, key.deadline(shown.kind) or NEVER)
 
