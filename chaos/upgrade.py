@@ -1,7 +1,7 @@
 """Sites are upgraded one by one under load, from the last release to this checkout: `python -m chaos.upgrade`.
 
 The first site ends by SIGKILL, so that new code replays the old code's journal, and the others by SIGTERM. While the
-versions are mixed, a site of each version joins through an old one, and a link is cut.
+versions are mixed, a site of each version joins through an old one, a link is cut, and newer commands are tried.
 The home of a queue gets three sites as soon as it may.
 """
 
@@ -32,6 +32,16 @@ if TYPE_CHECKING:
 NAMES: Final = ("paris", "tokyo", "lima")
 STEPS: Final = 9
 """Each step is followed by an equal share of the run's time."""
+NEWER_COMMANDS: Final = {
+    "GEOADD places 2 48 paris": "",
+    "XADD events * f v": "",
+    "HSETEX session FIELDS 1 f v": "",
+    "PFADD visitors a": "upgrade and connect all sites first",
+    "HEXPIRE session 900 FIELDS 1 f": "upgrade and connect all sites first",
+    "XGROUP CREATE events workers 0": "upgrade and connect all sites first",
+    "GEOADD at-lima 2 48 paris": "upgrade lima",
+}
+"""Each with the error that it gets while old sites are members, if any. Afterwards all work."""
 
 
 class Upgrade:
@@ -59,9 +69,11 @@ class Upgrade:
             print(f"CAUSAL HOME is refused: {error}")
         else:
             raise RunError("the table of homes was changed while old sites were members")
+        _try_newer_commands(paris, mixed=True)
         for site in (tokyo, lima, cluster.sites[-1]):
             self._step(f"{site.name} is upgraded", partial(_upgrade, site, gently=True))
         self._step("the queue's home gets three sites", partial(paris.causal, "HOME", "queue", ",".join(NAMES)))
+        _try_newer_commands(paris, mixed=False)
 
     def _step(self, title: str, action: Callable[[], object]) -> None:
         before = self.workload.outcomes["done"]
@@ -80,6 +92,17 @@ class Upgrade:
                 raise RunError(f"{title}: a write at {site.name} reached only {confirmed} other sites")
         versions = ", ".join(f"{site.name} {'new' if _is_new(site) else 'old'}" for site in sites)
         print(f"{title}: {self.workload.outcomes['done'] - before:,} requests; {versions}", flush=True)
+
+
+def _try_newer_commands(site: SiteProcess, *, mixed: bool) -> None:
+    for line, refusal in NEWER_COMMANDS.items():
+        said = ""
+        try:
+            site.client.execute_command(*line.split())
+        except redis.ResponseError as error:
+            said = str(error)
+        if not (said.endswith(refusal) if mixed and refusal else not said):
+            raise RunError(f"{line} gave {said or 'no error'} {'beside old sites' if mixed else 'after the upgrade'}")
 
 
 def _upgrade(site: SiteProcess, *, gently: bool) -> None:
@@ -107,9 +130,8 @@ def main() -> int:
     folder.mkdir(parents=True)
     try:
         old = environment_of(options.release)
-        with Cluster(
-            folder, "--home=queue=paris", "--set=home-timeout=400", f"--durability={options.durability}"
-        ) as cluster:
+        homes = "--home=queue=paris", "--home=at-lima=lima"
+        with Cluster(folder, *homes, "--set=home-timeout=400", f"--durability={options.durability}") as cluster:
             upgrade, sites = Upgrade(cluster, old, options.seed, options.seconds), cluster.sites
             upgrade.run()
             print(f"seed {options.seed}; requests {dict(upgrade.workload.outcomes)}")

@@ -49,3 +49,22 @@ def test_a_blocked_consumer_learns_that_its_group_has_gone(at_two_sites, ending)
         assert any(each.block for each in sites.engine("tokyo").clients.values())
         await paris(ending)
         assert (await tokyo.read()).startswith("-NOGROUP")
+
+
+def test_a_group_goes_on_at_the_successor_of_its_home_and_at_the_home_that_returns(tmp_path):
+    async def scenario(sites):
+        producer, workers = await sites.dial("tokyo"), [await sites.dial(name) for name in ("tokyo", "lima")]
+        await producer.pipeline("xgroup create q g $ mkstream", "xadd q 1 f v", "xreadgroup group g dead streams q >")
+        for number, worker in enumerate(workers):
+            worker.send(f"xreadgroup group g {number} count 1 block 0 streams q >")
+        await asyncio.sleep(5 * ROUND_TRIP_S)
+        await sites.kill("paris")
+        for number in (2, 3):
+            await producer.until(f"xadd q {number} f v", f"{number}-0")
+        assert sorted([(await worker.read())[0][1][0][0] for worker in workers]) == ["2-0", "3-0"]
+        assert await producer("xack q g 2 3") == 2
+        assert await producer("xautoclaim q g heir 0 0 justid") == ["0-0", ["1-0"], []]
+        await sites.start("paris")
+        await (await sites.dial("paris")).until("xpending q g", [1, "1-0", "1-0", [["heir", "1"]]])
+
+    run(tmp_path, scenario, names=("paris", "tokyo", "lima"), homes=[(b"q", "paris,tokyo,lima")])
