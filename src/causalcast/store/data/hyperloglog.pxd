@@ -25,7 +25,8 @@ cdef bytes _run(long rank, long length)
 cdef bytes _raised_sparse(bytes value, bytes entries)
 @cython.locals(at=long, shift=long)
 cdef long _dense_rank(bytes value, long index) except -1
-@cython.locals(buffer=bytearray, place=long, index=long, rank=long, old=long, at=long, shift=long, bits=long)
+@cython.locals(buffer=bytearray, place=long, index=long, rank=long, old=long, at=long, shift=long, bits=long,
+               start=long)
 cdef bytes _raised_dense(bytes value, bytes entries)
 @cython.locals(ranks=bytearray, at=long, first=long, length=long, rank=long, index=long)
 cpdef bytes registers(bytes value)

@@ -178,17 +178,20 @@ def _dense_rank(value: bytes, index: int) -> int:
 
 def _raised_dense(value: bytes, entries: bytes) -> bytes:
     """Here the entries may have any order."""
-    buffer = bytearray(value)
+    # The usual single entry changes two bytes, and so needs one copy of the sketch in place of two.
+    start = _HEADER_BYTES + (6 * (entries[0] << 8 | entries[1]) >> 3) if len(entries) == 3 else 0
+    buffer = bytearray(part(value, start, start + 2) if start else value)
     for place in range(0, len(entries), 3):
         index, rank = entries[place] << 8 | entries[place + 1], entries[place + 2]
-        at, shift = _HEADER_BYTES + (6 * index >> 3), 6 * index & 7
+        at, shift = _HEADER_BYTES + (6 * index >> 3) - start, 6 * index & 7
         old = (buffer[at] | (buffer[at + 1] << 8 if shift > 2 else 0)) >> shift & 63
         if rank > old:
             bits = (old ^ rank) << shift
             buffer[at] ^= bits & 0xFF
             if bits >> 8:
                 buffer[at + 1] ^= bits >> 8
-    return bytes(buffer)
+    view = memoryview(value)
+    return b"".join((view[:start], buffer, view[start + len(buffer) :]))
 
 
 # Below, a long integer stands for a vector of bytes, so that plain Python too handles all registers in microseconds.

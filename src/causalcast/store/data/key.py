@@ -13,6 +13,7 @@ The state is a function of the writes and of happens-before:
 from __future__ import annotations
 
 from functools import partial
+from gc import is_tracked
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
@@ -52,6 +53,8 @@ class _Header(msgspec.Struct, array_like=True, gc=False):
 
 _NO_HEADER: Final = _Header((), (), ())
 _decode_header: Final = msgspec.msgpack.Decoder(_Header).decode
+_FLAT: Final = (dict, set, type(None))
+"""`hide` does not enter these."""
 _NOTHING: Final[dict[Any, Any]] = {}
 
 
@@ -252,7 +255,8 @@ class Key:
                 for field in part.items:
                     changing(self, part, field)
         self.parts = {} if shown is None else {shown.kind: shown}
-        hide(self.parts)
+        if is_tracked(self.parts):
+            hide(self.parts)
         self.heads, self.covered, self.due = (), True, None
         if shown is not None and 0 < (at := self.deadline(shown.kind)) < NEVER:
             self.deadlines = (Deadline(max(self.leases), shown.kind, at),)
@@ -277,9 +281,12 @@ class Key:
 
     def hide(self) -> None:
         """Hide the containers that its values have by now from the garbage collector."""
-        hide(self, self.parts)
+        found: list[object] = [self, self.parts, *self.parts.values()]
+        roots = list(filter(is_tracked, found))
         for part in self.parts.values():
-            hide(part, *part.containers())
+            roots += [each for each in part.containers() if is_tracked(each) or not isinstance(each, _FLAT)]
+        if roots:
+            hide(*roots)
 
     def row(self) -> bytes | None:
         """All but the fields, as it is stored."""

@@ -1,0 +1,1 @@
+from causalcast.store.data.hyperloglog cimport raised
