@@ -255,8 +255,7 @@ class Key:
                 for field in part.items:
                     changing(self, part, field)
         self.parts = {} if shown is None else {shown.kind: shown}
-        if is_tracked(self.parts):
-            hide(self.parts)
+        hide(*filter(is_tracked, [self.parts]))
         self.heads, self.covered, self.due = (), True, None
         if shown is not None and 0 < (at := self.deadline(shown.kind)) < NEVER:
             self.deadlines = (Deadline(max(self.leases), shown.kind, at),)
