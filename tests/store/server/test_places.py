@@ -398,3 +398,113 @@ def test_holders_find_a_difference_and_replay_lost_writes_among_themselves(tmp_p
         assert b"MARKER" not in sites.network.heard["tokyo"]
 
     placed(tmp_path, scenario, compare_interval=500)
+
+
+@pytest.mark.parametrize("listed", [("pariss",), ("paris", "tokio")])
+def test_a_flag_with_a_mistyped_site_deletes_nothing(tmp_path, listed):
+    async def scenario(sites, paris, tokyo):
+        await paris("SET eu:a 1")
+        await level(paris, tokyo)
+        await sites.stop("tokyo")
+        sites.places = [Place(b"eu:*", listed)]
+        await sites.start("tokyo")
+        tokyo = await sites.dial("tokyo")
+        refusal = await tokyo("SET eu:b 1")
+        assert [keys_at(sites, name) for name in sites.servers] == [["eu:a"]] * 2
+        assert f"'{listed[-1]}' is no site of this store (is it " in refusal
+        assert await tokyo.pipeline("CAUSAL PLACE eu:* paris", "INCR eu:a") == ["OK", 2]
+
+    placed(tmp_path, scenario, ("paris", "tokyo"), ())
+
+
+def test_a_founder_tells_of_a_mistyped_site(tmp_path, caplog, limits):
+    limits(moving, JOIN_S=1)
+
+    async def scenario(sites):
+        assert "no site of such a name has joined" in await (await sites.dial("paris"))("SET eu:a 1")
+        await clock.until(lambda: "'tokio' is no site of this store (is it tokyo?)" in caplog.text)
+
+    run(tmp_path, scenario, places=[Place(b"eu:*", ("tokio",))])
+
+
+@pytest.mark.parametrize("before", [(), (EU,)])
+def test_a_change_whose_only_new_holder_is_evicted_meanwhile_deletes_nothing(tmp_path, before, monkeypatch):
+    async def scenario(sites, paris, london, tokyo):
+        async def gather_late(*args):
+            await gather(*args)
+            await sites.kill("london")
+            assert await tokyo("CAUSAL EVICT london") == "OK"
+            await clock.until(lambda: len(sites.engine("paris").sites.others()) == 1)
+
+        await paris("SET eu:a 1")
+        await level(paris, london, tokyo)
+        gather = moving.Moving._gather_writes
+        monkeypatch.setattr(moving.Moving, "_gather_writes", gather_late)
+        assert (await paris("CAUSAL PLACE eu:* london")).startswith("-TRYAGAIN")
+        assert await paris("INCR eu:a") == 2
+
+    placed(tmp_path, scenario, places=before)
+
+
+def test_lost_writes_reach_only_the_sites_that_hold_their_keys_by_now(tmp_path):
+    """london is the first site by name, and so replays what has no place."""
+
+    async def scenario(sites, paris, london, tokyo):
+        await paris.pipeline("RPUSH us:MARKER a b")
+        await level(paris, london, tokyo)
+        with sites.apart("paris"):
+            await paris("LPOP us:MARKER")  # its entry names the key in a text alone
+            await paris("PFADD MARKER-visitors a")  # and this one a key beside it, which has no place
+            await paris.pipeline("MULTI", "INCR eu:a", "INCR jp:MARKER", "INCR all", "EXEC")
+            await london("CAUSAL EVICT paris")
+            await clock.until(lambda: len(sites.engine("tokyo").sites.others()) == 1)
+        await clock.until(lambda: len(sites.engine("tokyo").sites.others()) == 2 and sites.servers["paris"].ready)
+        await whole(sites)
+        for step in ("eu:* london", "jp:* tokyo"):
+            assert await tokyo(f"CAUSAL PLACE {step}") == "OK"
+        paris = await sites.dial("paris")
+        sites.network.heard["london"].clear()  # jp:MARKER had no place when it was sent
+        for failed in (None, 0):
+            report = await paris("CAUSAL LOST REPLAY")
+            assert not errors(report)
+            assert failed in {None, report[report.index("failed") + 1]}
+            assert await paris.pipeline("GET eu:a", "GET all") == ["1", "1"]
+        await level(paris, london, tokyo)
+        assert b"MARKER" not in sites.network.heard["london"]
+        withheld = (tmp_path / "paris.lost.withheld").read_text()
+        assert all(key in withheld for key in ("us:MARKER", "MARKER-visitors", "jp:MARKER"))
+
+    places = [Place(pattern, ("paris", "tokyo")) for pattern in (b"us:*", b"*-visitors")]
+    placed(tmp_path, scenario, places=places)
+
+
+def test_a_void_write_is_listed_by_its_evicted_author_and_replayed_in_its_place(tmp_path):
+    async def scenario(sites, _paris, london, tokyo):
+        sites.network.cut(pairs := [frozenset(("paris", "london"))])
+        await _paris.pipeline("INCR eu:MARKER")
+        await level(_paris, tokyo)
+        await sites.kill("paris")
+        await tokyo("CAUSAL EVICT paris")
+        await clock.until(lambda: sites.servers["london"].site.report()["voided_batches"])
+        sites.network.heal(pairs)
+        await sites.start("paris")
+        await clock.until(lambda: len(sites.engine("tokyo").sites.others()) == 2 and sites.servers["paris"].ready)
+        await whole(sites)
+        paris = await sites.dial("paris")
+        assert (await paris("CAUSAL LOST LIST"))[2:6] == ["certain", 0, "unproven", 1]
+        for request, value in (("REPLAY", None), ("REPLAY UNPROVEN", "1"), ("REPLAY UNPROVEN", "1")):
+            assert not errors(await paris(f"CAUSAL LOST {request}"))
+            await level(paris, london, tokyo)
+            assert await london("GET eu:MARKER") == value
+        assert b"MARKER" not in sites.network.heard["tokyo"]
+
+    placed(tmp_path, scenario)
+
+
+def test_a_site_says_which_places_its_backup_lacks(tmp_path, caplog):
+    async def scenario(_sites, *lines):
+        for line, lacks in zip(lines, (False, True), strict=True):
+            assert await line.pipeline(f"CONFIG SET dbfilename {lacks}.rdb", "SAVE") == ["OK", "OK"]
+            assert ("the backup lacks the keys of 'eu:*'=paris" in caplog.text) == lacks
+
+    placed(tmp_path, scenario, ("paris", "tokyo"), [Place(b"eu:*", ("paris",))], dir=tmp_path)

@@ -10,8 +10,7 @@ from __future__ import annotations
 import logging
 import re
 import zlib
-from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from causalcast import member_name
 from causalcast.datatypes.timeline import clock_of
@@ -23,12 +22,14 @@ from causalcast.store.engine.client import Client, Wait
 from causalcast.store.engine.homes.forwarding import request_for, send_alone
 from causalcast.store.errors import AbortError, ReplyError, shown
 from causalcast.store.numbers import integer, natural
-from causalcast.store.resp import Arguments, Reply, quoted
+from causalcast.store.resp import Arguments, Encoded, Reply, RequestParser, quoted
 
 if TYPE_CHECKING:
     from causalcast.store.data.database import Database
     from causalcast.store.engine.engine import Engine
     from causalcast.store.table import Command
+
+    _Steps = list[tuple[Command, Arguments]]
 
 logger = logging.getLogger("causalcast")
 
@@ -113,27 +114,52 @@ class Replayer:
         """Take a client's transaction of entries, and return its reply or the wait for it. Raises `ReplyError`."""
         engine = self._engine
         engine.require_writable()
-        site = min([engine.name, *map(member_name, engine.sites.others())])
-        keys = (key for entry, args in steps for key in entry.keys(args))
-        if place := next(filter(None, map(engine.places.table.of, keys)), None):
-            return self._at_holder(client, place, steps)
-        if client.id and site != engine.name:
-            if site not in map(member_name, engine.sites.connected()):
-                raise ReplyError(f"HOMEDOWN lost writes are replayed by {site}, which cannot be reached")
-            engine.end_transaction(client)
-            request = request_for(client, site, [self._proven(args) for _, args in steps], {})
-            return Wait(partial(send_alone, client, request))
-        return self._replay(client, steps)
-
-    def _at_holder(self, client: Client, place: Place, steps: list[tuple[Command, Arguments]]) -> Reply:
-        """Have entries replayed by the first holder of their place, since no other site may see them."""
-        engine = self._engine
-        site = min(engine.places.present(place), default="")
-        if site == engine.replica.identity or not client.id:
-            return self._replay(client, steps)
+        place, kept = None, list[bytes]()
+        if engine.places.active:
+            place, steps, kept = self._within_place(steps)
+        # The first holder replays the entries of a place, since no other site may see them.
+        holder = min(engine.places.present(place), default="") if place else ""
+        site = member_name(holder) if place else min([engine.name, *map(member_name, engine.sites.others())])
+        if not client.id or site == engine.name:
+            return _with_kept(self._replay(client, steps), kept)
+        if place is None and site not in map(member_name, engine.sites.connected()):
+            raise ReplyError(f"HOMEDOWN lost writes are replayed by {site}, which cannot be reached")
         engine.end_transaction(client)
         commands = [self._proven(args) for _, args in steps]
-        return Wait(partial(engine.places.forwarding.ask_only, client, site, place.holders, commands, {}))
+
+        async def ask() -> Reply:
+            if place is None:
+                return _with_kept(await send_alone(client, request_for(client, site, commands, {})), kept)
+            return _with_kept(
+                await engine.places.forwarding.ask_only(client, holder, place.holders, commands, {}), kept
+            )
+
+        return Wait(ask)
+
+    def _within_place(self, steps: _Steps) -> tuple[Place | None, _Steps, list[bytes]]:
+        """Return the place of entries, the steps that may go there, and the other commands as a report has them.
+
+        The table may have changed since a batch was written, so its keys can have several places by now.
+        Raises `ReplyError` while one of them is changing, when the replay can still be repeated.
+        """
+        places = self._engine.places
+        places.require_thawed(steps)
+        across = [args for entry, args in steps if len({*map(places.holders_of, entry.keys(args))}) > 1]
+        beside = {key for args in across if args[0].lower() == b"pfmerge" for key in args[2:]}
+        keys = (key for entry, args in steps for key in entry.keys(args) if key not in beside)
+        place = next(filter(None, map(places.table.of, keys)), None)
+        site = min(places.present(place), default="") if place else ""
+        going, kept, database = [], [], b"0"
+        for entry, args in steps:
+            named = entry.keys(args)
+            database = args[1] if entry.name == "select" else b"0" if Header.parse(args) else database
+            foreign = site and any(x and site not in x.holders for x in map(places.table.of, named))
+            # The text of an ECHO names keys.
+            if foreign or entry.name == "echo" or args in across or not beside.isdisjoint(named):
+                kept.append(b"%b %b" % (database, quoted(args).encode()))
+            else:
+                going.append((entry, args))
+        return place, going, kept
 
     def _replay(self, client: Client, steps: list[tuple[Command, Arguments]]) -> Reply:
         engine = self._engine
@@ -240,6 +266,14 @@ class Replayer:
             if not found[1]:  # with a deadline the stamp is the lease, and outlasts later edits
                 return b""
         return MAYBE_NEWER
+
+
+def _with_kept(reply: Reply, kept: list[bytes]) -> Reply:
+    """Return the report of a replay with the commands that were kept out of it, as failed ones."""
+    if not kept or isinstance(reply, ReplyError) or (isinstance(reply, Encoded) and reply.startswith(b"-")):
+        return reply
+    report = RequestParser().feed(bytes(reply))[0] if isinstance(reply, Encoded) else cast("Arguments", reply)
+    return [*report, *(word for text in kept if REPLAYED in report[::2] for word in (FAILED, text))]
 
 
 def _shown(db: Database, name: Name) -> bytes | Value | None:

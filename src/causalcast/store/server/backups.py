@@ -26,6 +26,7 @@ from typing import IO, TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 
 from causalcast.store.data.cut import SEGMENT_BYTES, Cut, Merge
 from causalcast.store.data.digests import Digests
+from causalcast.store.engine.places.routing import describe
 from causalcast.store.errors import ReplyError
 from causalcast.store.rdb.writing import HEADER_BYTES, is_own
 from causalcast.store.resp import Reply, Several
@@ -161,6 +162,12 @@ class Backups:
         self.saved_s = int(time.time())
         self._since, self._saves, self._keys, self._error = time.monotonic(), self._saves + 1, merge.keys, ""
         logger.info("%s has written the backup %s: %s keys", self._engine.name, path, f"{merge.keys:,}")
+        self._warn_of_places()
+
+    def _warn_of_places(self) -> None:
+        places = self._engine.places
+        if lacking := [describe(each) for each in places.table.places if not places.holds(each)]:
+            logger.warning("the backup lacks the keys of %s: back up a holder of each too", " ".join(lacking))
 
     async def send(self, client: Client) -> Reply:
         """Carry out SYNC: send a backup as a master sends one to a replica, and hang up. Raises `ReplyError`."""
@@ -172,6 +179,7 @@ class Backups:
                     await _in_thread(partial(_append, file), merge.pieces(made_s))
             except OSError as error:
                 raise ReplyError(f"ERR cannot write a backup in {folder}: {_reason(error)}") from None
+            self._warn_of_places()
             await client.send_raw(b"$%d\r\n" % file.tell())
             file.seek(0)
             with contextlib.suppress(OSError):  # the client sees that the file is cut short

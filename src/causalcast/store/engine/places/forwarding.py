@@ -139,6 +139,7 @@ class Forwarding:
         holders = [each for each in self._places.present(place) if each in connected]
         holders.sort(key=lambda each: max(self._failed.get(each, 0), limit - SHUNNED_S - config.home_timeout / 1000))
         reason = "none of its sites can be reached" if self._places.present(place) else "none of its holders is left"
+        reason = reason if place.holders else "no site of such a name has joined"
         for site in holders:
             seconds, name = limit - time.monotonic(), member_name(site)
             if not writes and site != holders[-1]:

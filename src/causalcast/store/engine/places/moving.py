@@ -47,6 +47,8 @@ FORMAT: Final = 2
 TICK_S: Final = 0.1
 RETRY_S: Final = 2.0
 """About so long after it has failed, a change that no client has asked for is tried again."""
+JOIN_S: Final = 60.0
+"""So long after its start, a site warns of listed names that no site has."""
 ANSWER_S: Final = 600.0
 """How long the giver waits for a site while writes go on. A site may first have to remove many keys."""
 FROZEN_ANSWER_S: Final = 10.0
@@ -84,6 +86,9 @@ class Moving:
         """While this site gives keys: those that were written since they were last copied."""
         self._receiving: tuple[_Copy, copies.Receiver] | None = None
         self._warned: set[str] = set()
+        self._began = time.monotonic()
+        self.obstacle = ""
+        """Why the last change that no client has asked for has failed."""
 
     def note(self, payload: bytes) -> None:
         """Take note of a batch that was sent or applied."""
@@ -126,7 +131,8 @@ class Moving:
                 places.active and not places.changes and time.monotonic() > retry and (error := await self._catch_up())
             ):
                 retry = time.monotonic() + RETRY_S * random.uniform(0.5, 1.5)
-                self._warn_once(f"a place is not yet as it should be: {error.partition(' ')[2]}")
+                self.obstacle = error.partition(" ")[2]
+                self._warn_once(f"a place is not yet as it should be: {self.obstacle}")
 
     def _end_changes(self) -> None:
         """End the changes that cannot go on: this site's own, and those of sites that are out of the group."""
@@ -154,12 +160,26 @@ class Moving:
             if ready and min(reached.intersection(givers), default="") == self._me:
                 alike = [x for x in places.table.places if (x.holders, {*x.sites}) == (place.holders, {*place.sites})]
                 return await self._attempt(alike)
+            if time.monotonic() > self._began + JOIN_S and (error := self._unknown_site(place)):
+                self._warn_once(f"a place has fewer holders than it lists: {error}")
         if places.awaited:
-            return await self._attempt(places.awaited[:1])
+            flag = places.awaited[0]
+            # With a mistyped name, sites would delete keys that fewer than intended have, or nobody.
+            if set(self._listed(flag)) != self._members() and (error := self._unknown_site(flag)):
+                return f"ERR {error}"
+            return await self._attempt([flag])
         for flag in places.flags:
             found = places.table.by_pattern.get(flag.pattern)
             if found is None or (found.sites, found.strict) != (flag.sites, flag.strict):
                 self._warn_once(f"--place has no effect on '{shown(flag.pattern)}' any more; see CAUSAL PLACES")
+        return ""
+
+    def _unknown_site(self, place: Place) -> str:
+        """Return a text about the first listed name that no site has, if there is one."""
+        try:
+            self._engine.homes.placement.require_members(list(place.sites))
+        except ReplyError as error:
+            return f"for '{shown(place.pattern)}', {str(error).removeprefix('ERR ')}"
         return ""
 
     def _warn_once(self, text: str) -> None:
@@ -316,6 +336,8 @@ class Moving:
         if runs:
             await self._copy([self._take_written()], takers, runs, FROZEN_ANSWER_S, confirmed=True)
         self._require_possible(after)
+        if any(each.sites and not (each.holders and {*each.holders} <= self._members()) for each in change.updates):
+            raise ReplyError("TRYAGAIN a listed site has left meanwhile; nothing has changed")
         self._say(replace(change, stage=Change.DONE))
         with contextlib.suppress(ReplyError):  # a site that fails now tidies when it is back
             await asyncio.gather(self._tidy(), self._ask(sites, lambda _: Confirm(tidy=True), ANSWER_S))

@@ -141,6 +141,10 @@ class Places:
         """Whether this site holds the keys of a place, or those that have none."""
         return place is None or self._me in place.holders
 
+    def holders_of(self, key: bytes) -> tuple[str, ...]:
+        """Return the holders of a key's place, which are none if it has no place."""
+        return _holders(self.table.of(key))
+
     def has(self, name: Name) -> bool:
         """Whether this site holds a key. One that it does not may be here all the same, while it comes or goes."""
         return not self.active or self.holds(self.table.of_name(name))
@@ -216,11 +220,21 @@ class Places:
             session_of(client).wrote = (place.holders, self._me) if place else None
         return None
 
+    def require_thawed(self, steps: list[tuple[Command, Arguments]]) -> None:
+        """Raise `AbortError` if these steps write a key that must not be written now."""
+        if (key := self._frozen_key(steps)) is not None:
+            raise self._frozen_error(key)
+
     def _frozen_key(self, steps: list[tuple[Command, Arguments]]) -> bytes | None:
         keys = (key for entry, args in steps if entry.replicates for key in entry.keys(args))
         return next(filter(self.is_frozen, keys), None)
 
     def _frozen_error(self, key: bytes) -> AbortError:
+        if not self.changes and self.moving.obstacle:
+            return AbortError(
+                f"TRYAGAIN '{shown(key)}' waits for the place that --place names, and nothing was written: "
+                f"{self.moving.obstacle}"
+            )
         givers = ", ".join(map(member_name, self.changes)) or "every site"
         return AbortError(f"TRYAGAIN '{shown(key)}' is changing its place, which needs {givers}; nothing was written")
 
