@@ -390,6 +390,7 @@ def test_holders_find_a_difference_and_replay_lost_writes_among_themselves(tmp_p
             await clock.until(lambda: len(sites.engine("tokyo").sites.others()) == 1)
         await clock.until(lambda: len(sites.engine("tokyo").sites.others()) == 2 and sites.servers["paris"].ready)
         await whole(sites)
+        await clock.until((tmp_path / "paris.lost").exists)
         paris = await sites.dial("paris")
         for _ in range(2):
             assert not errors(await paris("CAUSAL LOST REPLAY"))
@@ -463,6 +464,7 @@ def test_lost_writes_reach_only_the_sites_that_hold_their_keys_by_now(tmp_path):
         for step in ("eu:* london", "jp:* tokyo"):
             assert await tokyo(f"CAUSAL PLACE {step}") == "OK"
         paris = await sites.dial("paris")
+        await clock.until((tmp_path / "paris.lost").exists)
         sites.network.heard["london"].clear()  # jp:MARKER had no place when it was sent
         for failed in (None, 0):
             report = await paris("CAUSAL LOST REPLAY")
@@ -491,6 +493,7 @@ def test_a_void_write_is_listed_by_its_evicted_author_and_replayed_in_its_place(
         await clock.until(lambda: len(sites.engine("tokyo").sites.others()) == 2 and sites.servers["paris"].ready)
         await whole(sites)
         paris = await sites.dial("paris")
+        await clock.until((tmp_path / "paris.lost").exists)
         assert (await paris("CAUSAL LOST LIST"))[2:6] == ["certain", 0, "unproven", 1]
         for request, value in (("REPLAY", None), ("REPLAY UNPROVEN", "1"), ("REPLAY UNPROVEN", "1")):
             assert not errors(await paris(f"CAUSAL LOST {request}"))
