@@ -57,6 +57,16 @@ def test_every_way_gives_a_private_file_that_redis_loads_and_info_describes(site
     assert keys_in(tmp_path / "a.rdb") == keys_in(tmp_path / "b.rdb") == keys_in(file)
 
 
+def test_an_export_says_that_it_lacks_a_place_and_no_pattern_gets_two(tmp_path, capsys):
+    assert _run(["store", "lima", "--place=eu:*=lima", "--strict-place=eu:*=paris"]) == 2
+    assert "'eu:*' is given twice" in capsys.readouterr().err
+    with Cluster(tmp_path, direct=True) as cluster, redis_server() as port:
+        site = cluster.add("lima", "--place=eu:*=paris")
+        for target in (str(tmp_path / "part.rdb"), f"redis://127.0.0.1:{port}"):
+            assert _run(["store", "export", target, f"--port={site.port}"]) == 0
+            assert "the copy lacks the places" in capsys.readouterr().err
+
+
 def test_no_transaction_is_torn_in_a_backup_under_writes(site):
     site.client.mset(dict.fromkeys(range(4000), 0))
     done = threading.Event()

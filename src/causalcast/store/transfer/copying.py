@@ -15,7 +15,7 @@ from causalcast.store.rdb.model import Entry, Library, crc64
 from causalcast.store.transfer.files import publish
 from causalcast.store.transfer.replication import receive_snapshot
 from causalcast.store.transfer.servers import LinkLostError, Server, printable
-from causalcast.store.transfer.sources import RdbFile, Running
+from causalcast.store.transfer.sources import RdbFile, Running, tell_of_places
 from causalcast.store.transfer.writes import atomically, commands, difference, loss, refusal
 
 if TYPE_CHECKING:
@@ -219,6 +219,7 @@ def fetch(url: str, folder: Path, selection: Selection, report: Report) -> RdbFi
     try:
         file: IO[bytes]
         with tempfile.TemporaryFile(dir=folder) as file:
+            tell_of_places(server, report)
             server.ask(b"REPLCONF", b"rdb-only", b"1")
             server.socket.sendall(b"SYNC\r\n")
             receive_snapshot(server, file, lambda size: report.is_due() and report.say(f"received {size:,} bytes"))

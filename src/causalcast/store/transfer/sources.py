@@ -18,7 +18,7 @@ from causalcast.store.errors import StoreError
 from causalcast.store.patterns import matcher
 from causalcast.store.rdb.model import STREAM, STRING, Entry, Library, RdbError
 from causalcast.store.rdb.reading import read_file
-from causalcast.store.transfer.servers import KEYS_AT_ONCE, SLOTS, Found, Server
+from causalcast.store.transfer.servers import KEYS_AT_ONCE, SLOTS, Found, Server, fields_of
 from causalcast.store.transfer.writes import BYTES_AT_ONCE, now_ms, unexpired
 
 if TYPE_CHECKING:
@@ -145,6 +145,15 @@ class JournalRows:
                 yield Entry(db.number, key, value, None if (deadline := db.deadline(key)) == NEVER else deadline)
 
 
+def tell_of_places(server: Server, report: Report) -> None:
+    """Say so if a server is a site that holds only a part of its store."""
+    (about,) = server.run([[b"INFO", b"causal"]])
+    if isinstance(about, bytes) and (count := fields_of(about).get("places_elsewhere", "0")) != "0":
+        report.say(
+            f"the copy lacks the places that {server.title} does not hold ({count}); CAUSAL PLACES lists their holders"
+        )
+
+
 class Running:
     """A running server, or all masters of the cluster that it belongs to. Close it after use."""
 
@@ -156,6 +165,7 @@ class Running:
             self._first = first = Server(url)
             undo.callback(first.close)
             self.title, self._layout = first.title, first.layout()
+            tell_of_places(first, report)
             self.selection = selection if first.database is None else selection._replace(database=first.database)
             self.servers = [first] if self._layout is None else []
             for address, slots in (self._layout or {}).items():

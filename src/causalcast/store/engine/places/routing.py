@@ -283,6 +283,7 @@ class Places:
         places, reached = self.table.places, {self._me, *self._engine.sites.connected()}
         return {
             "places_here": sum(map(self.holds, places)),
+            "places_elsewhere": sum(not self.holds(each) for each in places),
             "places_unreachable": sum(reached.isdisjoint(each.holders) for each in places),
             "places_incomplete": sum(len(self.present(each)) < len(each.sites) for each in places) + len(self.awaited),
             "places_changing": len(self.changes),
