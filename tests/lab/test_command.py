@@ -66,7 +66,7 @@ def test_run_repeat_and_compare(tmp_path: Path) -> None:
     assert [row["id"] for row in table] == list(rows)
     page = (pages / "compare.html").read_text()
     assert page.count("data:image/svg+xml;base64,") == 1
-    assert "not &lt;0.5" in page
+    assert "not &lt;0.5" in re.sub(r"</?span[^>]*>", "", page)
     assert not re.search(r'(src|href)="?https?:', page)
     terminal = invoke("lab", "compare", path, "--results", kept)
     assert terminal.returncode == 0

@@ -149,14 +149,14 @@ def test_a_joiner_whose_contact_dies_amid_the_state_takes_it_from_another(
             a = await members.open("a")
             a.state.update({f"k{n}": bytes(100_000) for n in range(20)})
             b = await members.open("b", a)
-            chunks = transfer._chunks
+            chunks = transfer.chunks_of
 
             def dying(rows: Any) -> Iterator[Any]:
-                monkeypatch.setattr(transfer, "_chunks", chunks)
+                monkeypatch.setattr(transfer, "chunks_of", chunks)
                 yield next(chunks(rows))
                 members.kill(a)
 
-            monkeypatch.setattr(transfer, "_chunks", dying)
+            monkeypatch.setattr(transfer, "chunks_of", dying)
             limits(WELCOME_S=0.1)
             assert (await members.open("c", a, b)).state == b.state
             assert a.status().phase == "closed"
@@ -286,17 +286,17 @@ def test_rows_that_change_during_the_copy_arrive_and_the_group_does_not_wait(mon
         async with counters() as members:
             a = await members.open("a")
             a.state.update(deleted=b"x", emptied=b"x", large=bytes(600_000))
-            chunks = transfer._chunks
+            chunks = transfer.chunks_of
 
             def changing(rows: Any) -> Iterator[Any]:
-                monkeypatch.setattr(transfer, "_chunks", chunks)
+                monkeypatch.setattr(transfer, "chunks_of", chunks)
                 yield from chunks(rows)
                 del a.state["deleted"]
                 a.state["emptied"] = b""
                 a.send(b"new")
                 assert not a.status().unstable
 
-            monkeypatch.setattr(transfer, "_chunks", changing)
+            monkeypatch.setattr(transfer, "chunks_of", changing)
             assert dict((await members.open("b", a)).state) == {"emptied": b"", "new": b"1", "large": bytes(600_000)}
 
     run(main())
