@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import subprocess
 import sys
 from pathlib import Path
@@ -21,7 +20,6 @@ def started(tmp_path, monkeypatch):
     """Run `causalcast store paris` up to where it would serve; gives its result, and what the site was given."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
-    monkeypatch.setattr(logging.getLogger("causalcast"), "filters", [*logging.getLogger("causalcast").filters])
 
     def start(*flags, **files):
         for name, text in files.items():
@@ -149,3 +147,10 @@ def test_control_characters_reach_neither_a_log_nor_a_terminal(started, caplog):
     logger_named("causalcast").warning("%s: 100%% of %s", "a\nforged", "é\x1b[2J\x9b\u202e")
     assert caplog.messages == [r"a\nforged: 100% of é\x1b[2J\x9b\u202e"]
     assert "\x1b" not in started("--password-file=\x1b[2J")
+
+
+def test_the_command_leaves_no_filter_on_the_logger():
+    logger = logger_named("causalcast")
+    before = logger.filters[:]
+    assert invoke("store", "paris", "--place", "eu:*").returncode == 2
+    assert logger.filters == before
