@@ -17,7 +17,6 @@ import base64
 import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import lru_cache
 from typing import TYPE_CHECKING, Self, TypeAlias
 
 import msgspec
@@ -104,13 +103,9 @@ class Context(msgspec.Struct, eq=False, gc=False):
 
 def context_of(origin: ProcessId, counter: int, clock: int, epoch: int, missed: Mapping[ProcessId, int]) -> Context:
     """The context of a batch."""
-    series = _series(epoch, origin)
+    # Not cached: small objects that outlive a burst of writes keep Python's allocator from giving its memory back.
+    series = epoch.to_bytes(ORIGIN_AT - EPOCH_AT) + origin.encode()
     return Context(origin, counter, clock, epoch, missed, (clock << 48 | counter).to_bytes(EPOCH_AT) + series, series)
-
-
-@lru_cache(maxsize=1024)
-def _series(epoch: int, origin: ProcessId) -> bytes:
-    return epoch.to_bytes(ORIGIN_AT - EPOCH_AT) + origin.encode()
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
