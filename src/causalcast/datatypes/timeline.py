@@ -103,9 +103,13 @@ class Context(msgspec.Struct, eq=False, gc=False):
 
 def context_of(origin: ProcessId, counter: int, clock: int, epoch: int, missed: Mapping[ProcessId, int]) -> Context:
     """The context of a batch."""
-    # Not cached: small objects that outlive a burst of writes keep Python's allocator from giving its memory back.
-    series = epoch.to_bytes(ORIGIN_AT - EPOCH_AT) + origin.encode()
+    series = _series(epoch, origin)
     return Context(origin, counter, clock, epoch, missed, (clock << 48 | counter).to_bytes(EPOCH_AT) + series, series)
+
+
+def _series(epoch: int, origin: ProcessId) -> bytes:
+    # Not cached: small objects that outlive a burst of writes keep Python's allocator from giving its memory back.
+    return epoch.to_bytes(ORIGIN_AT - EPOCH_AT) + origin.encode()
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
