@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from causalcast.protocols import STACKS
@@ -45,30 +45,27 @@ DELAYS: st.SearchStrategy[Delay] = st.one_of(
 DURABLE = [name for name, entry in STACKS.items() if not entry.session_links]
 
 
-@st.composite
-def networks(draw: st.DrawFn, names: list[str]) -> Network:
+def networks(names: list[str]) -> st.SearchStrategy[Network]:
     pairs = st.lists(st.sampled_from(names), min_size=2, max_size=2, unique=True)
-    links = draw(st.lists(st.builds(lambda pair, delay: Link(*pair, delay), pairs, DELAYS), max_size=2))
-    row = st.lists(MS, min_size=len(names), max_size=len(names)).map(tuple)
-    rows = st.lists(row, min_size=len(names), max_size=len(names)).map(tuple)
-    return Network(
-        delay=draw(DELAYS),
-        fifo=draw(st.booleans()),
-        links=tuple(links),
-        matrix=draw(st.none() | st.builds(Matrix, rows, st.sampled_from([0.0, 0.15]))),
-        sites=draw(st.none() | st.builds(Sites, st.integers(1, 3), DELAYS)),
-        rise=draw(st.none() | st.builds(Rise, MS, MS, MS)),
-        processing_ns=draw(st.sampled_from([0, 0, NS_PER_MS])),
-        transmission_ns=draw(st.sampled_from([0, 0, NS_PER_MS])),
-        bits_per_second=draw(st.sampled_from([None, None, 100_000])),
-        loss=draw(st.sampled_from([0.0, 0.0, 0.2])),
-        duplication=draw(st.sampled_from([0.0, 0.0, 0.3])),
-        tick_ns=draw(st.sampled_from([1, 1000, NS_PER_MS])),
+    row = st.tuples(*[MS] * len(names))
+    return st.builds(
+        Network,
+        delay=DELAYS,
+        fifo=st.booleans(),
+        links=st.lists(st.builds(lambda pair, delay: Link(*pair, delay), pairs, DELAYS), max_size=2).map(tuple),
+        matrix=st.none() | st.builds(Matrix, st.tuples(*[row] * len(names)), st.sampled_from([0.0, 0.15])),
+        sites=st.none() | st.builds(Sites, st.integers(1, 3), DELAYS),
+        rise=st.none() | st.builds(Rise, MS, MS, MS),
+        processing_ns=st.sampled_from([0, 0, NS_PER_MS]),
+        transmission_ns=st.sampled_from([0, 0, NS_PER_MS]),
+        bits_per_second=st.sampled_from([None, None, 100_000]),
+        loss=st.sampled_from([0.0, 0.0, 0.2]),
+        duplication=st.sampled_from([0.0, 0.0, 0.3]),
+        tick_ns=st.sampled_from([1, 1000, NS_PER_MS]),
     )
 
 
-@st.composite
-def faults(draw: st.DrawFn, names: list[str]) -> list[Fault]:
+def faults(names: list[str]) -> st.SearchStrategy[list[Fault]]:
     two = st.lists(st.sampled_from(names), min_size=2, max_size=2, unique=True)
     one: st.SearchStrategy[Fault] = st.one_of(
         st.builds(Crash, st.sampled_from(names), MS),
@@ -82,21 +79,23 @@ def faults(draw: st.DrawFn, names: list[str]) -> list[Fault]:
         st.builds(lambda pair, at, duration: Cut(*pair, at, duration), two, MS, MS),
         st.builds(lambda pair, at, down, up, times: Flap(*pair, at, down, up, times), two, MS, MS, MS, st.just(3)),
     )
-    return draw(st.lists(one, max_size=4))
+    return st.lists(one, max_size=4)
 
 
-@settings(max_examples=250, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-@given(st.data(), st.sampled_from(DURABLE), st.integers(2, 5), st.integers(0, 1000), st.none() | DELAYS)
-def test_both_simulators_write_the_same_trace(
-    data: st.DataObject, stack_name: str, nodes: int, seed: int, thinking: Delay | None
-) -> None:
-    names = process_names(nodes)
-    network = data.draw(networks(names))
-    plan = data.draw(faults(names))
-    workload = data.draw(
-        st.builds(Broadcasts, st.integers(0, 6), DELAYS, st.integers(0, 9), st.none() | st.integers(0, 3))
-        | st.builds(Replies, st.integers(1, 3), DELAYS)
-    )
+# Built once: building and validating a strategy costs more than a simulation.
+CONDITIONS = st.one_of(
+    st.tuples(st.just(nodes), networks(process_names(nodes)), faults(process_names(nodes))) for nodes in range(2, 6)
+)
+WORKLOADS = st.one_of(
+    st.builds(Broadcasts, st.integers(0, 6), DELAYS, st.integers(0, 9), st.none() | st.integers(0, 3)),
+    st.builds(Replies, st.integers(1, 3), DELAYS),
+)
+
+
+@settings(max_examples=250)
+@given(st.sampled_from(DURABLE), CONDITIONS, WORKLOADS, st.integers(0, 1000), st.none() | DELAYS)
+def test_both_simulators_write_the_same_trace(stack_name, conditions, workload, seed, thinking):
+    nodes, network, plan = conditions
     sink = Memory()
     simulate(
         stack_name,
