@@ -9,7 +9,6 @@ import pytest
 from redis.asyncio import Sentinel
 
 from causalcast.store.data.operations import Echo, unpack
-from causalcast.store.engine import announcements
 from causalcast.store.engine.homes import contention
 from causalcast.store.engine.homes.library_homes import PATTERNS, advice
 from causalcast.store.patterns import matcher
@@ -21,8 +20,8 @@ from tests.store.world import World
 THREE = ("paris", "tokyo", "lima")
 
 
-def test_subscribers_of_all_living_sites_count_whoever_restarts(tmp_path, monkeypatch):
-    monkeypatch.setattr(announcements, "MAX_ANNOUNCED_BYTES", 40)
+def test_subscribers_of_all_living_sites_count_whoever_restarts(tmp_path, limits):
+    limits(MAX_ANNOUNCED_BYTES=40)
     rng, channels = random.Random(1), "abcde"
 
     async def scenario(sites):
@@ -101,7 +100,7 @@ def test_a_site_announces_no_address_that_means_another_server_elsewhere(bind, s
     assert (type(echo), echo.announcement.address) == (Echo, announced)
 
 
-def test_two_sites_that_pop_or_lock_a_key_without_a_home_name_its_pattern(tmp_path, caplog):
+def test_two_sites_that_pop_or_lock_a_key_without_a_home_name_its_pattern(tmp_path, caplog, limits):
     contended = {
         "brpop other celery 0.01": ["--home 'other'", "--home-for celery"],
         "set lock:order:17 me nx px 900": ["--home 'lock:order:*'"],
@@ -123,9 +122,8 @@ def test_two_sites_that_pop_or_lock_a_key_without_a_home_name_its_pattern(tmp_pa
             found = (await line("info causal")).partition("missing_homes:")[2].splitlines()[0]
             assert sorted(found.split("; ")) == sorted(x for each in contended.values() for x in each)
 
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(contention, "WINDOW_S", 3)
-        run(tmp_path, scenario, homes=[(b"homed", "paris")])
+    limits(contention, WINDOW_S=3)
+    run(tmp_path, scenario, homes=[(b"homed", "paris")])
     assert caplog.text.count("add --home-for celery=SITES") == 2
 
 

@@ -6,7 +6,7 @@ import asyncio
 import math
 
 import pytest
-from hypothesis import given
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from causalcast.daemon.health import why_not_ready
@@ -16,15 +16,15 @@ from tests import clock
 from tests.store.server.nearby import run
 
 
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(0, 50)), min_size=1, max_size=60), st.sampled_from([8, 99]))
-def test_the_ledger_never_understates_a_lag_and_is_exact_within_its_bound(batches, bound):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(lag, "MAX_ENTRIES", bound)
-        ledger, sent, now = lag.Lag(0), [], 0
-        for counter, (writes, pause) in enumerate(batches, 11):
-            sent.append((writes, now := now + pause))
-            ledger.sent(counter, writes, now)
-            assert len(ledger._entries) < bound
+def test_the_ledger_never_understates_a_lag_and_is_exact_within_its_bound(limits, batches, bound):
+    limits(lag, MAX_ENTRIES=bound)
+    ledger, sent, now = lag.Lag(0), [], 0
+    for counter, (writes, pause) in enumerate(batches, 11):
+        sent.append((writes, now := now + pause))
+        ledger.sent(counter, writes, now)
+        assert len(ledger._entries) < bound
     for count in range(len(sent) + 1):
         lacking = [each for each in sent[len(sent) - count :] if each[0]]
         true = sum(each[0] for each in lacking), (now - lacking[0][1]) / 1000 if lacking else 0

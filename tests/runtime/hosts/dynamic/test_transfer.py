@@ -6,7 +6,7 @@ import asyncio
 import random
 
 import pytest
-from hypothesis import given
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from causalcast import JoinError
@@ -22,19 +22,17 @@ from tests.runtime.counters import counters
 from tests.runtime.crowd import host_of
 
 
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(st.lists(st.tuples(st.integers(0, 6), st.integers(0, 6), st.integers(0, 6))))
-def test_every_chunk_comes_once_and_in_order_wherever_the_connections_break(breaks):
+def test_every_chunk_comes_once_and_in_order_wherever_the_connections_break(limits, breaks):
     table = Table()
     table.load((f"k{number}", b"v") for number in range(20))
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(transfer, "STATE_CHUNK_ROWS", 1)
-        held, got = transfer.Transfer(Copy(table), 0), []
-        for written, arrived, late in [*breaks, (30, 30, 0)]:
-            held.seek(Fetch("rows", 1, len(got)))
-            sent = [
-                held.next(count - max(min(count, arrived) - late, 0)) for count in range(min(written, 21 - len(got)))
-            ]
-            got += sent[:arrived]
+    limits(STATE_CHUNK_ROWS=1)
+    held, got = transfer.Transfer(Copy(table), 0), []
+    for written, arrived, late in [*breaks, (30, 30, 0)]:
+        held.seek(Fetch("rows", 1, len(got)))
+        sent = [held.next(count - max(min(count, arrived) - late, 0)) for count in range(min(written, 21 - len(got)))]
+        got += sent[:arrived]
     assert [key for chunk in got for key, _, _ in chunk.parts] == [key for key, _ in held.copy.rows()]
     assert [chunk.last for chunk in got] == [False] * 20 + [True]
 
