@@ -1,8 +1,8 @@
 """Sites are upgraded one by one under load, from the last release to this checkout: `python -m chaos.upgrade`.
 
 The first site ends by SIGKILL, so that new code replays the old code's journal, and the others by SIGTERM. While the
-versions are mixed, a site of each version joins through an old one, a link is cut, and newer commands are tried.
-The home of a queue gets three sites as soon as it may.
+versions are mixed, a site of each version joins through one of the other, an old one loses its disk, a link is cut, and
+newer commands are tried. The home of a queue gets three sites as soon as it may. Then no old site can join.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 NAMES: Final = ("paris", "tokyo", "lima")
-STEPS: Final = 9
+STEPS: Final = 10
 """Each step is followed by an equal share of the run's time."""
 NEWER_COMMANDS: Final = {
     "GEOADD places 2 48 paris": "",
@@ -42,6 +42,7 @@ NEWER_COMMANDS: Final = {
     "GEOADD at-lima 2 48 paris": "upgrade lima",
 }
 """Each with the error that it gets while old sites are members, if any. Afterwards all work."""
+REFUSAL: Final = "the store has format 2, which 9a7142a cannot read: upgrade this site"
 
 
 class Upgrade:
@@ -59,7 +60,10 @@ class Upgrade:
         self._step("all sites are old", lambda: None)
         self._step("paris is killed and upgraded", partial(_upgrade, paris, gently=False))
         self._step("a new site joins through an old one", partial(cluster.add, "oslo", contacts=[lima]))
-        self._step("an old one joins too", partial(cluster.add, "cairo", contacts=[lima], environment=self._old))
+        self._step(
+            "an old one through a new one", partial(cluster.add, "cairo", contacts=[paris], environment=self._old)
+        )
+        self._step("cairo loses its disk and comes back", partial(_lose_disk, cluster.sites[-1]))
         with cluster.apart(tokyo):
             self.workload.run(self._pause)
         self._step("tokyo was cut off", lambda: None)
@@ -74,6 +78,14 @@ class Upgrade:
             self._step(f"{site.name} is upgraded", partial(_upgrade, site, gently=True))
         self._step("the queue's home gets three sites", partial(paris.causal, "HOME", "queue", ",".join(NAMES)))
         _try_newer_commands(paris, mixed=False)
+        try:
+            cluster.add("quito", contacts=[paris], environment=self._old)
+        except RunError as error:
+            if not str(error).rstrip().endswith(REFUSAL):
+                raise
+            print(f"an old site is refused now: {REFUSAL}")
+        else:
+            raise RunError("an old site has joined a store of format 2")
 
     def _step(self, title: str, action: Callable[[], object]) -> None:
         before = self.workload.outcomes["done"]
@@ -114,6 +126,13 @@ def _upgrade(site: SiteProcess, *, gently: bool) -> None:
     site.start()
 
 
+def _lose_disk(site: SiteProcess) -> None:
+    site.kill()
+    for path in site.folder.glob(f"{site.name}.journal*"):
+        path.unlink()
+    site.start()
+
+
 def _is_new(site: SiteProcess) -> bool:
     return bool(site.client.info("server")["causalcast_version"] == __version__)
 
@@ -139,9 +158,8 @@ def main() -> int:
             until(lambda: not any(site.client.info("causal")["unsettled_keys"] for site in sites), "the metadata to go")
             checks = upgrade.workload.checks(sites[0].client)
             checks["all sites run this checkout"] = all(map(_is_new, sites))
-            checks["no site needed a new copy"] = all(
-                site.client.info("causal")["identity"] == site.name for site in sites
-            )
+            copied = [site.name for site in sites if site.client.info("causal")["identity"] != site.name]
+            checks["only the site without a disk needed a new copy"] = copied == ["cairo"]
     except (RunError, TimeoutError) as error:
         sys.exit(f"chaos: {error}; see {folder}")
     checks["no site logged a defect"] = not any(re.search("Traceback|defect", site.log.read_text()) for site in sites)
