@@ -26,7 +26,6 @@ from causalcast.model import Roster
 from causalcast.model.loading import describe
 from causalcast.protocols import stack
 from causalcast.protocols.tree.process import TreeStack
-from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.simulation import process_names
 
 if TYPE_CHECKING:
@@ -92,6 +91,11 @@ def loads(log: bytes, chosen: Stack) -> list[Call]:
 
 class _Process(ObservedProcess):
     """An observed process that passes for the one inside, since hosts ask for its class."""
+
+    @property
+    def takes_runs(self) -> bool:
+        """See `StackProcess.takes_runs`."""
+        return not (self._watchers.received or self._watchers.handled)
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
@@ -183,9 +187,6 @@ class Member:
             options["peers"] = {peer: addresses[peer] for peer in self.roster.others(self.name)}
         group = causalcast.open(self.name, listen=f"{HOST}:{self._port}", stack=_observed(chosen, self._log), **options)
         self._group = await group.__aenter__()
-        if isinstance(host := group._running, DynamicHost) and any(map(self._log.wants, ("received", "handled"))):
-            # Its shortcut for runs of messages passes by the process, and so by the log.
-            host.protocol.follow = lambda _, messages: next(messages, None)  # type: ignore[assignment]
         self._taking = asyncio.create_task(self._take())
 
     async def connected(self) -> bool:

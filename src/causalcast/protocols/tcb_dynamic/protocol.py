@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import Gap, ProcessId, RawDot
     from causalcast.protocols.layers import Directory
-    from causalcast.protocols.port import Process
+    from causalcast.protocols.port import Process, WireMessage
     from causalcast.protocols.tcb_dynamic.messages import DottedMessage
     from causalcast.protocols.tcb_dynamic.stamps import Fate
 
@@ -41,6 +41,10 @@ class Gauges(Protocol):
     @property
     def joiners(self) -> Collection[ProcessId]:
         """Those who wait for `admit`."""
+
+
+def _first(_sender: ProcessId, messages: Iterator[WireMessage]) -> WireMessage | None:
+    return next(messages, None)
 
 
 class DynamicProtocol:
@@ -62,7 +66,7 @@ class DynamicProtocol:
         """Its public methods are commands and queries like those below."""
         self.take = ordering.take
         """`Process.take`, without the layers between."""
-        self.follow = ordering.follow
+        self.follow = ordering.follow if process.takes_runs else _first
         """See `DynamicTCB.follow`."""
 
     # ------------------------------------------------------------------ this process
