@@ -36,7 +36,12 @@ class Contexts:
 
     def speak(self, column: str, counter: int) -> tuple[tuple[RawDot, ...], tuple[RawDot, ...] | None]:
         """Both contexts of a message that this process makes now, and that follows all that was taken."""
-        before = tuple(self.dots.items()), None if self.seen is None else tuple(self.seen.items())
+        dots = self.dots
+        if len(dots) == 1 and column in dots and self.seen is None:
+            # In a burst it follows only the last one.
+            last, dots[column] = dots[column], counter
+            return ((column, last),), None
+        before = tuple(dots.items()), None if self.seen is None else tuple(self.seen.items())
         self.dots = {column: counter}
         self.seen = None
         return before
