@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from typing import TYPE_CHECKING
 
 import pytest
@@ -162,9 +163,37 @@ def test_calls_from_another_loop_or_thread_are_refused() -> None:
                 lambda: asyncio.run(group.close()),
                 lambda: group.send(b"x"),
                 lambda: group.state.update(a=b""),
+                lambda: group.state.remove(["a"]),
             ):
                 with pytest.raises(RuntimeError, match="event loop"):
                     await asyncio.to_thread(call)
+            assert group.send(b"x").counter == 1
+
+    run(main())
+
+
+def test_a_send_is_refused_while_the_loop_stands_still() -> None:
+    with asyncio.Runner() as runner:
+        group = runner.run(causalcast.open("a", listen="127.0.0.1:0").__aenter__())
+        for call in (lambda: group.send(b"x"), lambda: asyncio.run(group.broadcast(b"x"))):
+            with pytest.raises(RuntimeError, match="event loop"):
+                call()
+        assert runner.run(group.broadcast(b"x")).counter == 1
+        runner.run(group.close())
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_a_send_from_a_forked_child_is_refused() -> None:
+    async def main() -> None:
+        async with causalcast.open("a", listen="127.0.0.1:0") as group:
+            if not (child := os.fork()):
+                try:
+                    group.send(b"x")
+                except RuntimeError:
+                    os._exit(0)
+                finally:
+                    os._exit(1)
+            assert os.waitpid(child, 0)[1] == 0
             assert group.send(b"x").counter == 1
 
     run(main())

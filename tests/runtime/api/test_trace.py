@@ -94,6 +94,18 @@ def test_overhead_is_what_one_copy_takes_on_the_wire_beyond_the_payload() -> Non
     run(main())
 
 
+def test_a_lone_member_tells_the_overhead_that_a_copy_would_have() -> None:
+    sink = ListSink()
+
+    async def main() -> None:
+        async with causalcast.open("a", listen="127.0.0.1:0", trace=sink) as a:
+            for size in (1000, 300):
+                await a.broadcast(bytes(size))
+                assert HEADER.size < sink.rows[-1].overhead_bytes < 100
+
+    run(main())
+
+
 def test_a_stack_without_exact_tags_traces_no_context() -> None:
     sink = ListSink()
 

@@ -57,6 +57,9 @@ def test_a_copy_is_the_state_at_its_close_and_the_changes_lead_to_the_present(be
     copy = Table()
     copy.load([*read, *following.changes()])
     assert dict(State(copy)) == expected
+    state.remove(["b", "c", "c", "never there"])
+    model = {key: value for key, value in model.items() if key not in "bc"}
+    assert "never there" not in table.changed
     copy = Table()
     copy.load(table.drain().items())
     assert dict(state) == dict(State(copy)) == model
@@ -70,7 +73,22 @@ def test_a_state_refuses_what_no_journal_could_hold() -> None:
             state[key] = value
         with pytest.raises(error):
             state.record({key: value})
+    with pytest.raises(TypeError, match="use del"):
+        state.remove("one key")
     assert not state
+
+
+def test_a_lone_member_that_changes_no_row_still_gets_snapshots(tmp_path, limits):
+    limits(JOURNAL_INPUTS=20)
+
+    async def main():
+        async with causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "a", apply=repr) as group:
+            journal = host_of(group).recorder.journal
+            for _ in range(200):
+                group.send(bytes(1_000))
+            await until(lambda: not group.untaken and journal.logged < 100_000 and not journal._batch)
+
+    run(main())
 
 
 def test_delegated_rows_reach_joiners_and_the_journal_but_not_the_mapping(tmp_path):
