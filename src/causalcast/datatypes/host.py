@@ -61,6 +61,12 @@ _log = logger_named("causalcast.datatypes")
 class GroupHost:
     """The `Host` of a replica's document."""
 
+    # CPython reads attributes more slowly once an instance has 30 outside of slots.
+    __slots__ = (
+        "__dict__", "__weakref__", "_announcer", "_comparer", "_process", "_replaying", "_thread", "_timer", "document",
+        "ended", "failure", "feed", "group", "holder", "last_write", "loop", "progress",
+    )  # fmt: skip
+
     document: Document
     loop: asyncio.AbstractEventLoop
     group_id: str
@@ -284,10 +290,10 @@ class GroupHost:
 
     def _observe(self, event: Event) -> None:
         if type(event) is Stable:
-            origin, counter = event.tag.origin, event.tag.counter
-            if origin == self.document.origin:
-                self.holder.stable = counter
-            if self.document.stable((origin, counter)):
+            tag, document = event.tag, self.document
+            if tag.origin == document.origin:
+                self.holder.stable = tag.counter
+            if document.stable((tag.origin, tag.counter)):
                 self._tidy_later()
             return
         if type(event) in _OF_MULTICASTS:

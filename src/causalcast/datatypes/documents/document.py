@@ -328,7 +328,9 @@ class Document:
 
     def _open(self, path: Path, undo: Undo | None = None) -> Any:
         value: Any = self.root
-        for depth, key in enumerate(path, 1):
+        depth = 0
+        for key in path:
+            depth += 1  # noqa: SIM113 - `enumerate` costs more than the rest of this loop
             if key in value.opened and (value.codes == key[0] or value.tagged[key].exists()):
                 value = value.tagged[key]
             else:

@@ -130,10 +130,13 @@ class Storage:
 
     def append(self, context: Context, batch: Batch, payload: bytes) -> None:
         """Record a batch that has been applied."""
-        self._count(context, batch)
-        if batch.steps or batch.note == ANCHOR:
-            if self._empty_rows:
-                self._empty_rows.clear()
+        steps = batch.steps
+        if batch.note == MULTICAST:
+            self._count_multicast(context)
+        else:
+            self.timeline.record(context)
+        if steps or batch.note == ANCHOR:
+            self._empty_rows.clear()
             if payload[VERSION_AT] > self._version:
                 self._version = payload[VERSION_AT]
                 self._write_head()
@@ -146,13 +149,13 @@ class Storage:
         if not self.defers:
             self.save()
         self._log_bytes += len(payload) + ROW_OVERHEAD_BYTES
-        for path, operations in batch.steps:
+        for path, operations in steps:
             self._operations += len(operations)
             self._dirty.add(key := path[0] if path else operations[0][0])
             if len(path) == 2 or key in self._layers:
                 self._log_bytes += FIELD_BYTES
                 self._operations += FIELD_OPERATIONS
-        if self.history and batch.steps:
+        if self.history and steps:
             self._writes += 1
         if self._operations >= UNPACKED_OPERATIONS:
             self._operations = 0
@@ -169,10 +172,9 @@ class Storage:
             self._empty_rows[context.origin] = f"{_LOG}{self._end}"
         return bool(earlier)
 
-    def _count(self, context: Context, batch: Batch) -> None:
-        everywhere = batch.note != MULTICAST
-        self.timeline.record(context, everywhere=everywhere)
-        if not (everywhere or batch.clock):
+    def _count_multicast(self, context: Context) -> None:
+        self.timeline.record(context, everywhere=False)
+        if not context.clock:
             self.timeline.skip(context.origin, context.counter)
 
     def place(self, name: str) -> None:
@@ -227,8 +229,7 @@ class Storage:
         self.save()
         head, root, rows = self._head, self.root, self._rows
         dropped = len(self._log_rows) - (self._end - head.position.first if self.history else 0)
-        for row in self._log_rows[:dropped]:
-            del rows[row]
+        _remove(rows, self._log_rows[:dropped])
         del self._log_rows[:dropped]
         rows.pop(_END, None)
         root.compact()
@@ -358,7 +359,7 @@ class Storage:
             raise _damaged("a part of its log is missing")
         for context, batch in self._log(self._head.position.first):
             _replay(self.root, context, batch)
-            self._count(context, batch)
+            (self._count_multicast if batch.note == MULTICAST else self.timeline.record)(context)
             self._writes += bool(batch.steps)
             self._dirty |= top_keys(batch)
             self.serial = max(self.serial, batch.serial)
@@ -437,6 +438,14 @@ def _replay(root: Map, context: Context, batch: Batch, keys: set[str] | None = N
             apply = value.skip if skipped else value.apply
             for operation in operations:
                 apply(operation, context)
+
+
+def _remove(rows: MutableMapping[str, bytes], names: list[str]) -> None:
+    if hasattr(rows, "remove"):  # a group's state is much faster so
+        rows.remove(names)
+    else:
+        for name in names:
+            del rows[name]
 
 
 def _read_head(rows: MutableMapping[str, bytes]) -> Head:
