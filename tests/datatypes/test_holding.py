@@ -11,6 +11,7 @@ from causalcast import LastHolderError, TopicError, Voided
 from causalcast.datatypes import BatchError, InvalidValueError, NotHeldError
 from causalcast.datatypes.crdts.register import Register
 from causalcast.testing import Cluster
+from tests.datatypes.network import Network
 
 MARKER = "stays-in-europe"
 SEEDS = int(os.environ.get("CAUSALCAST_SEEDS", "2"))
@@ -88,6 +89,25 @@ def test_multicasts_alone_never_put_a_member_two_epochs_ahead(cluster):
             cluster.advance(0.01)
             epochs = [cluster[name]._document.timeline.epoch for name in cluster.running]
             assert max(epochs) - min(epochs) <= 1
+
+
+def test_a_stable_multicast_ends_no_epoch_at_its_sender_a_holder_or_any_other_member():
+    network = Network(3)
+    sender, holder, other = network.members
+    for each in (sender, holder):
+        each.document.storage.place("eu")
+        each.document.attach("eu", {}, print)
+    sender.counter("eu").increment()
+    sender.counter("all").increment()
+    multicast, broadcast = network.log
+    holder.document.receive(multicast.tag, multicast.payload, "eu")
+    other.document.skip(multicast.tag)
+    for each in (holder, other):
+        each.deliver(broadcast)
+    for sent, epoch in ((multicast, 0), (broadcast, 1)):
+        for each in network.members:
+            each.document.stable(sent.tag.dot)
+            assert each.document.timeline.epoch == epoch
 
 
 def test_replicated_counts_holders_and_covers_earlier_writes(cluster):
