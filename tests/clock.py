@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import fcntl
+import os
 import selectors
 import socket
 import sys
@@ -52,6 +53,8 @@ def run(main):
         patch.setattr(time, "monotonic", clock.read)
         patch.setattr(time, "monotonic_ns", lambda: int(clock.read() * 1e9))
         patch.setattr(Worker, "submit", counted)
+        for name in ("send", "sendall", "sendmsg"):
+            patch.setattr(socket.socket, name, clock.noting(getattr(socket.socket, name)))
         return runner.run(main)
 
 
@@ -86,6 +89,8 @@ class _Clock(selectors.DefaultSelector):
         """The real time at which each job began."""
         self._active = real_time()
         """When a socket was last ready."""
+        self._written = set()
+        """The descriptors that may have unsent bytes. To ask all for each jump would cost a sixth of a test."""
         with socket.create_server(("127.0.0.1", 0)) as server:
             self._near = socket.create_connection(server.getsockname())
             self._far, _ = server.accept()
@@ -105,6 +110,15 @@ class _Clock(selectors.DefaultSelector):
         key = object()
         self._jobs[key] = real_time()
         return lambda *_: self._jobs.pop(key)
+
+    def noting(self, send):
+        """Wrap a method by which a socket sends."""
+
+        def noted(sender, *args):
+            self._written.add(sender.fileno())
+            return send(sender, *args)
+
+        return noted
 
     def select(self, timeout=None):
         self.now += TURN_S
@@ -126,7 +140,7 @@ class _Clock(selectors.DefaultSelector):
 
     def _idle(self, timeout):
         # Loopback keeps the order of packets, so all that was sent before this byte has arrived with it.
-        self._near.send(b".")
+        os.write(self._near.fileno(), b".")
         self._far.recv(1)
         if sys.platform == "linux" and real_time() - self._active < RESEND_S and self._held_by_the_kernel():
             return super().select(POLL_S)
@@ -137,8 +151,9 @@ class _Clock(selectors.DefaultSelector):
 
     def _held_by_the_kernel(self):
         """Whether a socket has not sent bytes although its other end reads."""
-        keys = list(self._fd_to_key.values())
-        holding = {_ends(key.fd) for key in keys if _unsent(key.fd)} - {None}
+        self._written -= {descriptor for descriptor in self._written.copy() if not _unsent(descriptor)}
+        keys = self._fd_to_key.values()
+        holding = {_ends(descriptor) for descriptor in self._written.copy() if descriptor in self._fd_to_key} - {None}
         return bool(holding) and any(
             (ends := _ends(key.fd)) and ends[::-1] in holding for key in keys if key.events & selectors.EVENT_READ
         )
@@ -147,7 +162,7 @@ class _Clock(selectors.DefaultSelector):
 def _unsent(descriptor):
     try:
         return any(fcntl.ioctl(descriptor, SIOCOUTQNSD, bytes(4)))
-    except OSError:
+    except (OSError, ValueError):  # it is closed, or no TCP
         return False
 
 
