@@ -30,6 +30,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 OUT = Path("build/fuzz")
+SOURCE = Path(__file__).parent.parent / "src" / "causalcast"
+NOT_REACHED = ("datatypes", "protocols/tree", "runtime/api", "trace")
+"""Packages that the targets import but never run. Instrumenting them would take seconds."""
 
 
 def _instrumented() -> Any:
@@ -38,8 +41,10 @@ def _instrumented() -> Any:
         import atheris  # noqa: PLC0415 - replays, and whoever asks for help, need none
     except ImportError:
         sys.exit("fuzz: Atheris is not installed: pip install 'atheris>=3.0' (Linux on x86-64, Python 3.11 to 3.13)")
+    files = [file.relative_to(SOURCE.parent) for each in NOT_REACHED for file in (SOURCE / each).rglob("*.py")]
+    unused = [".".join(file.with_suffix("").parts) for file in files]
     with (
-        atheris.instrument_imports(include=["causalcast"], enable_loader_override=False),
+        atheris.instrument_imports(include=["causalcast"], exclude=unused, enable_loader_override=False),
         contextlib.redirect_stderr(io.StringIO()),
     ):
         importlib.import_module("fuzz.member")
