@@ -1,9 +1,12 @@
 from __future__ import annotations
 
+import itertools
 import re
 
 import pytest
 
+from causalcast.store.data import keyspace
+from causalcast.store.data.shards import Shards
 from harness.store_sites import Cluster
 
 
@@ -12,3 +15,21 @@ def cluster(tmp_path):
     with Cluster(tmp_path) as made:
         yield made
     assert not any(re.search("Traceback|defect", site.log.read_text()) for site in made.sites)
+
+
+@pytest.fixture
+def two_databases(monkeypatch):
+    """Of the users' databases only 0 and 1 get shards; a key in another raises `IndexError`.
+
+    Random schedules start thousands of sites, and would spend a fifth of their time on empty shards.
+    """
+    numbers = itertools.cycle(range(keyspace.TRANSFERS + 1))
+
+    def shards():
+        if not 1 < next(numbers) < keyspace.DATABASES:
+            return Shards()
+        unused = Shards.__new__(Shards)
+        unused.dicts = []
+        return unused
+
+    monkeypatch.setattr(keyspace, "Shards", shards)

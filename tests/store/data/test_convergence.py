@@ -17,6 +17,8 @@ from causalcast.store.engine import engine
 from causalcast.store.engine.client import Wait
 from tests.store.world import RUNS, World, upgraded
 
+pytestmark = pytest.mark.usefixtures("two_databases")
+
 GROUPS = [
     "set K N;set K N px T;set K N keepttl;set K x;getex K px T;mset k N l N",
     "incr K;incrby K N;incrby K 9223372036854775000",

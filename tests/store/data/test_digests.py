@@ -12,6 +12,8 @@ from causalcast.store.data.operations import Operation, unpack
 from tests.store.data.test_convergence import GROUPS, RUNS, draw, worlds
 from tests.store.world import Node, World
 
+pytestmark = pytest.mark.usefixtures("two_databases")
+
 
 @pytest.fixture(autouse=True)
 def small_bounds(limits):

@@ -15,6 +15,8 @@ from causalcast.store.resp import NULL_ARRAY
 from tests.store.data.test_convergence import GROUPS, draw, play, worlds
 from tests.store.world import ROSTER, RUNS, World, upgraded
 
+pytestmark = pytest.mark.usefixtures("two_databases")
+
 COMMANDS = [
     *("hset k F N", "hsetex k px T fields 1 F N", "hsetex k keepttl fields 1 F N", "hdel k F", "del k"),
     *("hpexpire k T fields 2 F F", "hpexpire k T fields 1 F", "hpersist k fields 1 F", *["hincrby k F N"] * 3),

@@ -18,6 +18,8 @@ from causalcast.store.rdb.reading import read_payload
 from causalcast.store.transfer.writes import commands
 from tests.store.world import RUNS, World
 
+pytestmark = pytest.mark.usefixtures("two_databases")
+
 PLAIN = ("add", "add", "add", "add", "read", "read", "read", "ack", "ack", "claim", "create", "xdel", "noack")
 MIXES = {"plain": PLAIN, "rewinds": (*PLAIN, "setid"), "removals": (*PLAIN, *PLAIN, "setid", "destroy", "del", "del")}
 

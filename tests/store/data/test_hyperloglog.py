@@ -14,6 +14,8 @@ from harness.store_sites import redis_server
 from tests.store.data.test_convergence import worlds
 from tests.store.world import RUNS, World, upgraded
 
+pytestmark = pytest.mark.usefixtures("two_databases")
+
 
 def ranks_of(value):
     return {each.start(): each[0][0] for each in re.finditer(rb"[^\0]", registers(value))} if value else {}

@@ -31,6 +31,8 @@ from causalcast.store.server.lost_writes import LostWrites
 from tests.store.data.test_convergence import GROUPS, draw
 from tests.store.world import RUNS, World, upgraded
 
+pytestmark = pytest.mark.usefixtures("two_databases")
+
 FIRST_SEED = int(os.environ.get("CAUSALCAST_STORE_SEED", "0"))
 FILLS = {
     "hash": "hset K a 1 b 2 c 3 d 4 e 5",

@@ -19,6 +19,8 @@ from harness.linearizability import Call, is_linearizable
 from tests.store.engine.homes_world import SCENARIOS, ViolationError, run
 from tests.store.world import RUNS
 
+pytestmark = pytest.mark.usefixtures("two_databases")
+
 SEEDS = max(RUNS // 60, 1)
 THREE, FIVE, DISKS, _, TABLES, TWO = SCENARIOS
 RULES = {  # the scenario, and a change to the source that takes the rule out
@@ -37,13 +39,13 @@ RULES = {  # the scenario, and a change to the source that takes the rule out
     "only entries remove expired keys": (THREE, Serving, "expires", "self._placement.is_direct(home)", "True"),
     "comparisons know of entries": (FIVE, Comparison, "record_late", "Written(names,", "Written((),"),
 }
-QUICKLY_MISSED = [
-    "an entry needs a majority",
-    "a term needs a majority",
-    "deadlines move with the home",
-    "doubters claim",
-    "only entries remove expired keys",
-]
+QUICKLY_MISSED = {  # the first seed that misses it
+    "an entry needs a majority": 0,
+    "a term needs a majority": 0,
+    "deadlines move with the home": 2,
+    "doubters claim": 0,
+    "only entries remove expired keys": 2,
+}
 
 
 def take_out(monkeypatch, owner, name, old, new):
@@ -78,7 +80,7 @@ def test_a_schedule_fails_without_the_rule(monkeypatch, rule):
     scenario, *change = RULES[rule]
     take_out(monkeypatch, *change)
     with pytest.raises(ViolationError):  # noqa: PT012 - any one of the runs
-        for seed in range(1000):
+        for seed in range(QUICKLY_MISSED.get(rule, 0), 1000):
             run(seed, scenario)
 
 

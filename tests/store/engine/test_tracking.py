@@ -17,6 +17,8 @@ from causalcast.store.table import find
 from tests.store.data.test_convergence import GROUPS, draw, worlds
 from tests.store.world import RUNS, World
 
+pytestmark = pytest.mark.usefixtures("two_databases")
+
 READS = ["get K", "hgetall K", "smembers K", "zrange K 0 -1 withscores", "lrange K 0 -1", "xrange K - +", "type K"]
 READS += ["hgetall K", "xpending K a", "pfcount K"]
 WRITES = ["del K", "pexpire K T", "pexpire K T", "persist K", "set K N px T"]

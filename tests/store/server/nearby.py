@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import time
 from collections import defaultdict
 from functools import partial
@@ -129,6 +130,8 @@ def run(folder, scenario, names=("paris", "tokyo"), homes=(), places=(), **setti
         offset = time.time_ns() - time.monotonic_ns()
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(time, "time_ns", lambda: offset + time.monotonic_ns())
+            for sync in ("fsync", "fdatasync"):  # no power fails here, and the disk would take a third of the time
+                patch.setattr(os, sync, os.fstat, raising=False)
             texts = {name.replace("_", "-"): str(value) for name, value in settings.items()}
             async with Network(ROUND_TRIP_S / 2) as network, asyncio.timeout(600):
                 network.heard = defaultdict(bytearray)
