@@ -6,7 +6,10 @@ from build/compiled, and only an error in the sources is a failure.
 
 from __future__ import annotations
 
+import contextlib
+import gc
 import hashlib
+import io
 import os
 import re
 import runpy
@@ -17,6 +20,7 @@ import sys
 import sysconfig
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
+from importlib import import_module
 from importlib.machinery import EXTENSION_SUFFIXES
 from importlib.metadata import version as version_of
 from pathlib import Path
@@ -31,6 +35,10 @@ CORE = runpy.run_path(str(STORE / "compiled.py"))
 DIRECTIVES = "nonecheck=True,auto_pickle=False,embedsignature=False"
 FLAGS = ("-O1", "-g0", "-DNDEBUG", "-fPIC", "-fwrapv", "-fno-strict-aliasing", "-w")
 """`-O2` takes nearly twice as long to compile, and saves 2 % of the instructions. `CFLAGS` come after these."""
+RUN_ONCE = '-DCYTHON_SMALL_CODE=__attribute__((cold,optimize("O0")))'
+"""The code that runs at a module's import is a quarter of all, and is not worth optimising."""
+GC_THRESHOLD = 200_000
+"""Allocations between two collections, each of which walks Cython's trees."""
 PURE = "causalcast store will run as plain Python, several times slower"
 
 
@@ -38,7 +46,13 @@ def compiler() -> list[str]:
     """Return the command that makes an extension module of C code."""
     command = shlex.split(sysconfig.get_config_var("LDSHARED") or "cc -shared")
     command[:1] = shlex.split(os.environ.get("CC", command[0]))
-    return [*command, *FLAGS, f"-I{sysconfig.get_path('include')}", *shlex.split(os.environ.get("CFLAGS", ""))]
+    return [
+        *command,
+        *FLAGS,
+        RUN_ONCE,
+        f"-I{sysconfig.get_path('include')}",
+        *shlex.split(os.environ.get("CFLAGS", "")),
+    ]
 
 
 def obstacle() -> str:
@@ -50,12 +64,6 @@ def obstacle() -> str:
         except (OSError, subprocess.CalledProcessError):
             return f"{compiler()[0]} or Python's headers are missing (Debian: apt install gcc python3-dev)"
     return ""
-
-
-def _run(*command: str | Path) -> None:
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise RuntimeError(f"{command[-3]} does not compile:\n{done.stderr[-4000:]}")
 
 
 def _digest(*parts: bytes) -> str:
@@ -71,22 +79,33 @@ def _types(source: Path) -> bytes:
     return b"".join(every[name].read_bytes() for name in found)
 
 
-def _library(source: Path, cache: Path) -> Path:
-    """Return the extension module of a source."""
+def _code(source: Path, cache: Path) -> Path:
+    """Return the C code of a source. Cython runs in this process, since its start takes longer than most modules."""
     types = _types(source)
     # A decorated function, as each handler is, can get its types only from its annotations.
     directives = f"{DIRECTIVES},annotation_typing={source.parent.name == 'commands'}"
     directives += f",overflowcheck={source.suffix == '.py'}"  # Python's integers never wrap
     code = cache / f"{_digest(source.read_bytes(), types, directives.encode(), version_of('cython').encode())}.c"
     if not code.exists():
-        draft = cache / f"{source.parent.name}.{source.stem}.c"
-        options = ("-3", "--no-docstrings", "--no-c-in-traceback", "-X", directives, "-I", "src")
-        _run(sys.executable, "-m", "cython", *options, source.relative_to(ROOT), "-o", draft)
+        name, draft = str(source.relative_to(ROOT)), cache / f"{source.parent.name}.{source.stem}.c"
+        words = ["-3", "--no-docstrings", "--no-c-in-traceback", "-X", directives, "-I", "src", name, "-o", str(draft)]
+        with contextlib.chdir(ROOT), contextlib.redirect_stderr(io.StringIO()) as said:
+            options, sources = import_module("Cython.Compiler.CmdLine").parse_command_line(words)
+            if import_module("Cython.Compiler.Main").compile(sources, options).num_errors:
+                raise RuntimeError(f"{name} does not compile:\n{said.getvalue()[-4000:]}")
         draft.replace(code)
-    library = cache / f"{_digest(code.read_bytes(), ' '.join(compiler()).encode())}.so"
+    return code
+
+
+def _library(code: Path) -> Path:
+    """Return the extension module of some C code, which lies beside it."""
+    library = code.with_name(f"{_digest(code.read_bytes(), ' '.join(compiler()).encode())}.so")
     if not library.exists():
-        _run(*compiler(), code, "-o", library.with_suffix(".part"))
-        library.with_suffix(".part").replace(library)
+        draft = library.with_suffix(".part")
+        done = subprocess.run([*compiler(), code, "-o", draft], cwd=ROOT, capture_output=True, text=True, check=False)
+        if done.returncode:
+            raise RuntimeError(f"{code} does not compile:\n{done.stderr[-4000:]}")
+        draft.replace(library)
     return library
 
 
@@ -95,8 +114,9 @@ def build(target: Path, cache: Path) -> None:
     modules: dict[str, Path] = CORE["modules"]()
     marker = CORE["marker"]()
     cache.mkdir(parents=True, exist_ok=True)
+    gc.set_threshold(GC_THRESHOLD)
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        libraries = list(pool.map(lambda source: _library(source, cache), modules.values()))
+        libraries = list(pool.map(_library, (_code(source, cache) for source in modules.values())))
     shutil.rmtree(target, ignore_errors=True)
     target.mkdir()
     for name, library in zip(modules, libraries, strict=True):
