@@ -58,8 +58,9 @@ class Progress:
 def pip_install(title: str, *arguments: str, pins: Path = PINS, log: Path = LOG) -> bool:
     """Install with these arguments of pip, held to `pins`; on failure show the end of the log and return false.
 
-    uv does it where it is installed: it works in parallel, and keeps what it has built. It knows only a part of pip's
-    settings, so pip gets its turn if uv fails.
+    uv does it where it is installed: it works in parallel, and keeps what it has built. It first tries its cache alone,
+    since a pinned version never changes and a mirror may make it fetch and build PySpark again. It knows only a part
+    of pip's settings, so pip gets its turn if uv fails.
     """
     progress = Progress(title)
     arguments = ("--constraint", str(pins), *arguments)
@@ -67,8 +68,12 @@ def pip_install(title: str, *arguments: str, pins: Path = PINS, log: Path = LOG)
     pip = [*PIP, "install", "--progress-bar=off", "--no-compile", *arguments]
     uv = [str(UV), "pip", "install", "--python", sys.executable, "--index-strategy=unsafe-best-match", *arguments]
     log.parent.mkdir(exist_ok=True)
+    installers = [pip]
+    if UV.exists():
+        uv += _sources()
+        installers = [[*uv, "--offline"], uv, pip]
     with log.open("w") as file:
-        done = (UV.exists() and _logged([*uv, *_sources()], file, progress)) or _logged(pip, file, progress)
+        done = any(_logged(installer, file, progress) for installer in installers)
     progress.end("done" if done else "failed")
     if not done:
         tail = log.read_text().splitlines()[-8:]
