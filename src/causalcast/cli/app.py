@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import sys
 from collections import UserDict
 from functools import partial
 from pkgutil import resolve_name
-from typing import Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 from typer.core import TyperGroup
@@ -22,6 +23,9 @@ from causalcast.model import CausalcastError
 from causalcast.printable import printable
 from causalcast.store import compiled
 from causalcast.version import __version__
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 EXIT_UNUSABLE: Final = 2
 EXIT_ENVIRONMENT: Final = 3
@@ -58,14 +62,29 @@ class _LazyCommands(UserDict[str, Any]):
 
     def __getitem__(self, name: str) -> Any:
         if isinstance(place := self.data[name], str):
-            found = resolve_name(f"{__package__}.{place}")
-            holder = typer.Typer(pretty_exceptions_enable=False, rich_markup_mode=app.rich_markup_mode)
-            if isinstance(found, typer.Typer):
-                holder.add_typer(found, name=name)
-            else:
-                holder.command(name)(found)
-            self.data[name] = typer.main.get_group(holder).commands[name]
+            with _importing():
+                found = resolve_name(f"{__package__}.{place}")
+                holder = typer.Typer(pretty_exceptions_enable=False, rich_markup_mode=app.rich_markup_mode)
+                if isinstance(found, typer.Typer):
+                    holder.add_typer(found, name=name)
+                else:
+                    holder.command(name)(found)
+                self.data[name] = typer.main.get_group(holder).commands[name]
         return self.data[name]
+
+
+@contextlib.contextmanager
+def _importing() -> Iterator[None]:
+    """Keep new modules out of garbage collection, which would take a quarter of a short command's time."""
+    enabled, modules = gc.isenabled(), len(sys.modules)
+    gc.disable()
+    try:
+        yield
+    finally:
+        if len(sys.modules) > modules:
+            gc.freeze()
+        if enabled:
+            gc.enable()
 
 
 class _Group(TyperGroup):

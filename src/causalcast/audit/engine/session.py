@@ -91,6 +91,7 @@ _OPTIONS: Final = {
 QUICK_JAVA: Final = (
     "-XX:+IgnoreUnrecognizedVMOptions -XX:+UseSerialGC -XX:-DontCompileHugeMethods -XX:TieredStopAtLevel=1"
     " -XX:Tier3InvocationThreshold=2000 -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote"
+    " -XX:MetaspaceSize=256m"
 )
 """Options that shorten the start of a JVM. Python does the work, so Java's peak speed matters little."""
 _BUSIEST_JARS: Final = (
