@@ -358,13 +358,16 @@ class _Topic:
         if self.oracle.throughout:
             return [(0, FOREVER)] if open_to_all or told or self._others(q) else []
 
+        moves = [r for r in rows if r["event"] in ("join", "leave")]
+        others, joined = self._others(q), self.oracle.joined(q)
+
         def member_after(seq: int) -> bool:
-            turns = [r["event"] for r in rows if r["event"] in ("join", "leave") and r["seq"] <= seq]
+            turns = [r["event"] for r in moves if r["seq"] <= seq]
             last = {r.get("topic") or "": r["event"] for r in told if r["seq"] <= seq}
             unlogged = not last and not (told and told[0]["event"] == "subscribe")
-            shown = unlogged and any(row["seq"] <= seq for row in self._others(q))
+            shown = unlogged and any(row["seq"] <= seq for row in others)
             subscribed = (open_to_all and not last) or shown or "subscribe" in last.values()
-            return subscribed and (turns[-1] == "join" if turns else not self.oracle.joined(q))
+            return subscribed and (turns[-1] == "join" if turns else not joined)
 
         found: list[tuple[int, int]] = []
         for seq in (0, *(row["seq"] for row in rows)):
