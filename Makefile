@@ -6,7 +6,7 @@
 ifndef PARALLEL
 .NOTPARALLEL:
 endif
-TOGETHER := --no-print-directory --jobs=2 PARALLEL=1
+TOGETHER := --no-print-directory --jobs=4 PARALLEL=1
 .PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos fuzz test test-all test-quick test-beside test-oldest test-spark pins lint bench bench-audit docs java browser clean
 
 VENV := .venv
@@ -58,10 +58,8 @@ test: $(VENV)/.has-tools ## Lint, types, import contracts and all tests
 	$(BIN)/ruff check
 	@$(MAKE) $(TOGETHER) test-all test-beside
 
-# One process collects first, or each worker would compile the same modules. Three workers keep two cores busy, since
-# tests with child processes also wait.
+# Three workers keep two cores busy, since tests with child processes also wait.
 test-all: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-programs
-	@$(BIN)/pytest --collect-only >/dev/null || true
 	$(BIN)/pytest -n 3 --dist worksteal --durations=20
 
 test-beside:

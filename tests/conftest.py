@@ -1,11 +1,16 @@
-"""Settings of all tests: limits, the quick run, their order among workers, and less garbage collection."""
+"""Settings of all tests: limits, the quick run, the fork server, their order, and less garbage collection."""
 
+import contextlib
+import fcntl
 import functools
 import gc
+import os
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+from harness import fork_server
 from tests.limits import set_limits
 from tests.quick import Quick
 
@@ -28,11 +33,29 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its idle threads spin at each import of NumPy
     if config.getoption("quick"):
         config.pluginmanager.register(Quick())
+    else:
+        ending = contextlib.ExitStack()
+        ending.enter_context(fork_server.serving())
+        config.add_cleanup(ending.close)
     config.addinivalue_line("markers", "long: takes a quarter of a minute or more, so it is started early")
     config.addinivalue_line("markers", "spark: starts Spark; given to each test that uses the fixture of this name")
     gc.set_threshold(GC_THRESHOLD)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection(session):
+    """Let the first worker collect alone, or each would compile the same modules."""
+    if not hasattr(session.config, "workerinput"):
+        return (yield)
+    with open(Path(session.config.option.basetemp).parent / "collecting", "a") as turn:
+        fcntl.flock(turn, fcntl.LOCK_EX)
+        if turn.seek(0, os.SEEK_END):
+            fcntl.flock(turn, fcntl.LOCK_UN)
+        turn.write("begun")
+        return (yield)
 
 
 def pytest_itemcollected(item):

@@ -9,12 +9,14 @@ import signal
 import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
+from unittest import mock
 
 import pytest
 
 from causalcast.trace import read_jsonl
+from harness.fork_server import AFRESH
 from harness.ports import free_ports
-from tests.cli.command import COMMAND, Node, assert_one_line, run
+from tests.cli.command import COMMAND, ENVIRONMENT, Node, assert_one_line, run
 from tests.waiting import PATIENCE_S
 
 if TYPE_CHECKING:
@@ -160,7 +162,8 @@ def test_a_port_in_use_is_one_line_and_status_2(start: Callable[..., list[Node]]
 
 def test_a_line_without_end_costs_no_memory_and_is_named_at_its_end(start: Callable[..., list[Node]]) -> None:
     """USERS 8: 100 MB, and then a line that fits."""
-    (london,) = start(1)
+    with mock.patch.dict(ENVIRONMENT, AFRESH):
+        (london,) = start(1)
     assert london.process.stdin is not None
     for _ in range(100):
         london.process.stdin.write(bytes(2**20))

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tomllib
 import zipfile
+from importlib.metadata import entry_points
 from pathlib import Path
 
 import pytest
@@ -124,6 +125,11 @@ def test_a_wheel_has_the_compiled_core_where_there_is_a_compiler(clone, tmp_path
 def test_the_command_and_the_package_name_one_version(tmp_path):
     said = call(tmp_path, sys.executable, "-m", "causalcast", "--version")
     assert said == f"causalcast {causalcast.__version__} (store core: {compiled.core()})\n"
+
+
+def test_pytest_finds_the_plug_in():
+    (entry,) = entry_points(group="pytest11", name="causalcast")
+    assert entry.load().causal_cluster
 
 
 @pytest.mark.parametrize(("file", "left_out"), [("constraints.txt", ()), ("constraints-oldest.txt", ("dev", "docs"))])

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import subprocess
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 import causalcast
+import chaos.replicas
 from causalcast import datatypes
 from causalcast.datatypes import BatchError, FormatError, HistoryError, Replica, TokenError, VersionError
 from causalcast.model import EvictedError, GroupClosedError, NoRoomError, NotAMemberError, PayloadTooLargeError
@@ -237,15 +236,9 @@ async def test_the_state_of_another_application_is_refused() -> None:
 
 
 @pytest.mark.soak
-def test_replicas_agree_after_kills_cuts_joins_and_evictions(tmp_path: Path) -> None:
-    done = subprocess.run(
-        [sys.executable, "-m", "chaos.replicas", "--seconds", "8", "--seed", "3", "--out", str(tmp_path)],
-        cwd=Path(__file__).resolve().parents[2],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
+def test_replicas_agree_after_kills_cuts_joins_and_evictions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(Path(__file__).resolve().parents[2])
+    chaos.replicas.main(seconds=8, seed=3, out=tmp_path)  # exits with what is wrong
 
 
 @on_a_loop

@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
+import io
 import json
 import os
-import subprocess
+import runpy
 import sys
 from collections import Counter
-from pathlib import Path
 from typing import TYPE_CHECKING
+from unittest import mock
 
 import pytest
 
 from chaos.faults import FIXED, LASTING_SECONDS, MOVING, open_plan, plan
 
 if TYPE_CHECKING:
+    from pathlib import Path
     from typing import Any
 
-ROOT = Path(__file__).resolve().parents[2]
 NAMES = ("m0", "m1", "m2", "m3", "m4")
 
 
@@ -42,22 +44,15 @@ def test_a_plan_for_members_that_come_and_go_has_faults_of_all_kinds() -> None:
 def outcome_of(group: str, tmp_path: Path, least: int) -> dict[str, Any]:
     """Some seconds; `CAUSALCAST_CHAOS_SECONDS=600` for a long run."""
     seconds = os.environ.get("CAUSALCAST_CHAOS_SECONDS", str(least))
-    done = subprocess.run(
-        [
-            sys.executable,
-            "-m",
-            "chaos",
-            "--engine=local",
-            *f"--group {group} --seconds {seconds} --seed 3 --json --out {tmp_path}".split(),
-        ],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        timeout=250 + float(seconds),
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    found = json.loads(done.stdout)
+    line = f"chaos --engine=local --group {group} --seconds {seconds} --seed 3 --json --out {tmp_path}"
+    with (
+        mock.patch.object(sys, "argv", line.split()),
+        contextlib.redirect_stdout(io.StringIO()) as printed,
+        pytest.raises(SystemExit) as ended,
+    ):
+        runpy.run_module("chaos")  # in this process, which has the audit's libraries and the fork servers
+    assert ended.value.code == 0, printed.getvalue()
+    found = json.loads(printed.getvalue())
     outcome: dict[str, Any] = found["groups"][0]
     assert found["verdict"] == outcome["verdict"] == "pass"
     assert outcome["counts"] == {}
