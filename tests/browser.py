@@ -25,7 +25,13 @@ def chromium() -> webdriver.Chrome:
     options.add_argument("--disable-smooth-scrolling")
     # One renderer for all pages, in place of a new process for each.
     options.add_argument("--disable-site-isolation-trials")
-    options.add_argument("--disable-features=BackForwardCache,RenderDocument,SpareRendererForSitePerProcess")
+    renderers = "BackForwardCache,RenderDocument,SpareRendererForSitePerProcess"
+    # Even without a window it would draw its toolbar, parts of which are pages of their own.
+    toolbar = "WebUIOmniboxPopup,WebUIOmniboxAimPopup,InitialWebUI,WebUIReloadButton,PreloadTopChromeWebUI"
+    options.add_argument(f"--disable-features={renderers},{toolbar}")
+    options.add_argument("--kiosk")
+    options.add_argument("--disable-extensions")
+    options.add_argument("--disable-component-extensions-with-background-pages")
     if os.geteuid() == 0:
         options.add_argument("--no-sandbox")
     options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})

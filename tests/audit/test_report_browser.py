@@ -95,6 +95,13 @@ class Reader:
         return self.chrome.execute_script(text)
 
     @property
+    def cpu_seconds(self) -> float:
+        """Of the page's thread, which a busy machine does not add to."""
+        self.chrome.execute_cdp_cmd("Performance.enable", {})
+        metrics = self.chrome.execute_cdp_cmd("Performance.getMetrics", {})["metrics"]
+        return next(metric["value"] for metric in metrics if metric["name"] == "ThreadTime")
+
+    @property
     def focused(self) -> str:
         return self.chrome.switch_to.active_element.text
 
@@ -250,11 +257,11 @@ def test_2000_processes_are_paged_sorted_and_searched(reader: Reader) -> None:
     assert reader.one(rows).text.startswith("node-1999")
     reader.one("#filter").send_keys("node-0042")
     assert [row.text.split()[0] for row in reader.chrome.find_elements(By.CSS_SELECTOR, rows)] == ["node-0042"]
-    took = reader.script(
-        "const box = document.getElementById('filter'); const start = performance.now();"
-        "box.value = 'node'; box.dispatchEvent(new Event('input')); return performance.now() - start"
+    before = reader.cpu_seconds
+    reader.script(
+        "const box = document.getElementById('filter'); box.value = 'node'; box.dispatchEvent(new Event('input'))"
     )
-    assert took < 1_000
+    assert 0 < reader.cpu_seconds - before < 1
 
 
 def test_an_address_can_name_a_finding_and_a_filter(reader: Reader) -> None:
