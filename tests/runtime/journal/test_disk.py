@@ -10,6 +10,7 @@ import random
 import sqlite3
 import threading
 from contextlib import asynccontextmanager, closing
+from itertools import permutations
 from unittest import mock
 
 import pytest
@@ -176,6 +177,16 @@ def test_a_platform_that_lacks_a_call_keeps_a_journal(tmp_path, monkeypatch, lac
     assert [asyncio.run(life()) for _ in range(2)] == [1, 2]
     assert flush.called == (lacks == "fdatasync")
     assert [each.name for each in tmp_path.iterdir()] == ["j"]
+
+
+def test_a_deletion_among_others_of_rows_that_were_never_stored_takes_effect(tmp_path):
+    ends = ["", "\0", "a", "é", "\ud800", "\uffff", "\U0001f600"]
+    groups = [[f"{number:03}{end}" for end in three] for number, three in enumerate(permutations(ends, 3))]
+    with closing(Journal(tmp_path / "j", OWNER, "interval")) as journal:
+        assert journal.replace(b"snapshot", {"stays": b"1"}, {keys[0]: b"" for keys in groups})
+        assert journal.replace(b"snapshot", {"never": None}, *map(dict.fromkeys, groups))
+    with closing(Journal(tmp_path / "j", OWNER, "interval")) as journal:
+        assert dict(journal.rows()) == {"stays": b"1"}
 
 
 def test_rows_follow_their_changes_and_damage_is_refused(tmp_path):
