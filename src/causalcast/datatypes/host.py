@@ -199,7 +199,7 @@ class GroupHost:
             raise GroupClosedError(f"the replica {self.group.name} is closed; open it again")
 
     def check_write(self) -> None:
-        if self.ended or not (self.group.has_room or self._replaying):
+        if get_ident() != self._thread or self.ended or not (self.group.has_room or self._replaying):
             self.check_open()
             if (status := self.group.status()).phase == "member":
                 raise NoRoomError(f"{status.name} waits for {status.obstacle}; await wait_for_room() before writing")

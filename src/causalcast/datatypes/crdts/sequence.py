@@ -498,8 +498,8 @@ class SharedRuns(Shared[Sequence]):
 
     def __delitem__(self, index: int | slice) -> None:
         state = self._document.read(self._path)
-        if type(index) is slice and type(index.start) is int and index.stop == index.start + 1 and index.step is None:
-            index = index.start if 0 <= index.start < state.runs.size else index
+        if type(index) is slice and type(at := index.start) is int and index.stop == at + 1 and index.step is None:
+            index = at if 0 <= at < state.runs.size else index
         if type(index) is int and 0 <= index < state.runs.size:
             run, offset = state.runs.at(index)
             number = run.start + offset

@@ -47,7 +47,7 @@ class Host(Protocol):
         """Raise if the caller may not use the document."""
 
     def check_write(self) -> None:
-        """Raise if a batch could not be sent now; this spares undoing it."""
+        """As `check_read`, and raise if a batch could not be sent now; this spares undoing it."""
 
     def send(self, payload: bytes, name: str, /) -> None:
         """Send at once, after all that was received and nothing else; or raise, having sent nothing.
@@ -131,9 +131,7 @@ class Document:
         draft, host = self._callers_draft.get(), self._host
         if draft is not self._draft:
             self._current()
-        elif draft is None:
-            host.check_read()
-        else:
+        elif draft is not None:
             value, operations, saved = draft.targets.get(path) or self._add_step(draft, path, operation)
             if not saved:
                 draft.undo.operation(path, value, operation)
