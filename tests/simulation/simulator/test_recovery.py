@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import random
 from dataclasses import replace
+from itertools import permutations
 from typing import TYPE_CHECKING
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from causalcast.model import SnapshotError
@@ -101,44 +102,52 @@ def shown(entry: LogEntry) -> tuple[object, ...]:
     return (entry.kind, entry.topic, entry.payload, tag and (tag.origin, tag.counter, tag.context, tag.counts))
 
 
+def choices(steps: int, each: int) -> st.SearchStrategy[list[bytes]]:
+    """Up to so many `steps` with so many bytes for `each`, in one draw: a draw for each costs more than the step."""
+    return st.builds(
+        lambda count, drawn: [drawn[at * each : (at + 1) * each] for at in range(count)],
+        st.integers(0, steps),
+        st.binary(min_size=steps * each, max_size=steps * each),
+    )
+
+
 @pytest.mark.parametrize("name", RECOVERING)
-@settings(max_examples=30, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
-@given(data=st.data())
-def test_any_schedule_with_restarts_anywhere_gives_the_same_logs(name: str, data: st.DataObject) -> None:
-    members = data.draw(st.integers(1, 4), label="members")
+@settings(max_examples=50)
+@given(members=st.integers(1, 4), drawn=choices(60, 3))
+def test_any_schedule_with_restarts_anywhere_gives_the_same_logs(name: str, members: int, drawn: list[bytes]) -> None:
     twins = Twins(name, members)
     topics = TOPICS if twins.calm.stack.topics else TOPICS[:1]
-    for number in range(data.draw(st.integers(0, 60), label="steps")):
-        member = data.draw(st.sampled_from(NAMES[:members]), label="member")
+    for number, (who, what, topic) in enumerate(drawn):
+        member = NAMES[who % members]
         steps = twins.calm.enabled(fifo=False)
-        choice = data.draw(st.integers(0, len(steps) + 1), label="step")
+        choice = what % (len(steps) + 2)
         if choice < len(steps):
             twins.do(steps[choice])
         elif choice == len(steps):
-            twins.do(Broadcast(member, b"%d" % number, data.draw(st.sampled_from(topics), label="topic")))
+            twins.do(Broadcast(member, b"%d" % number, topics[topic % len(topics)]))
         else:
             twins.restart(member)
     twins.judge()
 
 
-@settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
-@given(data=st.data())
-def test_any_schedule_of_members_that_come_and_go_with_restarts_gives_the_same_logs(data: st.DataObject) -> None:
-    members = data.draw(st.integers(1, 3), label="members")
+@settings(max_examples=120)
+@given(members=st.integers(1, 3), drawn=choices(80, 4))
+def test_any_schedule_of_members_that_come_and_go_with_restarts_gives_the_same_logs(
+    members: int, drawn: list[bytes]
+) -> None:
     joiners = NAMES[members : members + 2]
     twins = Twins("tcb-dynamic", members, joiners)
-    names = NAMES[: members + 2]
-    for number in range(data.draw(st.integers(0, 80), label="steps")):
-        one, other = data.draw(st.permutations(names), label="who")[:2]
-        steps = twins.calm.enabled(fifo=data.draw(st.booleans(), label="in order"))
-        choice = data.draw(st.integers(-3, len(steps) + 2), label="step")
+    pairs = list(permutations(NAMES[: members + 2], 2))
+    for number, (who, in_order, what, change) in enumerate(drawn):
+        one, other = pairs[who % len(pairs)]
+        steps = twins.calm.enabled(fifo=bool(in_order % 2))
+        choice = what % (len(steps) + 6) - 3
         if 0 <= choice < len(steps):
             twins.do(steps[choice])
         elif choice >= len(steps):
             twins.try_to(Broadcast(one, b"%d" % number))
         elif choice == -1:
-            step = data.draw(st.sampled_from((Join(one, other), Leave(one), Suspect(one, other))), label="membership")
-            twins.try_to(step)
+            twins.try_to((Join(one, other), Leave(one), Suspect(one, other))[change % 3])
         elif twins.restarted.possible(Restart(one)) is None:
             twins.restart(one)
     twins.compare()
