@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from causalcast.model import Dot
@@ -32,7 +33,12 @@ def topic_of(message: MessageId) -> str:
 
 def message_id(tag: Tag, topic: str) -> MessageId:
     """The identity of the message of `tag`."""
-    return TopicDot(tag.origin, tag.counter, topic) if topic else tag.dot
+    return _message_id(tag.origin, tag.counter, topic)
+
+
+@lru_cache(maxsize=4096)
+def _message_id(origin: ProcessId, counter: int, topic: str) -> MessageId:
+    return TopicDot(origin, counter, topic) if topic else Dot(origin, counter)
 
 
 class LogEntry(NamedTuple):
