@@ -23,6 +23,11 @@ LONG = "local n = redis.call('incr', KEYS[1]) for i = 1, 3e7 do end return n"
 HOUR_MS = 3_600_000
 
 
+@pytest.fixture
+def no_slow_commands():
+    """They are the subject here."""
+
+
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory):
     options = "--home=home:*=paris", "--set=home-timeout=600000", "--durability=interval"

@@ -106,12 +106,12 @@ def test_the_figures_of_sockets_memory_and_latency_are_true(tmp_path):
         assert (told["total_net_input_bytes"], told["total_net_output_bytes"]) == (5029 + 20 + 20, 5 + 5009 + 4)
         assert told["used_memory_peak"] >= told["used_memory"] + 5000
         assert (told["journal_commits"], told["aof_last_write_status"]) == (2, "ok")
-        await client.pipeline("config set latency-monitor-threshold 50", "config resetstat")
+        await client.pipeline("config set latency-monitor-threshold 50000", "config resetstat")
         assert figures()["total_net_input_bytes"] == 0
-        for seconds in (0.01, 0.3, 0.2):
+        for seconds in (10, 300, 200):
             sites.engine("paris").statistics.note_latency("journal", seconds)
         ((event, _, _, longest),) = await client("latency latest")
-        assert (event, longest, (await client("latency history journal"))[0][1]) == ("journal", 300, 300)
+        assert (event, longest, (await client("latency history journal"))[0][1]) == ("journal", 300_000, 300_000)
         assert await client.pipeline("latency reset other journal", "latency latest") == [1, []]
 
     run(tmp_path, scenario, names=["paris"])
