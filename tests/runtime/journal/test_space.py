@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import os
+import random
 from typing import TYPE_CHECKING
 
 import pytest
 
 import causalcast
+from causalcast.runtime.hosts.state import PackedChanges
 from causalcast.runtime.limits import HEARTBEAT_S
 from tests import clock
 
@@ -51,5 +53,29 @@ def test_an_idle_member_keeps_few_changed_rows_in_memory(tmp_path: Path, limits,
             await group.commit()
             await asyncio.sleep(5 * HEARTBEAT_S)
             assert (not group.state._table.unsaved) == saved
+
+    clock.run(main())
+
+
+@pytest.mark.parametrize("size", [10, 2000])
+def test_changes_that_wait_packed_reach_the_snapshot_in_their_order(tmp_path: Path, limits, size: int) -> None:
+    limits(UNSAVED_ROWS=5, PACKED_VALUE_BYTES=1000, _PIECE_ROWS=2)
+    chance, expected = random.Random(size), {}
+
+    def member() -> causalcast.Group:
+        return causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "j", apply=lambda _: None)
+
+    async def main() -> None:
+        async with member() as group:
+            for _ in range(100):
+                key = f"é{chance.randrange(20)}"
+                if key in expected and chance.random() < 0.5:
+                    del group.state[key], expected[key]
+                else:
+                    group.state[key] = expected[key] = chance.randbytes(size)
+                await group.commit()
+            assert any(isinstance(each, PackedChanges) for each in group.state._table.unsaved) == (size == 10)
+        async with member() as group:
+            assert dict(group.state) == expected
 
     clock.run(main())
