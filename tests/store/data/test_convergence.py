@@ -103,17 +103,15 @@ def test_a_site_with_short_forms_equals_one_without(limits):
             forms |= forms_at(world.nodes[0].replica.keyspace)
             world.settle() if rng.random() < 0.3 else world.exchange()
             assert all(node.content() == reference.content() for node in world.nodes), seed
-    assert forms >= {("emptied", 1), *((form, flag) for form in ("counter", *"huzl") for flag in (0, 1))}
+    assert forms >= {("emptied", 1), *((form, flag) for form in "shuzl" for flag in (0, 1))}
 
 
 def forms_at(keyspace):
     """The short forms in use, each with whether it has a deadline."""
     rows = [keyspace.values["A"].get(name) for name in ("Ak", "Al")]
-    return (
-        {(packed.kind_of(row), row[1]) for row in rows if type(row) is bytes and not row[0]}
-        | {("counter", bool(each.lease)) for each in keyspace.counters.values()}
-        | {("emptied", row[1]) for row in keyspace.emptied.values()}
-    )
+    return {(packed.kind_of(row), row[1]) for row in rows if type(row) is bytes and not row[0]} | {
+        ("emptied", row[1]) for row in keyspace.emptied.values()
+    }
 
 
 @pytest.mark.soak

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from causalcast.datatypes.comparing import comparison
+from causalcast.store.data import packed
 from causalcast.store.data.operations import Operation, unpack
 from tests.store.data.test_convergence import GROUPS, RUNS, draw, worlds
 from tests.store.world import Node, World
@@ -125,7 +126,10 @@ def test_a_counter_that_one_site_never_stops_writing_is_compared():
     world = World(2)
     world.nodes[0]("incr k")
     world.exchange()
-    world.nodes[1].replica.keyspace.counters["Ak"].value += 1
+    shard = world.nodes[1].replica.keyspace.shard("Ak")
+    at = packed.first_at(shard["Ak"]) + 4
+    shard["Ak"] = shard["Ak"][:at] + b"2" + shard["Ak"][at + 1 :]
+    assert world.nodes[1]("get k") == b"2"
     assert one_round(world, lambda: world.nodes[0]("incr k"))[1] == {"a": {"Ak"}}
 
 

@@ -12,7 +12,6 @@ from causalcast.store.data.key import Key
 from causalcast.store.data.large import MAX_REMOVED_AT_ONCE
 from causalcast.store.data.operations import Name  # noqa: TC001 - msgspec reads the annotations of `Row`
 from causalcast.store.data.storage import field_rows
-from causalcast.store.data.values import WHOLE, String
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -48,9 +47,6 @@ def rows_of(keyspace: Keyspace, name: Name) -> Iterator[Row]:
         for part in list(key.parts.values()):
             yield from (Row(name, part.kind, field, row) for field, row in field_rows(part))
         yield Row(name, _END)
-    elif counter := keyspace.counters.get(name):
-        header, whole = counter.stored()
-        yield from (Row(name, _HEADER, content=header), Row(name, String.kind, WHOLE, whole), Row(name, _END))
     else:
         yield Row(name, _SHORT, content=keyspace.shard(name).get(name) or keyspace.emptied.get(name, b""))
 

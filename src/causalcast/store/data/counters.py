@@ -1,155 +1,159 @@
-"""Counters: strings whose unsettled writes are all additions, and deadlines that met no conflict.
+"""A counter is a string whose unsettled writes are additions, and deadlines that met no conflict.
 
-A counter is a short form of the `Key` that the same writes would make, and is stored in the same two rows. Commands
-read it as a compact row. Any other write first turns it into that `Key`.
+It is a packed row with one element, its value, and stands for the `Key` that the same writes would make. Unlike a
+collection it takes concurrent writes, and settling makes it a compact row. These entries follow the element:
+
+| entry | content |
+|---|---|
+| each `RunningSum` | its last stamp, count (4 bytes), first counter (6), and total plus 2^62 (8) |
+| each write that is concurrent with the head | its stamp, and 18 zeros |
 """
 
 from __future__ import annotations
 
-from itertools import filterfalse
 from typing import TYPE_CHECKING, Final
 
-import msgspec
-
-from causalcast.datatypes.timeline import HORIZON_LAG, LABEL_MARK
-from causalcast.store.data import rows
-from causalcast.store.data.operations import NEVER
+from causalcast.datatypes.crdts.cell import RunningSum
+from causalcast.datatypes.timeline import COUNTER_AT, EPOCH_AT, HORIZON_LAG, ORIGIN_AT, series_of
+from causalcast.store.data import packed, rows
 from causalcast.store.data.values import WHOLE, String
-from causalcast.store.primitives import NO_INTEGER, joined, number, part, short_integer
+from causalcast.store.primitives import NO_INTEGER, Buffer, compare, number, part, short_integer, with_digits
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context, Stamp
-    from causalcast.store.data.operations import Name
+    from causalcast.store.data.key import Key
 
 _KIND: Final = String.kind
 _HALF: Final = 2**62
-_EPOCH_BYTES: Final = 5
-"""With which a series begins."""
-_Sum = tuple[bytes, bytes, int, int, int]
-"""A series, and of its `RunningSum` the last stamp, count, total and first counter."""
-_encode: Final = msgspec.msgpack.Encoder().encode
+_MAX_COUNT: Final = 2**32 - 1
+_MAX_STAMP_BYTES: Final = 255
+_FIRST, _TOTAL, _END = 4, 10, 18
+"""Offsets behind the stamp of an entry."""
+_VALUE: Final = 4
+"""The offset of the digits in the element, which has neither a field nor a stamp."""
+_NO_SUM: Final = bytes(_END)
 
 
-class Counter:
-    """A number with its running sums. An addition costs O(sites).
+def is_counter(row: bytes | None) -> bool:
+    """Return whether there is a row, and it is a counter."""
+    return row is not None and not row[0] and packed.is_of(row, _KIND)
 
-    The sum of the last addition lies in the counter itself, since reaching another object costs as much as adding.
-    """
 
-    __slots__ = (
-        "concurrent", "count", "deadline", "earlier", "epoch", "first", "head", "header", "last", "latest", "lease",
-        "name", "names", "series", "stated", "total", "value",
-    )  # fmt: skip
+def digits(row: bytes) -> bytes:
+    """Return the value of a counter."""
+    at = packed.first_at(row)
+    return part(row, at + _VALUE, at + 2 + row[at + 1])
 
-    def __init__(self, name: Name, value: int, stamp: Stamp, deadline: int) -> None:
-        """`stamp` is that of the write that stated the deadline, if that still matters."""
-        self.name, self.value = name, value
-        self.lease = b"" if deadline == NEVER else stamp
-        self.stated, self.deadline = stamp, deadline
-        self.header = rows.compact_header(self.lease, deadline)
-        """Of the compact row that commands read, and that is left once it has settled."""
-        self.series = self.last = self.head = b""
-        self.count = self.total = self.first = 0
-        self.earlier: tuple[_Sum, ...] = ()
-        self.concurrent: tuple[Stamp, ...] = ()
-        """The heads beside `head`."""
-        self.epoch = 0
-        """The latest of any addition."""
-        self.latest = 0
-        """The latest epoch of any write."""
-        self.names: tuple[str, str] | None = None
-        """Those of its rows, once the journal or a joiner has needed them."""
 
-    def copy(self) -> Counter:
-        """An independent counter with the same state."""
-        twin = Counter.__new__(Counter)
-        twin.name, twin.value, twin.stated, twin.deadline = self.name, self.value, self.stated, self.deadline
-        twin.lease, twin.header = self.lease, self.header
-        twin.series, twin.last, twin.head = self.series, self.last, self.head
-        twin.count, twin.total, twin.first, twin.names = self.count, self.total, self.first, self.names
-        twin.earlier, twin.concurrent, twin.epoch, twin.latest = self.earlier, self.concurrent, self.epoch, self.latest
-        return twin
+def heads(row: bytes) -> list[Stamp]:
+    """Return the stamps of the writes that no other has seen. The one that was applied last is the last."""
+    found = []
+    at = _heads_at(row)
+    while at < len(row):
+        found.append(part(row, at + 1, at + 1 + row[at]))
+        at += 1 + row[at] + _END
+    found.append(packed.head(row))
+    return found
 
-    def takes(self, amount: int) -> bool:
-        """Whether the running sum stays within 64 bits."""
-        return not self.count or (-_HALF < amount < _HALF and -_HALF < self.total < _HALF)
 
-    def is_seen(self, context: Context) -> bool:
-        """Whether a batch has seen all its writes."""
-        return not context.missed or all(map(context.saw, (self.head, *self.concurrent)))
+def with_one_head(row: bytes) -> bytes:
+    """Return a counter for a write that has seen all its heads."""
+    return part(row, 0, _heads_at(row))
 
-    def add(self, amount: int, context: Context) -> None:
-        """Apply an addition that it `takes`."""
-        if context.missed and self.count:
-            self.concurrent = tuple(filterfalse(context.saw, (*self.concurrent, self.head)))
+
+def settled(row: bytes, horizon: int) -> bytes | None:
+    """Return the compact row that is left of a counter, once all its writes lie before the horizon."""
+    for stamp in heads(row):
+        if not rows.is_settled(stamp, horizon + HORIZON_LAG):
+            return None
+    return rows.compact_header(packed.lease(row), packed.deadline(row)) + digits(row)
+
+
+def expand(row: bytes, key: Key) -> None:
+    """Give an empty `Key` the state that a packed row stands for, be it a counter or not."""
+    packed.expand(row, key)
+    if not is_counter(row):
+        return
+    key.heads = tuple([(stamp, _KIND) for stamp in heads(row)])
+    sums, at, stop = {}, _sums_at(row), _heads_at(row)
+    while at < stop:
+        end = at + 1 + row[at]
+        last, total = part(row, at + 1, end), int.from_bytes(row[end + _TOTAL : end + _END]) - _HALF
+        count, first = number(row, end, end + _FIRST), number(row, end + _FIRST, end + _TOTAL)
+        sums[series_of(last)] = RunningSum(last, count, total, 0, 0, first)
+        at = end + _END
+    value = digits(row)
+    base = b"%d" % (int(value) - sum([each.total for each in sums.values()]))
+    key.part(_KIND).revert(WHOLE, value, String.cell_type(value, [], sums, base))
+
+
+def _sums_at(row: bytes) -> int:
+    at = packed.first_at(row)
+    return at + 2 + row[at + 1]
+
+
+def _heads_at(row: bytes) -> int:
+    at = _sums_at(row)
+    while at < len(row) and number(row, at + 1 + row[at], at + 1 + row[at] + _FIRST):
+        at += 1 + row[at] + _END
+    return at
+
+
+class Adder:
+    """This makes the rows of counters. Each method returns `None` if the result would be none."""
+
+    def __init__(self, packer: packed.Packer) -> None:
+        self._packer, self._work = packer, Buffer()
+        self.concurrent = False
+        """Whether the last addition was concurrent with an earlier write."""
+
+    def begun(self, row: bytes | None, context: Context) -> bytes | None:
+        """Return a counter without sums for a key that a batch creates, or for a compact row that has settled."""
+        if row is None:
+            empty, value = self._packer.empty(_KIND, context.stamp, 0, b""), b"0"
         else:
-            self.concurrent = ()
-        stamp, series = context.stamp, context.series
-        if self.lease:
-            label = joined(LABEL_MARK, self.lease)
-            stamp, series = joined(stamp, label), joined(series, label)
-        if series != self.series:
-            self._turn_to(context, series)
-        self.last = self.head = stamp
-        self.count += 1
-        self.total += amount
-        self.value += amount
+            stamp, value = rows.compact_stamp(row), part(row, row[0], len(row))
+            if short_integer(value) == NO_INTEGER or (stamp and not rows.is_settled(stamp, context.epoch)):
+                return None
+            empty = self._packer.empty(_KIND, b"", rows.compact_deadline(row), stamp if row[1] else b"")
+        return None if empty is None else self._packer.assigned(empty, {WHOLE: value}, b"", 0)
 
-    def expire(self, deadline: int, context: Context) -> None:
-        """Apply a deadline that has seen the heads. It begins a lease unless there is one."""
-        self.deadline, self.concurrent = deadline, ()
-        self.stated = self.head = context.stamp + LABEL_MARK + self.lease if self.lease else context.stamp
-        self.lease = self.lease or self.head
-        self.header = rows.compact_header(self.lease, deadline)
-        self.latest = max(self.latest, context.epoch)
-
-    def _turn_to(self, context: Context, series: bytes) -> None:
-        """Begin or go on with the running sum of `context`, and forget the stable ones."""
-        count, total, first = 0, 0, context.counter
-        kept: tuple[_Sum, ...] = ()
-        epoch = context.epoch
-        if self.count and self.epoch + HORIZON_LAG > epoch:
-            for each in self.earlier:
-                if each[0] == series:
-                    _, _, count, total, first = each
-                elif number(each[0], 0, _EPOCH_BYTES) + HORIZON_LAG > epoch:
-                    kept += (each,)
-            kept += ((self.series, self.last, self.count, self.total, self.first),)
-        self.earlier, self.series = kept, series
-        self.count, self.total, self.first = count, total, first
-        if epoch > self.epoch:
-            self.epoch = epoch
-            self.latest = max(self.latest, self.epoch)
-
-    def row_names(self) -> tuple[str, str]:
-        """The names of its two rows."""
-        if self.names is None:
-            self.names = rows.KEY_MARK + self.name, rows.field_row(self.name, _KIND, WHOLE)
-        return self.names
-
-    def stored(self) -> tuple[bytes, bytes]:
-        """What `Key.row` and `Value.row` would give."""
-        heads, sums = [(self.head, _KIND)], [(self.last, self.count, self.total, 0, 0, self.first)]
-        base = self.value - self.total
-        for stamp in self.concurrent:
-            heads.append((stamp, _KIND))
-        for _, last, count, total, first in self.earlier:
-            sums.append((last, count, total, 0, 0, first))
-            base -= total
-        deadlines = ((self.stated, _KIND, self.deadline, False),) if self.stated else ()
-        return (
-            _encode((heads, deadlines, (self.lease,) if self.lease else ())),
-            _encode((None, _encode((b"%d" % base, (), sums)))),
-        )
-
-
-def counter_for(name: Name, lease: bytes, at: int | None, row: bytes | None, context: Context) -> Counter | None:
-    """The counter for an addition that creates a key, or that finds a compact row with a settled integer."""
-    if row is None:
-        return Counter(name, 0, context.stamp, NEVER) if at == NEVER and not lease else None
-    stamp, value = rows.compact_stamp(row), short_integer(part(row, row[0], len(row)))
-    if at is not None or value == NO_INTEGER or (stamp and not rows.is_settled(stamp, context.epoch)):
-        return None
-    if lease != (stamp if row[1] else b""):
-        return None
-    return Counter(name, value, lease, rows.compact_deadline(row))
+    def added(self, row: bytes, amount: int, stamp: Stamp, context: Context | None) -> bytes | None:
+        """Return a counter after an addition, in O(sums). `context` is needed only if its batch has missed another."""
+        value = short_integer(digits(row))
+        if value == NO_INTEGER or not -_HALF < amount < _HALF or len(stamp) > _MAX_STAMP_BYTES:
+            return None
+        work, head_at, at = self._work, packed.head_at(row), _sums_at(row)
+        birth_at, stop = head_at + 1 + row[head_at], _heads_at(row)
+        text, series = with_digits(b"", value + amount), part(stamp, EPOCH_AT, len(stamp))
+        work.span(row, 0, head_at)
+        work.counted(stamp)
+        work.span(row, birth_at, birth_at + 1 + row[birth_at])
+        work.number(2 + len(text) << 16, _VALUE)
+        work.extend(text)
+        fresh, epoch = at == stop, number(stamp, EPOCH_AT, ORIGIN_AT)
+        count, first, total = 0, number(stamp, COUNTER_AT, EPOCH_AT), 0
+        while at < stop:
+            end = at + 1 + row[at]
+            if not compare(row, at + 1 + EPOCH_AT, end, series):
+                count, first = number(row, end, end + _FIRST), number(row, end + _FIRST, end + _TOTAL)
+                total = number(row, end + _TOTAL, end + _END)
+                total -= _HALF
+            elif number(row, at + 1 + EPOCH_AT, at + 1 + ORIGIN_AT) + HORIZON_LAG > epoch:
+                work.span(row, at, end + _END)
+            at = end + _END
+        fits = count < _MAX_COUNT and -_HALF < total + amount < _HALF
+        if fits:
+            work.counted(stamp)
+            work.number(count + 1, _FIRST)
+            work.number(first, _TOTAL - _FIRST)
+            work.number(total + amount + _HALF, _END - _TOTAL)
+        self.concurrent = False
+        if context is not None and not fresh:
+            for head in heads(row):
+                if not context.saw(head):
+                    work.counted(head)
+                    work.extend(_NO_SUM)
+                    self.concurrent = True
+        row = work.take()
+        return row if fits and len(row) <= packed.MAX_PACKED_BYTES else None

@@ -1,6 +1,6 @@
 cimport cython
 
-from causalcast.store.data cimport packed, rows
+from causalcast.store.data cimport counters, packed, rows
 from causalcast.store.data.keyspace cimport Keyspace
 from causalcast.store.data.replica cimport Replica
 from causalcast.store.data.values cimport Value

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
-from causalcast.store.data import packed, rows
+from causalcast.store.data import counters, packed, rows
 from causalcast.store.data.field_deadlines import EXPIRED, FORMAT, parts_of, unexpired
 from causalcast.store.data.operations import NEVER, Flush, Name, Write, name_of
 from causalcast.store.data.shards import SHARDS
@@ -130,7 +130,9 @@ class Database:
         found: bytes | Value | None = self._find(key)
         if isinstance(found, bytes):
             row = found
-            return part(row, row[0], len(row)) if row[0] else packed.view(row)
+            if row[0]:
+                return part(row, row[0], len(row))
+            return counters.digits(row) if counters.is_counter(row) else packed.view(row)
         return found.items[WHOLE] if type(found) is String else found
 
     def string(self, key: bytes) -> bytes | None:

@@ -10,7 +10,7 @@ import msgspec
 
 from causalcast.datatypes.comparing import comparison
 from causalcast.datatypes.comparing.comparison import PART_BYTES, Written, terms_of_bytes
-from causalcast.store.data import packed
+from causalcast.store.data import counters, packed
 from causalcast.store.data.disposal import groups_of
 from causalcast.store.data.operations import Flush, Move, Put, Write, name_of
 from causalcast.store.data.shards import SHARDS
@@ -61,9 +61,9 @@ class Digests:
         if name in self._deadlines[letter]:
             seed = crc32(b"%d" % self._deadlines[letter][name], seed)
         if isinstance(found, bytes):
-            if not found[0]:
+            if not (found[0] or counters.is_counter(found)):
                 return _sum(packed.items(found).items(), crc32(packed.kind_of(found).encode(), seed))
-            text = found[found[0] :]
+            text = found[found[0] :] if found[0] else counters.digits(found)
         else:
             found.refresh()
             if type(found) is not String:

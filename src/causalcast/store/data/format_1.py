@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.store.data import packed, rows
+from causalcast.store.data import counters, packed, rows
 from causalcast.store.data.key import Key
 from causalcast.store.data.operations import FORMAT, Name
 from causalcast.store.data.shards import Shards
@@ -75,13 +75,13 @@ class Format1:
 
     def _compact(self, name: Name) -> bytes | None:
         row = self._keyspace.shard(name).get(name)
-        return row if type(row) is bytes and row[0] and name not in self._keyspace.counters else None
+        return row if type(row) is bytes and row[0] else None
 
     def _header(self, name: Name) -> _Reading:
         if short := self._packed(name):
             return name, short, {}
         key, row_name = self._keyspace.keys.get(name), rows.KEY_MARK + name
-        return name, None, {row_name: self._of_counter(name, row_name) if key is None else key.row()}
+        return name, None, {row_name: None if key is None else key.row()}
 
     def _field(self, stored_as: str) -> _Reading:
         owner, kind, field = rows.parse_field_row(stored_as)
@@ -90,13 +90,7 @@ class Format1:
         if short := self._packed(name):
             has_it = packed.is_of(short, kind) and packed.get(short, field) is not None
             return name, short, {} if has_it else {row_name: None}
-        if key is None:
-            return name, None, {row_name: self._of_counter(name, row_name)}
-        return name, None, {row_name: key.parts[kind].row(field) if kind in key.parts else None}
-
-    def _of_counter(self, name: Name, row_name: str) -> bytes | None:
-        counter = self._keyspace.counters.get(name)
-        return None if counter is None else dict(zip(counter.row_names(), counter.stored(), strict=True)).get(row_name)
+        return name, None, {row_name: key.parts[kind].row(field) if key and kind in key.parts else None}
 
     def _expand(self, readings: Iterable[_Reading]) -> Iterator[tuple[str, bytes | None]]:
         # A key's first reading after it was unpacked deletes what was given for it. All its new rows come later.
@@ -112,6 +106,6 @@ class Format1:
 
 
 def _rows_of(name: Name, short: bytes) -> _Rows:
-    packed.expand(short, key := Key(name))
+    counters.expand(short, key := Key(name))
     (part,) = key.parts.values()
     return {rows.KEY_MARK + name: key.row()} | {rows.field_row(name, part.kind, at): part.row(at) for at in part.items}

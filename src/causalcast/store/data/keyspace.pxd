@@ -1,24 +1,25 @@
 cimport cython
 
-from causalcast.store.data cimport packed, rows
-from causalcast.store.data.counters cimport Counter, counter_for
+from causalcast.store.data cimport counters, packed, rows
+from causalcast.store.data.counters cimport Adder
 from causalcast.store.data.key cimport Key
 from causalcast.store.data.packed cimport Packer
 from causalcast.store.data.values cimport Value
-from causalcast.store.primitives cimport joined, u64, with_digits
+from causalcast.store.primitives cimport joined, u64
 
 cdef u64 NEVER
 cdef Py_ssize_t _LAST_SHARD
-cdef long long HORIZON_LAG, _STRING_OVERHEAD, _COUNTER_OVERHEAD
+cdef long long HORIZON_LAG, _STRING_OVERHEAD
 cdef str _STRING
 
 cdef bint _is_shown(bytes row) except -1
+cdef bint _are_alike(bytes old, bytes row) except -1
 cdef bint _has_seen(context, bytes row) except -1
 
 @cython.final
 cdef class Keyspace:
     cdef dict __dict__
-    cdef public dict values, deadlines, keys, counters, emptied, expiring
+    cdef public dict values, deadlines, keys, emptied, expiring
     cdef public set unsettled, interest
     cdef public list timers, touched, undo
     cdef public long long size
@@ -28,6 +29,7 @@ cdef class Keyspace:
     cdef dict _shards, _written
     cdef set _changed_fields
     cdef Packer _packer
+    cdef Adder _adder
     cdef object _context, _reverter
     cdef bint _missed
     cdef long long _epoch
@@ -50,22 +52,20 @@ cdef class Keyspace:
     cpdef _show(self, Key key)
     @cython.locals(kind=str, shard=dict, old=bytes, row=bytes)
     cdef bint _write_short(self, str name, write, context) except -1
-    @cython.locals(shard=dict, old=bytes, base=bytes, row=bytes, counter=Counter)
+    @cython.locals(shard=dict, old=bytes, base=bytes, row=bytes, is_counter=bint)
     cpdef bint edit(self, str name, str kind, dict changes, tuple add, bytes lease, at, context) except -1
     cdef bytes _created(self, str kind, dict changes, u64 at, bytes stamp)
     @cython.locals(stamp=bytes)
     cdef bytes _edited(self, bytes old, str kind, dict changes, bytes lease, at)
-    @cython.locals(row=bytes, created=bint, fits=bint)
-    cdef bint _write_counter(self, Counter counter, tuple add, at, dict shard, bytes old) except -1
+    @cython.locals(row=bytes)
+    cdef bytes _added(self, bytes old, long long amount, bytes lease)
+    cdef bytes _labelled(self, bytes lease)
     cdef _write_row(self, str name, dict shard, bytes old, bytes row, bint noticed)
     @cython.locals(had=u64, at=u64)
     cdef _place(self, str name, dict shard, bytes old, bytes row)
-    @cython.locals(counter=Counter, key=Key)
+    @cython.locals(key=Key, shard=dict, old=bytes, row=bytes)
     cpdef settle(self, str name, long long horizon)
     cpdef bytes lease(self, str name)
     cpdef find(self, str name)
-    cdef _keep_counter(self, Counter counter)
-    @cython.locals(counter=Counter)
-    cdef _forget_counter(self, str name)
     @cython.locals(deadlines=dict)
     cdef _set_deadline(self, str name, u64 deadline)

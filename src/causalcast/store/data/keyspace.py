@@ -1,7 +1,7 @@
 """All keys of a site: operations are applied here, and kept in rows.
 
-`Key` gives every write its meaning. While writes meet no conflict, a key has a short form that stands for its `Key`: a
-compact string, a packed row, or a counter. A write that a short form cannot take expands it, and settling undoes that.
+`Key` gives every write its meaning. While writes meet no conflict, a key has a short form that stands for its `Key`:
+one row, compact or packed. A write that the row cannot take expands it, and settling undoes that.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.datatypes.timeline import HORIZON_LAG, LABEL_MARK, epoch_of
-from causalcast.store.data import packed, rows
+from causalcast.store.data import counters, packed, rows
 from causalcast.store.data.collector import hide
-from causalcast.store.data.counters import Counter, counter_for
+from causalcast.store.data.counters import Adder
 from causalcast.store.data.disposal import drained
 from causalcast.store.data.field_deadlines import Timers, value_of
 from causalcast.store.data.key import Deadline, Key
@@ -26,7 +26,7 @@ from causalcast.store.data.packed import Packer
 from causalcast.store.data.shards import SHARDS, Shards
 from causalcast.store.data.storage import Storage
 from causalcast.store.data.values import WHOLE, String, Value
-from causalcast.store.primitives import joined, with_digits
+from causalcast.store.primitives import joined
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -42,9 +42,7 @@ TRANSFERS: Final = DATABASES + 1
 STRING_OVERHEAD: Final = 130
 KEY_OVERHEAD: Final = 800
 """Estimated bytes of memory beside the data, for a key in one row and for any other key."""
-COUNTER_OVERHEAD: Final = 500
-"""Beside those of its compact row."""
-_STRING_OVERHEAD, _COUNTER_OVERHEAD = STRING_OVERHEAD, COUNTER_OVERHEAD  # as integers of C
+_STRING_OVERHEAD = STRING_OVERHEAD  # as an integer of C
 _LAST_SHARD: Final = SHARDS - 1
 _SPARE_TIMERS: Final = 1024
 _STRING: Final = String.kind
@@ -55,10 +53,19 @@ def _is_shown(row: bytes | None) -> bool:
     return row is not None and (row[0] > 0 or packed.length(row) > 0)
 
 
+def _are_alike(old: bytes, row: bytes) -> bool:
+    """Whether two rows are shown, have one form and one deadline, so that no table but their shard tells them apart."""
+    if old[0] or row[0]:
+        return old[0] > 0 and row[0] > 0 and not (old[1] or row[1])
+    return packed.length(old) > 0 and packed.length(row) > 0 and packed.deadline(old) == packed.deadline(row)
+
+
 def _has_seen(context: Context, row: bytes | None) -> bool:
     """Whether a batch has seen all writes of a row."""
     if row is None:
         return True
+    if counters.is_counter(row):
+        return all(map(context.saw, counters.heads(row)))
     stamp = rows.compact_stamp(row) if row[0] else packed.head(row)
     return not stamp or rows.is_settled(stamp, context.epoch) or context.saw(stamp)
 
@@ -82,11 +89,10 @@ class Keyspace:
         self.expiring = self.field_timers.times
         """The hashes whose fields have deadlines."""
         self.keys: dict[Name, Key] = {}
-        self.counters: dict[Name, Counter] = {}
-        """Their values are compact rows that are not stored yet."""
         self.emptied: dict[Name, bytes] = {}
         """Packed rows without elements. A concurrent write may still need their deadline, so they stay until stable."""
         self.unsettled: set[Name] = set()
+        """The names that settling must visit: of counters, of emptied rows, and of `keys` with metadata."""
         self.size = 0
         self.conflicts: collections.Counter[str] = collections.Counter()
         self.interest: set[Name] = set()
@@ -104,6 +110,7 @@ class Keyspace:
         self._changed_fields = self.storage.changed_fields
         self.large = LargeKeys(self, self._key, self._show)
         self._packer = Packer()
+        self._adder = Adder(self._packer)
         self._context: Any = None
         self._missed, self._stamp, self._epoch, self._header = False, b"", 0, b""
         self._reverter = self._revert  # binding it for each write would cost as much as the `partial`
@@ -150,8 +157,6 @@ class Keyspace:
             for name in list(shard):
                 if key := self.keys.get(name):
                     yield from self.storage.rows_of(key)
-                elif counter := self.counters.get(name):
-                    yield from zip(counter.row_names(), counter.stored(), strict=True)
                 elif isinstance(row := self.shard(name).get(name) or self.emptied.get(name), bytes):
                     yield name, row
 
@@ -187,7 +192,9 @@ class Keyspace:
 
     def is_one_row(self, name: Name) -> bool:
         """Whether a name has neither a `Key` nor a counter."""
-        return not ((self.keys and name in self.keys) or (self.counters and name in self.counters))
+        if self.keys and name in self.keys:
+            return False
+        return not self.unsettled or name not in self.unsettled or name in self.emptied
 
     def _enter(self, context: Context) -> None:
         """Take from a batch what each of its writes needs."""
@@ -230,7 +237,7 @@ class Keyspace:
             return self.edit(name, kind, changes, write.add, write.lease, at, context)
         shard = self._shards[name[0]][hash(name) & _LAST_SHARD]
         old = shard.get(name) or self.emptied.get(name)
-        if name in self.counters or write.add is not None or (context.missed and not _has_seen(context, old)):
+        if counters.is_counter(old) or write.add is not None or (context.missed and not _has_seen(context, old)):
             return False
         row = None
         if kind:
@@ -261,26 +268,23 @@ class Keyspace:
             self._enter(context)
         shard = self._shards[name[0]][hash(name) & _LAST_SHARD]
         old = shard.get(name)
-        counter = self.counters.get(name) if old is not None and old[0] else None
-        if counter is not None:
-            if kind != _STRING or changes or lease != counter.lease:
-                return False
-            return self._write_counter(counter, add, at, shard, old)
         if old is None and self.emptied:
             old = self.emptied.get(name)
-        if self._missed and not _has_seen(context, old):
+        is_counter = counters.is_counter(old)
+        if self._missed and not (is_counter and add is not None) and not _has_seen(context, old):
             return False
         # A write that finds an emptied key without a lease owes nothing to what was there.
         base = None if old is not None and not old[1] and not _is_shown(old) else old
-        if add is not None:
-            if kind == _STRING and (base is None or base[0]):
-                counter = counter_for(name, lease, at, base, context)
-            return counter is not None and self._write_counter(counter, add, at, shard, old)
         row = None
-        if base is not None:
-            row = self._edited(base, kind, changes, lease, at)
-        elif changes and at == NEVER and not lease and kind != _STRING:
-            row = self._created(kind, changes, NEVER, self._stamp)
+        if base is None and (at != NEVER or lease):
+            return False
+        if add is not None:
+            if kind == _STRING and not changes and (base is None or at is None):
+                row = self._added(base, add[1], lease)
+        elif base is None:
+            row = self._created(kind, changes, NEVER, self._stamp) if changes and kind != _STRING else None
+        elif not (is_counter and changes):
+            row = self._edited(counters.with_one_head(base) if is_counter else base, kind, changes, lease, at)
         if row is None:
             return False
         self._write_row(name, shard, old, row, True)
@@ -299,43 +303,25 @@ class Keyspace:
         """A row after a write that has seen it."""
         if old[0] or not packed.length(old) or not packed.is_of(old, kind) or lease != packed.lease(old):
             return None
-        stamp = joined(joined(self._stamp, LABEL_MARK), lease) if lease else self._stamp
+        stamp = self._labelled(lease)
         if changes:
             return self._packer.assigned(old, changes, stamp, self._epoch - HORIZON_LAG) if at is None else None
         return None if at is None or at == NEVER else self._packer.expiring(old, at, stamp)
 
-    def _write_counter(
-        self, counter: Counter, add: tuple[bytes, int] | None, at: int | None, shard: dict[Name, Any], old: bytes | None
-    ) -> bool:
-        name, context = counter.name, self._context
-        if add is None:
-            fits = at is not None and at != NEVER and counter.is_seen(context)
-        else:
-            fits = counter.takes(add[1]) and (at is None or not counter.count)
-        if not fits:
-            return False
-        if self.undo is not None:
-            self.undo.append(partial(self._reverter, name, old, counter.copy() if counter.count else None))
-        created = not counter.count
-        if add is not None:
-            counter.add(add[1], context)
-        else:
-            counter.expire(at or 0, context)
-        if counter.concurrent:
+    def _added(self, old: bytes | None, amount: int, lease: bytes) -> bytes | None:
+        """A row, or nothing, after an addition to a string."""
+        if old is None or old[0]:
+            old = self._adder.begun(old, self._context)
+        if old is None or not counters.is_counter(old) or lease != packed.lease(old):
+            return None
+        row = self._adder.added(old, amount, self._labelled(lease), self._context if self._missed else None)
+        if row is not None and self._adder.concurrent:
             self.conflicts["value"] += 1
-        row = with_digits(counter.header, counter.value)
-        if old is None or created or add is None:
-            self._place(name, shard, old, row)
-        else:
-            shard[name] = row
-            self.size += len(row) - len(old)
-        if created:
-            self._keep_counter(counter)
-        if self._recording or self._written:
-            self.storage.changed_counters.add(counter)
-        if self.interest and name in self.interest:
-            self.touched.append(name)
-        return True
+        return row
+
+    def _labelled(self, lease: bytes) -> bytes:
+        """The stamp of a write that names a lease, or none."""
+        return joined(joined(self._stamp, LABEL_MARK), lease) if lease else self._stamp
 
     def _write_row(
         self, name: Name, shard: dict[Name, Any], old: bytes | None, row: bytes | None, noticed: bool
@@ -343,8 +329,8 @@ class Keyspace:
         if old is None and row is None:
             return
         if self.undo is not None:
-            self.undo.append(partial(self._reverter, name, old, None))
-        if old is not None and row is not None and not (old[1] or row[1]) and _is_shown(old) and _is_shown(row):
+            self.undo.append(partial(self._reverter, name, old))
+        if old is not None and row is not None and _are_alike(old, row):
             shard[name] = row  # the commonest write
             self.size += len(row) - len(old)
         else:
@@ -362,6 +348,8 @@ class Keyspace:
                 self.size -= _STRING_OVERHEAD + len(name) + len(old)
                 if old[1]:
                     had = rows.compact_deadline(old) if old[0] else packed.deadline(old)
+                if counters.is_counter(old):
+                    self.unsettled.discard(name)
             else:
                 del self.emptied[name]
                 self.unsettled.discard(name)
@@ -370,6 +358,8 @@ class Keyspace:
             self.size += _STRING_OVERHEAD + len(name) + len(row)
             if row[1]:
                 at = rows.compact_deadline(row) if row[0] else packed.deadline(row)
+            if counters.is_counter(row):
+                self.unsettled.add(name)
         else:
             shard.pop(name, None)
             if row is not None:
@@ -378,18 +368,13 @@ class Keyspace:
         if at != had:
             self._set_deadline(name, at)
 
-    def _revert(self, name: Name, row: bytes | None, counter: Counter | None) -> None:
+    def _revert(self, name: Name, row: bytes | None) -> None:
         """Give a key an earlier short form. If it was expanded since, the rows of its `Key` are not stored yet."""
         shard = self.shard(name)
-        if name in self.counters:
-            self._forget_counter(name)
         if name in self.keys:
             self._forget_key(name)
         self._place(name, shard, shard.get(name) or self.emptied.get(name), row)
         self._written[name] = row
-        if counter is not None:
-            self._keep_counter(counter)
-            self.storage.changed_counters.add(counter)
 
     def _assign(self, key: Key, write: Write, changes: dict[bytes, Any], context: Context) -> bool:
         """A short cut for assignments that meet no conflict and keep type and deadline; returns whether it applied."""
@@ -478,15 +463,14 @@ class Keyspace:
 
     def settle(self, name: Name, horizon: int) -> None:
         """Drop the stable metadata of a key, and give a settled one a short form if it can have one."""
-        counter, key = self.counters.get(name), self.keys.get(name)
-        if counter is not None:
-            if counter.latest < horizon:
-                self._forget_counter(name)
-                self._written[name] = self.shard(name)[name]
-        elif key is None:
-            row = self.emptied.get(name)
-            if row is not None and epoch_of(packed.head(row)) < horizon:
-                self._write_row(name, self.shard(name), row, None, False)
+        key = self.keys.get(name)
+        if key is None:
+            shard = self.shard(name)
+            if counters.is_counter(old := shard.get(name)):
+                if (row := counters.settled(shard[name], horizon)) is not None:
+                    self._write_row(name, shard, old, row, False)
+            elif (old := self.emptied.get(name)) is not None and epoch_of(packed.head(old)) < horizon:
+                self._write_row(name, shard, old, None, False)
         elif key.settle(horizon, self.changing):
             self.unsettled.discard(name)
             self._show(key)
@@ -536,15 +520,13 @@ class Keyspace:
     def last_write(self, name: Name) -> bytes:
         """The stamp of the latest write that a key which is shown still knows of, or nothing."""
         found = self.shard(name)[name]
-        if name in self.counters:
-            return self.counters[name].head
         if isinstance(found, bytes):
             return rows.compact_stamp(found) if found[0] else packed.head(found)
         return max(self.keys[name].heads, default=(b"", ""))[0]
 
     def find(self, name: Name) -> Key | None:
         """The `Key` of a name, unless it is absent or in one row. A counter becomes one."""
-        return self.expand(name) if name in self.counters else self.keys.get(name)
+        return None if self.is_one_row(name) else self.keys.get(name) or self.expand(name)
 
     def contended(self, name: Name, context: Context) -> Key | None:
         """As `find`, but a row with a write that `context` has not seen becomes a `Key` too."""
@@ -552,20 +534,6 @@ class Keyspace:
         if key is None and not _has_seen(context, self.shard(name).get(name)):
             return self.expand(name)
         return key
-
-    def _keep_counter(self, counter: Counter) -> None:
-        self.counters[counter.name] = counter
-        self.unsettled.add(counter.name)
-        self._written[counter.name] = None
-        self.size += _COUNTER_OVERHEAD
-
-    def _forget_counter(self, name: Name) -> None:
-        counter = self.counters.pop(name)
-        self.unsettled.discard(name)
-        self.size -= _COUNTER_OVERHEAD
-        self.storage.changed_counters.discard(counter)
-        for row_name in counter.names or ():
-            self._written[row_name] = None
 
     def _forget_key(self, name: Name) -> None:
         self.size -= self.keys.pop(name).size
@@ -576,20 +544,14 @@ class Keyspace:
 
     def expand(self, name: Name) -> Key:
         """The `Key` for a name that has none, with the content of its short form."""
-        key, counter = self._key(name), self.counters.get(name)
+        key = self._key(name)
         row = self.shard(name).get(name) or self.emptied.pop(name, None)
         if self.undo is not None:  # a checkpoint of the storage needs every key back in its form
-            self.undo.append(partial(self._revert, name, row, counter))
+            self.undo.append(partial(self._reverter, name, row))
         if isinstance(row, bytes):
             self._written[name] = None
             key.size = STRING_OVERHEAD + len(name) + len(row) if _is_shown(row) else 0
-            if counter is not None:
-                self._forget_counter(name)
-                key_row, field_row = counter.stored()
-                key.restore(key_row)
-                key.covered = bool(counter.lease)
-                key.part(_STRING).restore(WHOLE, field_row, 0)
-            elif row[0]:
+            if row[0]:
                 stamp = rows.compact_stamp(row)
                 key.part(_STRING).revert(WHOLE, row[row[0] :], stamp or None)
                 if stamp:
@@ -597,7 +559,7 @@ class Keyspace:
                     key.deadlines = (Deadline(stamp, _STRING, rows.compact_deadline(row), of_set=True),)
                     key.leases, key.covered = (stamp,) if row[1] else (), True
             else:
-                packed.expand(row, key)
+                counters.expand(row, key)
             for part in key.parts.values():
                 for field in part.items:
                     self.storage.changed_fields.add((name, part.kind, field))

@@ -17,13 +17,13 @@ cpdef bytes head(bytes row)
 cpdef get(bytes row, bytes field)
 @cython.locals(at=Py_ssize_t, _=Py_ssize_t)
 cpdef tuple element(bytes row, Py_ssize_t index)
-@cython.locals(at=Py_ssize_t)
+@cython.locals(at=Py_ssize_t, _=Py_ssize_t)
 cpdef dict items(bytes row)
 cdef bytes _counted(bytes row, Py_ssize_t at)
 @cython.locals(at=Py_ssize_t)
-cdef Py_ssize_t _head_at(bytes row) except -1
+cpdef Py_ssize_t head_at(bytes row) except -1
 @cython.locals(at=Py_ssize_t)
-cdef Py_ssize_t _first_at(bytes row) except -1
+cpdef Py_ssize_t first_at(bytes row) except -1
 @cython.locals(start=Py_ssize_t)
 cdef _value(bytes row, Py_ssize_t at)
 @cython.locals(end=Py_ssize_t, size=Py_ssize_t, ordered=bint, order=int)
@@ -39,7 +39,7 @@ cdef class Packer:
     @cython.locals(start=Py_ssize_t)
     cpdef bytes expiring(self, bytes row, u64 at, bytes stamp)
     @cython.locals(
-        head_at=Py_ssize_t, birth_at=Py_ssize_t, count=Py_ssize_t, stamped=Py_ssize_t, start=Py_ssize_t,
+        last_at=Py_ssize_t, birth_at=Py_ssize_t, count=Py_ssize_t, stamped=Py_ssize_t, start=Py_ssize_t,
         stop=Py_ssize_t, size=Py_ssize_t, data=bytes,
     )
     cdef bytes _assigned(self, bytes row, bytes field, value, bytes stamp)

@@ -1,7 +1,7 @@
 """A packed row holds a small collection in one `bytes`, in memory and in the journal.
 
 It is a short form of the `Key` that the same writes would make, provided that each has seen all before it. Any other
-write first turns the row into that `Key`, and settling packs it again. No pass ever visits a row with elements.
+write first turns the row into that `Key`, and settling packs it again. No pass visits a collection with elements.
 
 | bytes | content |
 |---|---|
@@ -12,7 +12,7 @@ write first turns the row into that `Key`, and settling packs it again. No pass 
 
 A field and a stamp each follow a byte with their length. An element without a stamp was written at the birth or is
 stable. A row that was packed from a settled key has no birth. Elements keep the order of their arrival, but for those
-of a list or stream, which are sorted. Every operation costs O(elements).
+of a list or stream, which are sorted. Every operation costs O(elements). `counters` keeps strings in this layout.
 """
 
 from __future__ import annotations
@@ -62,19 +62,19 @@ def lease(row: bytes) -> bytes:
 
 def head(row: bytes) -> bytes:
     """Return the stamp of the last write, or nothing if there was none since the key settled."""
-    at = _head_at(row)
+    at = head_at(row)
     return _counted(row, at if row[at] else at + 1)
 
 
 def get(row: bytes, field: bytes) -> Any:
     """Return the value of a field, or `None`."""
-    at = _seek(row, field, _first_at(row))
+    at = _seek(row, field, first_at(row))
     return None if at < 0 else _value(row, at)
 
 
 def element(row: bytes, index: int) -> tuple[bytes, Any]:
     """Return the field and value at an index from 0 to below the length."""
-    at = _first_at(row)
+    at = first_at(row)
     for _ in range(index):
         at += 2 + (row[at] << 8 | row[at + 1])
     return _counted(row, at + 2), _value(row, at)
@@ -83,8 +83,8 @@ def element(row: bytes, index: int) -> tuple[bytes, Any]:
 def items(row: bytes) -> dict[bytes, Any]:
     """Return all fields with their values."""
     found = {}
-    at = _first_at(row)
-    while at < len(row):
+    at = first_at(row)
+    for _ in range(row[_COUNT]):
         found[_counted(row, at + 2)] = _value(row, at)
         at += 2 + (row[at] << 8 | row[at + 1])
     return found
@@ -97,7 +97,7 @@ def view(row: bytes) -> Value:
 
 def expand(row: bytes, key: Key) -> None:
     """Give an empty `Key` the state that a row stands for."""
-    kind, at = kind_of(row), _head_at(row)
+    kind, at = kind_of(row), head_at(row)
     birth, value = _counted(row, at + 1 + row[at]), key.part(kind)
     key.heads = ((head(row), kind),) if head(row) else ()
     if row[1]:
@@ -105,8 +105,8 @@ def expand(row: bytes, key: Key) -> None:
         key.deadlines, key.leases, key.covered = (Deadline(stated, kind, deadline(row)),), (lease(row),), True
     elif birth:
         key.deadlines = (Deadline(birth, kind, NEVER),)
-    at = _first_at(row)
-    while at < len(row):
+    at = first_at(row)
+    for _ in range(row[_COUNT]):
         value.revert(_counted(row, at + 2), _value(row, at), _counted(row, at + 3 + row[at + 2]) or birth or None)
         at += 2 + (row[at] << 8 | row[at + 1])
 
@@ -115,15 +115,17 @@ def _counted(row: bytes, at: int) -> bytes:
     return part(row, at + 1, at + 1 + row[at])
 
 
-def _head_at(row: bytes) -> int:
+def head_at(row: bytes) -> int:
+    """Return the offset of the head, which the birth follows."""
     if not row[1]:
         return _DEADLINE
     at = _LEASE + 1 + row[_LEASE]
     return at + 1 + row[at]
 
 
-def _first_at(row: bytes) -> int:
-    at = _head_at(row)
+def first_at(row: bytes) -> int:
+    """Return the offset of the first element."""
+    at = head_at(row)
     at += 1 + row[at]
     return at + 1 + row[at]
 
@@ -178,7 +180,7 @@ class Packer:
         if len(stamp) > _MAX_COUNTED or len(changes) > MAX_PACKED_ELEMENTS:
             return None
         if row[_STAMPED] > 1 + (row[_COUNT] >> 3):
-            at = _head_at(row) + 1
+            at = head_at(row) + 1
             if number(row, at + EPOCH_AT, at + ORIGIN_AT) != number(stamp, EPOCH_AT, ORIGIN_AT):
                 row = self._without_stable_stamps(row, horizon)  # at most once in an epoch
         for field, value in changes.items():
@@ -194,7 +196,7 @@ class Packer:
         """Return a row with the deadline `at`. It keeps its lease, or else `stamp` begins one."""
         if len(stamp) > _MAX_COUNTED:
             return None
-        work, start = self._work, _head_at(row)
+        work, start = self._work, head_at(row)
         work.number(1, _KIND)
         work.span(row, _KIND, _DEADLINE)
         work.number(at, _LEASE - _DEADLINE)
@@ -207,8 +209,8 @@ class Packer:
     def _assigned(self, row: bytes, field: bytes, value: Any, stamp: bytes) -> bytes | None:
         if type(value) is tuple:  # a field with a deadline
             return None
-        head_at = _head_at(row)
-        birth_at = head_at + 1 + row[head_at]
+        last_at = head_at(row)
+        birth_at = last_at + 1 + row[last_at]
         if row[birth_at] == len(stamp) and row.startswith(stamp, birth_at + 1):
             stamp = b""
         count, stamped = row[_COUNT], row[_STAMPED]
@@ -232,7 +234,7 @@ class Packer:
         work = self._work
         work.number(row[1] << 24 | row[_KIND] << 16 | count << 8 | stamped, _DEADLINE)
         if row[1]:
-            work.span(row, _DEADLINE, head_at)
+            work.span(row, _DEADLINE, last_at)
         work.counted(stamp)
         work.span(row, birth_at, start)
         if size:
@@ -245,7 +247,7 @@ class Packer:
 
     def _without_stable_stamps(self, row: bytes, horizon: int) -> bytes:
         work, stamped = self._work, 0
-        at = first = _first_at(row)
+        at = first = first_at(row)
         while at < len(row):
             stamp_at, stop = at + 3 + row[at + 2], at + 2 + (row[at] << 8 | row[at + 1])
             size = row[stamp_at]

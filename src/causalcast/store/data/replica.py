@@ -229,7 +229,7 @@ class Replica:
     ) -> None:
         """As `write`, for the fields of a `Write` that does not end its key."""
         keyspace = self.keyspace
-        if not keyspace.is_one_row(name) and (changes or kind != _STRING or name in keyspace.keys):
+        if not keyspace.is_one_row(name) if changes or kind != _STRING else name in keyspace.keys:
             self.write(Write(name, kind, changes, add, None, lease, at))
             return
         if lease or at is not None:
@@ -242,9 +242,8 @@ class Replica:
     def write(self, write: Write) -> None:
         """Apply an own write and add it to the batch. Raises `TooLargeError` before anything changes."""
         keyspace, name = self.keyspace, write.name
-        key = keyspace.keys.get(name)
-        if name in keyspace.counters and (write.ends or write.assign or write.kind != _STRING):
-            key = keyspace.expand(name)  # since the write removes its sums
+        removes_sums = write.ends or write.assign or write.kind != _STRING
+        key = keyspace.find(name) if removes_sums else keyspace.keys.get(name)
         if key is not None and not (write.patch and write.kind == _STRING and len(key.parts) == (_STRING in key.parts)):
             write.observed = key.observed(write)
         self.keyspace.write(write, self.emit(write))

@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from causalcast import State
-    from causalcast.store.data.counters import Counter
     from causalcast.store.data.key import Key
 
 SPARE_PATCH_ROWS: Final = 1000
@@ -57,7 +56,6 @@ class Storage:
         """Rows that `save` will pass to the state together; `None` deletes."""
         self.changed_keys: set[Name] = set()
         self.changed_fields: set[_Field] = set()
-        self.changed_counters: set[Counter] = set()
         self.followed: dict[Name, dict[bytes, set[bytes]]] = {}
         """Sets to which the changed fields of a key are added, each under a name of its own."""
         self.owners: dict[Name, dict[str, str]] = {}
@@ -112,11 +110,6 @@ class Storage:
         """Write the rows of what has changed."""
         if self.changed_keys or self.changed_fields:
             self.collect()
-        if self.changed_counters:
-            for counter in self.changed_counters if self._needs_rows() else ():
-                key_row, field_row = counter.row_names()
-                self.written[key_row], self.written[field_row] = counter.stored()
-            self.changed_counters.clear()
         if self.written:
             if self.disposal.flushes:
                 self.disposal.mark_written()
