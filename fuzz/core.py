@@ -21,8 +21,9 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast.datatypes.timeline import context_of
 from causalcast.store import compiled, primitives
-from causalcast.store.data import packed
+from causalcast.store.data import counters, packed
 from causalcast.store.data.key import Key
 from causalcast.store.resp import RequestParser, encode
 
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 OUT: Final = ROOT / "build" / "fuzz" / "core"
-SANITIZED: Final = ("primitives", "numbers", "resp", "packed")
+SANITIZED: Final = ("primitives", "numbers", "resp", "packed", "counters")
 PLAIN: Final = runpy.run_path(str(compiled.SOURCES / "primitives.py"))
 _PIECES: Final = (b"\r\n", b"\r", b"\n", b"*", b"$", b"-", b"0", b"1", b"9" * 7, b"9" * 19, b"\0", b"\xff", b'"', b" ")
 _OF_DAMAGE: Final = (IndexError, KeyError, OverflowError, TypeError, ValueError, struct.error)
@@ -87,6 +88,29 @@ def rows(rng: random.Random) -> None:
             use(broken)
 
 
+def counts(rng: random.Random) -> None:
+    """Hold a counter to a number while sites add to it, then damage it and do all with it."""
+    adder, total = counters.Adder(packed.Packer()), 0
+    contexts = [context_of(rng.choice("ab"), n + 1, n, n // 2, {"a": rng.randrange(9)}) for n in range(8)]
+    row = adder.begun(None, contexts[0])
+    for context in contexts:
+        assert row is not None
+        total += (amount := rng.randint(-(10**17), 10**17))
+        row = adder.added(row, amount, context.stamp, rng.choice((context, None)))
+    assert row is not None
+    assert counters.digits(row) == b"%d" % total, row
+    broken, last = _damaged(rng, row), contexts[-1]
+    uses: list[Callable[[bytes], object]] = [
+        *(counters.is_counter, counters.digits, counters.heads, counters.with_one_head),
+        lambda row: counters.settled(row, 9),
+        lambda row: counters.expand(row, Key("A")),
+        lambda row: adder.added(row, rng.getrandbits(63), last.stamp, last),
+    ]
+    for use in uses:
+        with contextlib.suppress(*_OF_DAMAGE):
+            use(broken)
+
+
 def operations(rng: random.Random) -> None:
     """Give each primitive and its plain twin the same arguments."""
     data, other = _text(rng), _text(rng)
@@ -120,7 +144,7 @@ def _outcome(module: dict[str, Any], name: str, arguments: list[Any]) -> str:
 
 def run(seed: int) -> None:
     """Try one input of each kind. Raises `AssertionError` for a find."""
-    for target in (requests, rows, operations):
+    for target in (requests, rows, counts, operations):
         target(random.Random(seed))
 
 

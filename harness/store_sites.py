@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 PATIENCE_S: Final = 90.0
 _SKEWED: Final = (
     "import sys, time\n"
-    "ahead, real = int(sys.argv.pop(1)), time.time_ns; time.time_ns = lambda: real() + ahead * 10**9\n"
+    "ahead, real = int(sys.argv.pop(1)), time.time_ns\n"
+    "if ahead: time.time_ns = lambda: real() + ahead * 10**9\n"
     "import gc, signal\n"
     "def damage(*_):\n"
     "    name = 'A' + open(sys.argv[2] + '.damage').read()\n"

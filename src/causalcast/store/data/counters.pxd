@@ -1,6 +1,7 @@
 cimport cython
 
 from causalcast.store.data cimport packed, rows
+from causalcast.store.data.packed cimport Packer
 from causalcast.store.primitives cimport Buffer, compare, number, part, short_integer, with_digits
 
 cdef long long NO_INTEGER, HORIZON_LAG, _HALF, _MAX_COUNT
@@ -22,7 +23,7 @@ cdef Py_ssize_t _heads_at(bytes row) except -1
 
 @cython.final
 cdef class Adder:
-    cdef packed.Packer _packer
+    cdef Packer _packer
     cdef Buffer _work
     cdef public bint concurrent
     @cython.locals(empty=bytes, value=bytes, stamp=bytes)

@@ -44,10 +44,9 @@ cdef class Keyspace:
     cdef _enter(self, context)
     @cython.locals(name=str, key=Key)
     cpdef write(self, write, context)
-    @cython.locals(name=str, kind=str, part=Value, size="long long", growth="long long", changed=set)
-    cdef bint _assign(self, Key key, write, dict changes, context) except -1
-    @cython.locals(name=str, part=Value, growth="long long")
-    cdef bint _patch(self, Key key, write, tuple patch, context) except -1
+    @cython.locals(name=str, kind=str, lease=bytes, changes=dict, part=Value, size="long long", growth="long long")
+    cdef bint _write_fields(self, Key key, write, context) except -1
+    cdef _patch(self, str name, Value part, patch, context)
     @cython.locals(name=str, shown=Value)
     cpdef _show(self, Key key)
     @cython.locals(kind=str, shard=dict, old=bytes, row=bytes)

@@ -211,9 +211,7 @@ class Keyspace:
             if self.short_forms and not (write.revives or write.patch) and self._write_short(name, write, context):
                 return
             key = self.expand(name)
-        elif self.short_forms and write.assign and self._assign(key, write, write.assign, context):
-            return
-        if write.patch and self.short_forms and self._patch(key, write, write.patch, context):
+        if self.short_forms and self._write_fields(key, write, context):
             return
         if self.undo is not None:
             self.undo.append(partial(self._restore, name, key.row()))
@@ -376,28 +374,30 @@ class Keyspace:
         self._place(name, shard, shard.get(name) or self.emptied.get(name), row)
         self._written[name] = row
 
-    def _assign(self, key: Key, write: Write, changes: dict[bytes, Any], context: Context) -> bool:
-        """A short cut for assignments that meet no conflict and keep type and deadline; returns whether it applied."""
-        name, kind, heads = key.name, write.kind, key.heads
+    def _write_fields(self, key: Key, write: Write, context: Context) -> bool:
+        """Apply a write that changes only fields of the shown value, and has seen its heads; returns whether it did."""
+        name, kind, lease, changes, patch = key.name, write.kind, write.lease, write.assign, write.patch
+        part = key.parts.get(kind)
         if write.ends or write.observed or write.deadline is not None or self.undo is not None:
             return False
-        if (part := key.parts.get(kind)) is None or not part.items or len(key.parts) > 1 or len(heads) > 1:
+        if part is None or not part.items or len(key.parts) > 1 or (lease and lease not in key.leases):
             return False
-        if write.lease:
-            if write.lease not in key.leases:
-                return False
-            context = context.labelled(write.lease)
-        if not heads or heads[0][0] != context.stamp:
+        if not (changes or (patch and kind == _STRING and not context.missed and not part.outdated)):
+            return False
+        if lease:
+            context = context.labelled(lease)
+        if len(key.heads) != 1 or key.heads[0][0] != context.stamp:
             if not key.follow(kind, context):
                 return False
             self.unsettled.add(name)
             self.storage.changed_keys.add(name)
-        size, changed = part.size, self._changed_fields
-        for field, value in changes.items():
-            changed.add((name, kind, field))
-            part.assign(field, value, None, context)
-        if not write.lease:
-            key.covered = False
+        key.covered, size = key.covered and bool(lease), part.size
+        if changes:
+            for field, value in changes.items():
+                self._changed_fields.add((name, kind, field))
+                part.assign(field, value, None, context)
+        elif patch:
+            self._patch(name, part, patch[1], context)
         if part.items and not (part.expiring is not None or (self.expiring and name in self.expiring)):
             key.size += (growth := part.size - size)
             self.size += growth
@@ -407,39 +407,17 @@ class Keyspace:
             self.touched.append(name)
         return True
 
-    def _patch(self, key: Key, write: Write, patch: tuple[bytes, Any], context: Context) -> bool:
-        """As `_assign`, for a patch of a string that has seen all writes."""
-        name, lease, part = key.name, write.lease, key.parts.get(_STRING)
-        if write.kind != _STRING or write.deadline is not None or self.undo is not None or context.missed:
-            return False
-        if part is None or not part.items or part.outdated or len(key.parts) > 1 or (lease and lease not in key.leases):
-            return False
-        if lease:
-            context = context.labelled(lease)
-        if len(key.heads) != 1 or key.heads[0][0] != context.stamp:
-            if not key.follow(_STRING, context):
-                return False
-            self.unsettled.add(name)
-            self.storage.changed_keys.add(name)
-        if not lease:
-            key.covered = False
+    def _patch(self, name: Name, part: Value, patch: Any, context: Context) -> None:
         if self._recording:
-            self.storage.patched(name, part, WHOLE, patch[1], context)
+            self.storage.patched(name, part, WHOLE, patch, context)
         else:
             self._changed_fields.add((name, _STRING, WHOLE))
         cell: Any = part.unsettled.get(WHOLE)
         if cell is not None and type(cell) is not bytes and cell.patches:
-            value = cell.follow(patch[1], context.stamp)
+            part.show(WHOLE, cell.follow(patch, context.stamp))
         else:
-            (cell := part.cell(WHOLE)).patch(patch[1], context)
-            value = cell.value
-        growth, part.items[WHOLE] = len(value) - len(part.items[WHOLE]), value
-        part.size += growth
-        key.size += growth
-        self.size += growth
-        if name in self.interest:
-            self.touched.append(name)
-        return True
+            (cell := part.cell(WHOLE)).patch(patch, context)
+            part.show(WHOLE, cell.value)
 
     def flush(self, flush: Flush, context: Context, unseen: Iterable[Name] | None = ()) -> None:
         """End every key of a database. `unseen` has the names with writes that it has not seen, if they are known."""

@@ -357,6 +357,12 @@ class Replica:
                 self._settling.pop()
         return bool(self._settling)
 
+    @property
+    def settles_large_key(self) -> bool:
+        """Whether `settle` has stopped amid the fields of one key."""
+        key = self.keyspace.keys.get(self._settling[-1]) if self._settling else None
+        return key is not None and bool(key.due)
+
     def save(self) -> None:
         """Bring the rows up to date."""
         self.keyspace.storage.save()

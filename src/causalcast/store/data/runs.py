@@ -31,11 +31,7 @@ _decode_run: Final = msgspec.msgpack.Decoder(tuple[bytes, list[bytes]]).decode
 _Open: TypeAlias = tuple[list[bytes], list[bytes]]
 """The fields and the values of a run that can be changed."""
 _Run: TypeAlias = _Open | bytes
-"""A *closed* run is the length of its first field (4 bytes), that field, and the packed fields and values.
-
-It has no small object beside that. One such object for each run would keep Python's allocator from giving back the
-memory that the writes took for a moment, which is several times that of the data.
-"""
+"""A *closed* run is the length of its first field (4 bytes), that field, and the packed fields and values."""
 
 
 @functools.lru_cache(maxsize=_READ_RUNS)

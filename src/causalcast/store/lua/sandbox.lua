@@ -190,8 +190,8 @@ local function locate(problem)
 end
 
 local running = false
--- Garbage is collected between two scripts once the memory has grown by this factor.
-local GROWTH, collect_at_kb = 1.125, 0
+-- Garbage is collected between two scripts once the memory has grown by this factor and by so much.
+local GROWTH, LEAST_GROWTH_KB, collect_at_kb = 1.125, 48, 0
 
 local function check_script()
   if running and debug.getinfo(2, "f").func ~= running then check_time() end
@@ -217,7 +217,7 @@ local function run(script, count, ...)
   globals.KEYS, globals.ARGV, body, keys, arguments = nil
   if collectgarbage("count") > collect_at_kb then
     collectgarbage("collect")
-    collect_at_kb = math.min(collectgarbage("count") * GROWTH, collect_above_kb)
+    collect_at_kb = math.min(collectgarbage("count") * GROWTH + LEAST_GROWTH_KB, collect_above_kb)
   end
   return ok, result, where
 end
