@@ -21,6 +21,8 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
+
 from causalcast.datatypes.timeline import context_of
 from causalcast.store import compiled, primitives
 from causalcast.store.data import counters, packed
@@ -35,7 +37,7 @@ OUT: Final = ROOT / "build" / "fuzz" / "core"
 SANITIZED: Final = ("primitives", "numbers", "resp", "packed", "counters")
 PLAIN: Final = runpy.run_path(str(compiled.SOURCES / "primitives.py"))
 _PIECES: Final = (b"\r\n", b"\r", b"\n", b"*", b"$", b"-", b"0", b"1", b"9" * 7, b"9" * 19, b"\0", b"\xff", b'"', b" ")
-_OF_DAMAGE: Final = (IndexError, KeyError, OverflowError, TypeError, ValueError, struct.error)
+_OF_DAMAGE: Final = (IndexError, KeyError, OverflowError, TypeError, ValueError, struct.error, msgspec.DecodeError)
 
 
 def _text(rng: random.Random) -> bytes:
@@ -90,13 +92,11 @@ def rows(rng: random.Random) -> None:
 
 def counts(rng: random.Random) -> None:
     """Hold a counter to a number while sites add to it, then damage it and do all with it."""
-    adder, total = counters.Adder(packed.Packer()), 0
+    row, total = None, 0
     contexts = [context_of(rng.choice("ab"), n + 1, n, n // 2, {"a": rng.randrange(9)}) for n in range(8)]
-    row = adder.begun(None, contexts[0])
     for context in contexts:
-        assert row is not None
         total += (amount := rng.randint(-(10**17), 10**17))
-        row = adder.added(row, amount, context.stamp, rng.choice((context, None)))
+        row = counters.added(row, amount, b"", context.stamp, context)
     assert row is not None
     assert counters.digits(row) == b"%d" % total, row
     broken, last = _damaged(rng, row), contexts[-1]
@@ -104,7 +104,7 @@ def counts(rng: random.Random) -> None:
         *(counters.is_counter, counters.digits, counters.heads, counters.with_one_head),
         lambda row: counters.settled(row, 9),
         lambda row: counters.expand(row, Key("A")),
-        lambda row: adder.added(row, rng.getrandbits(63), last.stamp, last),
+        lambda row: counters.added(row, rng.getrandbits(63), b"", last.stamp, last),
     ]
     for use in uses:
         with contextlib.suppress(*_OF_DAMAGE):

@@ -39,13 +39,13 @@ MAX_CLOCK = 2**56 - 1
 MAX_EPOCH = 2**40 - 1
 MAX_TOKEN_CHARACTERS = 1 << 20
 _TOKEN_PREFIX = "t1."
-COUNTER_AT, EPOCH_AT, ORIGIN_AT = 7, 13, 18
+_COUNTER_AT, EPOCH_AT, ORIGIN_AT = 7, 13, 18
 LABEL_MARK = b" "  # no member's name has one
 
 
 def clock_of(stamp: Stamp) -> int:
     """The hybrid clock reading of a stamp, in microseconds."""
-    return int.from_bytes(stamp[:COUNTER_AT])
+    return int.from_bytes(stamp[:_COUNTER_AT])
 
 
 def epoch_of(stamp: Stamp) -> int:
@@ -55,7 +55,7 @@ def epoch_of(stamp: Stamp) -> int:
 
 def dot_of(stamp: Stamp) -> RawDot:
     """The dot of the message that a stamp stands for."""
-    return stamp[ORIGIN_AT:].partition(LABEL_MARK)[0].decode(), int.from_bytes(stamp[COUNTER_AT:EPOCH_AT])
+    return stamp[ORIGIN_AT:].partition(LABEL_MARK)[0].decode(), int.from_bytes(stamp[_COUNTER_AT:EPOCH_AT])
 
 
 def series_of(stamp: Stamp) -> bytes:

@@ -1,159 +1,134 @@
 """A counter is a string whose unsettled writes are additions, and deadlines that met no conflict.
 
 It is a packed row with one element, its value, and stands for the `Key` that the same writes would make. Unlike a
-collection it takes concurrent writes, and settling makes it a compact row. These entries follow the element:
-
-| entry | content |
-|---|---|
-| each `RunningSum` | its last stamp, count (4 bytes), first counter (6), and total plus 2^62 (8) |
-| each write that is concurrent with the head | its stamp, and 18 zeros |
+collection it takes concurrent writes, and settling makes it a compact row. Two lists in MessagePack follow the element:
+the stamps of the writes that are concurrent with the head, and the running sums. Every operation costs O(sums).
 """
 
 from __future__ import annotations
 
+from itertools import filterfalse
 from typing import TYPE_CHECKING, Final
 
+import msgspec
+
 from causalcast.datatypes.crdts.cell import RunningSum
-from causalcast.datatypes.timeline import COUNTER_AT, EPOCH_AT, HORIZON_LAG, ORIGIN_AT, series_of
+from causalcast.datatypes.timeline import EPOCH_AT, HORIZON_LAG, series_of
 from causalcast.store.data import packed, rows
+from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import WHOLE, String
-from causalcast.store.primitives import NO_INTEGER, Buffer, compare, number, part, short_integer, with_digits
+from causalcast.store.primitives import NO_INTEGER, short_integer, with_digits
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Context, Stamp
     from causalcast.store.data.key import Key
 
 _KIND: Final = String.kind
+_LETTER: Final = ord(_KIND)
 _HALF: Final = 2**62
-_MAX_COUNT: Final = 2**32 - 1
-_MAX_STAMP_BYTES: Final = 255
-_FIRST, _TOTAL, _END = 4, 10, 18
-"""Offsets behind the stamp of an entry."""
-_VALUE: Final = 4
-"""The offset of the digits in the element, which has neither a field nor a stamp."""
-_NO_SUM: Final = bytes(_END)
+"""Amounts and totals below this add up within 64 bits."""
+_BYTES: Final = [bytes((size,)) for size in range(256)]
+_LASTING, _EXPIRING = (bytes((0, flag, _LETTER, 1, 0)) for flag in (0, 1))
+"""The beginnings of a packed row without and with a deadline."""
+_ELEMENTS: Final = [bytes((0, 2 + size, 0, 0)) for size in range(21)]
+"""By the number of digits, the beginning of an element that has neither a field nor a stamp."""
+_DIGITS: Final = 4
+_SETTLED: Final = rows.compact_header(b"", NEVER)
+_Sum = tuple[bytes, int, int, int, int]
+"""Of a `RunningSum` the last stamp, count, total and first counter, and its epoch."""
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(tuple[list[bytes], list[_Sum]]).decode
 
 
 def is_counter(row: bytes | None) -> bool:
     """Return whether there is a row, and it is a counter."""
-    return row is not None and not row[0] and packed.is_of(row, _KIND)
+    return row is not None and not row[0] and row[2] == _LETTER
 
 
 def digits(row: bytes) -> bytes:
     """Return the value of a counter."""
     at = packed.first_at(row)
-    return part(row, at + _VALUE, at + 2 + row[at + 1])
+    return row[at + _DIGITS : at + 2 + row[at + 1]]
 
 
 def heads(row: bytes) -> list[Stamp]:
     """Return the stamps of the writes that no other has seen. The one that was applied last is the last."""
-    found = []
-    at = _heads_at(row)
-    while at < len(row):
-        found.append(part(row, at + 1, at + 1 + row[at]))
-        at += 1 + row[at] + _END
-    found.append(packed.head(row))
-    return found
+    return [*_decode(row[_end(row) :])[0], packed.head(row)]
 
 
 def with_one_head(row: bytes) -> bytes:
     """Return a counter for a write that has seen all its heads."""
-    return part(row, 0, _heads_at(row))
+    end = _end(row)
+    return row[:end] + _encode(((), _decode(row[end:])[1]))
 
 
 def settled(row: bytes, horizon: int) -> bytes | None:
     """Return the compact row that is left of a counter, once all its writes lie before the horizon."""
-    for stamp in heads(row):
+    at = packed.first_at(row)
+    end = at + 2 + row[at + 1]
+    for each in _decode(row[end:])[1]:
+        if each[4] >= horizon:
+            return None
+    for stamp in heads(row) if row[1] else ():  # a deadline may be later than every sum
         if not rows.is_settled(stamp, horizon + HORIZON_LAG):
             return None
-    return rows.compact_header(packed.lease(row), packed.deadline(row)) + digits(row)
+    header = rows.compact_header(packed.lease(row), packed.deadline(row)) if row[1] else _SETTLED
+    return header + row[at + _DIGITS : end]
 
 
 def expand(row: bytes, key: Key) -> None:
     """Give an empty `Key` the state that a packed row stands for, be it a counter or not."""
     packed.expand(row, key)
-    if not is_counter(row):
-        return
-    key.heads = tuple([(stamp, _KIND) for stamp in heads(row)])
-    sums, at, stop = {}, _sums_at(row), _heads_at(row)
-    while at < stop:
-        end = at + 1 + row[at]
-        last, total = part(row, at + 1, end), int.from_bytes(row[end + _TOTAL : end + _END]) - _HALF
-        count, first = number(row, end, end + _FIRST), number(row, end + _FIRST, end + _TOTAL)
-        sums[series_of(last)] = RunningSum(last, count, total, 0, 0, first)
-        at = end + _END
-    value = digits(row)
-    base = b"%d" % (int(value) - sum([each.total for each in sums.values()]))
-    key.part(_KIND).revert(WHOLE, value, String.cell_type(value, [], sums, base))
+    if is_counter(row):
+        key.heads = tuple((stamp, _KIND) for stamp in heads(row))
+        value, sums = digits(row), _decode(row[_end(row) :])[1]
+        running = {
+            series_of(last): RunningSum(last, count, total, 0, 0, first) for last, count, total, first, _ in sums
+        }
+        base = b"%d" % (int(value) - sum(each.total for each in running.values()))
+        key.part(_KIND).revert(WHOLE, value, String.cell_type(value, [], running, base))
 
 
-def _sums_at(row: bytes) -> int:
+def added(row: bytes | None, amount: int, lease: bytes, stamp: Stamp, context: Context) -> bytes | None:
+    """Return the counter that an addition makes of a counter, of a compact row that has settled, or of nothing.
+
+    `stamp` includes the `lease` that the addition names. The result is `None` if only a `Key` can take it.
+    """
+    if len(stamp) >= len(_BYTES) or not -_HALF < amount < _HALF:
+        return None
+    epoch, concurrent, sums = context.epoch, [], []
+    if row is None:
+        start, birth, value = _LASTING, _BYTES[len(stamp)] + stamp, 0
+    elif row[0]:
+        written = rows.compact_stamp(row)
+        if lease != (written if row[1] else b"") or (written and not rows.is_settled(written, epoch)):
+            return None
+        start = b"".join((_EXPIRING, row[2:10], _BYTES[len(lease)], lease, b"\0")) if lease else _LASTING
+        birth, value = b"\0", short_integer(row[row[0] :])
+    elif row[2] != _LETTER or lease != (packed.lease(row) if row[1] else b""):
+        return None
+    else:
+        at = packed.head_at(row)
+        start, at = row[:at] if lease else _LASTING, at + 1 + row[at]
+        birth, at = row[at : at + 1 + row[at]] if row[at] else b"\0", at + 1 + row[at]
+        end = at + 2 + row[at + 1]
+        value, sums = short_integer(row[at + _DIGITS : end]), _decode(row[end:])[1]
+        if context.missed:
+            concurrent = list(filterfalse(context.saw, heads(row)))
+    count, total, first, kept = 1, amount, context.counter, []
+    for each in sums:
+        if each[4] == epoch and each[0][EPOCH_AT:] == stamp[EPOCH_AT:]:
+            count, total, first = each[1] + 1, each[2] + amount, each[3]
+        elif each[4] > epoch - HORIZON_LAG:
+            kept.append(each)
+    if value == NO_INTEGER or not -_HALF < total < _HALF:
+        return None
+    kept.append((stamp, count, total, first, epoch))
+    text = with_digits(b"", value + amount)
+    row = b"".join((start, _BYTES[len(stamp)], stamp, birth, _ELEMENTS[len(text)], text, _encode((concurrent, kept))))
+    return row if len(row) <= packed.MAX_PACKED_BYTES else None
+
+
+def _end(row: bytes) -> int:
     at = packed.first_at(row)
     return at + 2 + row[at + 1]
-
-
-def _heads_at(row: bytes) -> int:
-    at = _sums_at(row)
-    while at < len(row) and number(row, at + 1 + row[at], at + 1 + row[at] + _FIRST):
-        at += 1 + row[at] + _END
-    return at
-
-
-class Adder:
-    """This makes the rows of counters. Each method returns `None` if the result would be none."""
-
-    def __init__(self, packer: packed.Packer) -> None:
-        self._packer, self._work = packer, Buffer()
-        self.concurrent = False
-        """Whether the last addition was concurrent with an earlier write."""
-
-    def begun(self, row: bytes | None, context: Context) -> bytes | None:
-        """Return a counter without sums for a key that a batch creates, or for a compact row that has settled."""
-        if row is None:
-            empty, value = self._packer.empty(_KIND, context.stamp, 0, b""), b"0"
-        else:
-            stamp, value = rows.compact_stamp(row), part(row, row[0], len(row))
-            if short_integer(value) == NO_INTEGER or (stamp and not rows.is_settled(stamp, context.epoch)):
-                return None
-            empty = self._packer.empty(_KIND, b"", rows.compact_deadline(row), stamp if row[1] else b"")
-        return None if empty is None else self._packer.assigned(empty, {WHOLE: value}, b"", 0)
-
-    def added(self, row: bytes, amount: int, stamp: Stamp, context: Context | None) -> bytes | None:
-        """Return a counter after an addition, in O(sums). `context` is needed only if its batch has missed another."""
-        value = short_integer(digits(row))
-        if value == NO_INTEGER or not -_HALF < amount < _HALF or len(stamp) > _MAX_STAMP_BYTES:
-            return None
-        work, head_at, at = self._work, packed.head_at(row), _sums_at(row)
-        birth_at, stop = head_at + 1 + row[head_at], _heads_at(row)
-        text, series = with_digits(b"", value + amount), part(stamp, EPOCH_AT, len(stamp))
-        work.span(row, 0, head_at)
-        work.counted(stamp)
-        work.span(row, birth_at, birth_at + 1 + row[birth_at])
-        work.number(2 + len(text) << 16, _VALUE)
-        work.extend(text)
-        fresh, epoch = at == stop, number(stamp, EPOCH_AT, ORIGIN_AT)
-        count, first, total = 0, number(stamp, COUNTER_AT, EPOCH_AT), 0
-        while at < stop:
-            end = at + 1 + row[at]
-            if not compare(row, at + 1 + EPOCH_AT, end, series):
-                count, first = number(row, end, end + _FIRST), number(row, end + _FIRST, end + _TOTAL)
-                total = number(row, end + _TOTAL, end + _END)
-                total -= _HALF
-            elif number(row, at + 1 + EPOCH_AT, at + 1 + ORIGIN_AT) + HORIZON_LAG > epoch:
-                work.span(row, at, end + _END)
-            at = end + _END
-        fits = count < _MAX_COUNT and -_HALF < total + amount < _HALF
-        if fits:
-            work.counted(stamp)
-            work.number(count + 1, _FIRST)
-            work.number(first, _TOTAL - _FIRST)
-            work.number(total + amount + _HALF, _END - _TOTAL)
-        self.concurrent = False
-        if context is not None and not fresh:
-            for head in heads(row):
-                if not context.saw(head):
-                    work.counted(head)
-                    work.extend(_NO_SUM)
-                    self.concurrent = True
-        row = work.take()
-        return row if fits and len(row) <= packed.MAX_PACKED_BYTES else None

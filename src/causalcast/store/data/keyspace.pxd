@@ -1,7 +1,6 @@
 cimport cython
 
 from causalcast.store.data cimport counters, packed, rows
-from causalcast.store.data.counters cimport Adder
 from causalcast.store.data.key cimport Key
 from causalcast.store.data.packed cimport Packer
 from causalcast.store.data.values cimport Value
@@ -29,7 +28,6 @@ cdef class Keyspace:
     cdef dict _shards, _written
     cdef set _changed_fields
     cdef Packer _packer
-    cdef Adder _adder
     cdef object _context, _reverter
     cdef bint _missed
     cdef long long _epoch
@@ -56,8 +54,6 @@ cdef class Keyspace:
     cdef bytes _created(self, str kind, dict changes, u64 at, bytes stamp)
     @cython.locals(stamp=bytes)
     cdef bytes _edited(self, bytes old, str kind, dict changes, bytes lease, at)
-    @cython.locals(row=bytes)
-    cdef bytes _added(self, bytes old, long long amount, bytes lease)
     cdef bytes _labelled(self, bytes lease)
     cdef _write_row(self, str name, dict shard, bytes old, bytes row, bint noticed)
     @cython.locals(had=u64, at=u64)

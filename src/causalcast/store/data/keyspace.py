@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast.datatypes.timeline import HORIZON_LAG, LABEL_MARK, epoch_of
 from causalcast.store.data import counters, packed, rows
 from causalcast.store.data.collector import hide
-from causalcast.store.data.counters import Adder
 from causalcast.store.data.disposal import drained
 from causalcast.store.data.field_deadlines import Timers, value_of
 from causalcast.store.data.key import Deadline, Key
@@ -57,7 +56,9 @@ def _are_alike(old: bytes, row: bytes) -> bool:
     """Whether two rows are shown, have one form and one deadline, so that no table but their shard tells them apart."""
     if old[0] or row[0]:
         return old[0] > 0 and row[0] > 0 and not (old[1] or row[1])
-    return packed.length(old) > 0 and packed.length(row) > 0 and packed.deadline(old) == packed.deadline(row)
+    if (old[1] or row[1]) and packed.deadline(old) != packed.deadline(row):
+        return False
+    return packed.length(old) > 0 and packed.length(row) > 0
 
 
 def _has_seen(context: Context, row: bytes | None) -> bool:
@@ -110,7 +111,6 @@ class Keyspace:
         self._changed_fields = self.storage.changed_fields
         self.large = LargeKeys(self, self._key, self._show)
         self._packer = Packer()
-        self._adder = Adder(self._packer)
         self._context: Any = None
         self._missed, self._stamp, self._epoch, self._header = False, b"", 0, b""
         self._reverter = self._revert  # binding it for each write would cost as much as the `partial`
@@ -272,13 +272,15 @@ class Keyspace:
         if self._missed and not (is_counter and add is not None) and not _has_seen(context, old):
             return False
         # A write that finds an emptied key without a lease owes nothing to what was there.
-        base = None if old is not None and not old[1] and not _is_shown(old) else old
+        base = None if old is not None and not (is_counter or old[1] or _is_shown(old)) else old
         row = None
         if base is None and (at != NEVER or lease):
             return False
         if add is not None:
             if kind == _STRING and not changes and (base is None or at is None):
-                row = self._added(base, add[1], lease)
+                row = counters.added(base, add[1], lease, self._labelled(lease) if lease else self._stamp, context)
+            if self._missed and row is not None and len(counters.heads(row)) > 1:
+                self.conflicts["value"] += 1
         elif base is None:
             row = self._created(kind, changes, NEVER, self._stamp) if changes and kind != _STRING else None
         elif not (is_counter and changes):
@@ -301,25 +303,14 @@ class Keyspace:
         """A row after a write that has seen it."""
         if old[0] or not packed.length(old) or not packed.is_of(old, kind) or lease != packed.lease(old):
             return None
-        stamp = self._labelled(lease)
+        stamp = self._labelled(lease) if lease else self._stamp
         if changes:
             return self._packer.assigned(old, changes, stamp, self._epoch - HORIZON_LAG) if at is None else None
         return None if at is None or at == NEVER else self._packer.expiring(old, at, stamp)
 
-    def _added(self, old: bytes | None, amount: int, lease: bytes) -> bytes | None:
-        """A row, or nothing, after an addition to a string."""
-        if old is None or old[0]:
-            old = self._adder.begun(old, self._context)
-        if old is None or not counters.is_counter(old) or lease != packed.lease(old):
-            return None
-        row = self._adder.added(old, amount, self._labelled(lease), self._context if self._missed else None)
-        if row is not None and self._adder.concurrent:
-            self.conflicts["value"] += 1
-        return row
-
     def _labelled(self, lease: bytes) -> bytes:
-        """The stamp of a write that names a lease, or none."""
-        return joined(joined(self._stamp, LABEL_MARK), lease) if lease else self._stamp
+        """The stamp of a write that names a lease."""
+        return joined(joined(self._stamp, LABEL_MARK), lease)
 
     def _write_row(
         self, name: Name, shard: dict[Name, Any], old: bytes | None, row: bytes | None, noticed: bool

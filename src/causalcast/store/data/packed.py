@@ -125,7 +125,7 @@ def head_at(row: bytes) -> int:
 
 def first_at(row: bytes) -> int:
     """Return the offset of the first element."""
-    at = head_at(row)
+    at = head_at(row) if row[1] else _DEADLINE
     at += 1 + row[at]
     return at + 1 + row[at]
 
