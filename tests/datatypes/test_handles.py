@@ -63,7 +63,8 @@ def test_a_write_to_a_copy_that_nobody_keeps_raises(m, statement):
     assert m.value == before
 
 
-@pytest.mark.filterwarnings("error")
+# The garbage of earlier tests may be collected at any time.
+@pytest.mark.filterwarnings("error", "default::ResourceWarning", "default::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize(
     "statement",
     [
