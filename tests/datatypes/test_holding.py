@@ -332,3 +332,20 @@ def test_every_write_is_kept_or_reported_through_evictions_and_joins(seed):
             for replica in map(cluster.__getitem__, members):
                 assert replica.get(name, {}) == (values if name in {"all", *replica.held} else {})
                 assert not replica.differences
+
+
+@pytest.mark.parametrize("long_tokens", [False, True])
+@pytest.mark.parametrize("seed", range(4))
+def test_a_token_stands_for_the_held_writes_before_it_and_for_no_others(limits, seed, long_tokens):
+    if long_tokens:
+        limits(TOKEN_CHARACTERS=90)  # enough for one member's count
+    with Cluster(seed) as cluster:
+        members = [cluster.replica(name, holds="eu", history=1000) for name in ("paris", "london", "rome")]
+        cuts = []
+        for number in range(12):
+            writer, giver = cluster.random.choices(members, k=2)
+            writer.map(cluster.random.choice(("eu", "eu", "all")))[writer.group.name] = number
+            cluster.advance(cluster.random.choice((0, 0.2, 2)))
+            cuts.append((giver.token(), giver.value))
+        cluster.settle()
+        assert [members[0].clone(token) for token, _ in cuts] == [value for _, value in cuts]

@@ -97,6 +97,8 @@ class GroupHost:
         """Set when a batch of another member is applied, and at the end."""
         self.last_write: Tag | None = None
         """The last own batch that is a write or an anchor."""
+        self._last_of_holders = 0
+        """The counter of the last own batch that went to holders, or that gave them a name."""
         self.failure: CausalcastError | None = None
         self.ended = False
         self.reopens = False
@@ -208,7 +210,8 @@ class GroupHost:
 
     def send(self, payload: bytes, name: str, /) -> None:
         if name:
-            self.holder.last_writes[name] = self.group.send(payload, name, applied=True, to="holders")
+            self.holder.last_writes[name] = tag = self.group.send(payload, name, applied=True, to="holders")
+            self._last_of_holders = tag.counter
         else:
             self.last_write = self.group.send(payload, applied=True)
         if self._timer is None:  # every write comes here, so it spares a call
@@ -218,7 +221,14 @@ class GroupHost:
         """Send an empty batch that stands for all that is applied here."""
         self.document.send_empty(note)
         assert self.last_write is not None
+        if note != ANCHOR:
+            self._last_of_holders = self.last_write.counter
         return self.last_write
+
+    @property
+    def anchor(self) -> Tag | None:
+        """The batch by which a token can be shortened: `last_write`, unless a held name was written since."""
+        return self.last_write if self.last_write and self.last_write.counter > self._last_of_holders else None
 
     def sweep_later(self) -> None:
         """Have the expired entries of `expiring` removed from now on."""

@@ -238,8 +238,8 @@ class Replica(SharedMap):
         host, timeline = self._host, self._document.timeline
         whole = timeline.token(host.group_id)
         text = str(whole)
-        if len(text) > TOKEN_CHARACTERS and host.last_write is not None:
-            text = str(shortened(whole, host.last_write))
+        if len(text) > TOKEN_CHARACTERS and (anchor := host.anchor) is not None:
+            text = str(shortened(whole, anchor))
         if len(text) > TOKEN_CHARACTERS:
             with suppress(CausalcastError):
                 anchor = host.send_anchor()

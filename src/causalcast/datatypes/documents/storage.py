@@ -308,12 +308,15 @@ class Storage:
         return root
 
     def past_of(self, origin: str, counter: int) -> dict[str, int]:
-        """By origin, the batches that one batch has seen; nothing if it is not in the log."""
+        """By origin, the batches that a write or an anchor has seen; nothing for another batch or one not in the log.
+
+        Around any other batch the log is out of order, since an empty record takes the place of an earlier one.
+        """
         position = self._head.previous or self._head.position
         seen = Timeline.load(position.timeline).seen
-        for context, _ in self._log(position.first):
+        for context, batch in self._log(position.first):
             if (context.origin, context.counter) == (origin, counter):
-                return seen | dict(context.missed)
+                return seen | dict(context.missed) if batch.steps or batch.note == ANCHOR else {}
             seen[context.origin] = context.counter
         return {}
 
