@@ -77,11 +77,12 @@ async def run(url: str, folder: Path, bug: str = "") -> None:
     shop, pay, mail = services = [Service(name, folder) for name in ("shop", "pay", "mail")]
     for service in services:
         await service.connect(url)
-    all_sent = asyncio.Event()
+    busy, all_sent = asyncio.Event(), asyncio.Event()
     confirmed, receipted = (collections.defaultdict[int, asyncio.Event](asyncio.Event) for _ in range(2))
 
     async def charge(message: Msg) -> None:
         if bug == "drop":  # slow, with room for five: the client drops the rest
+            busy.set()
             await all_sent.wait()
         await pay.publish("order.paid", pay.handle(message))
 
@@ -104,6 +105,8 @@ async def run(url: str, folder: Path, bug: str = "") -> None:
         await start_mail()
     for order in range(ORDERS):
         await shop.publish("order.created", order)
+        if bug == "drop":
+            await busy.wait()
     await shop.stop()
     await pay.settle()
     all_sent.set()

@@ -54,7 +54,7 @@ def test_one_mapping_gives_the_right_verdict(url: str, tmp_path: Path, capsys: p
         "drop": (1, {"undelivered": 50 - handled["pay"]}, [("undelivered", "pay")]),
     }[bug]
     assert answer["not_judged"].keys() == {"P4", "P5", "P6"}
-    assert handled["pay"] in ((5, 6) if bug == "drop" else (50,))  # one may be in the handler, beside five that wait
+    assert handled["pay"] == (6 if bug == "drop" else 50)  # one is in the handler, beside five that wait
     for found in answer["findings"]:
         assert found["message"] in Path(found["file"]).read_text().splitlines()[found["line"] - 1]
 
