@@ -21,8 +21,6 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-import msgspec
-
 from causalcast.datatypes.timeline import context_of
 from causalcast.store import compiled, primitives
 from causalcast.store.data import counters, packed
@@ -37,7 +35,7 @@ OUT: Final = ROOT / "build" / "fuzz" / "core"
 SANITIZED: Final = ("primitives", "numbers", "resp", "packed", "counters")
 PLAIN: Final = runpy.run_path(str(compiled.SOURCES / "primitives.py"))
 _PIECES: Final = (b"\r\n", b"\r", b"\n", b"*", b"$", b"-", b"0", b"1", b"9" * 7, b"9" * 19, b"\0", b"\xff", b'"', b" ")
-_OF_DAMAGE: Final = (IndexError, KeyError, OverflowError, TypeError, ValueError, struct.error, msgspec.DecodeError)
+_OF_DAMAGE: Final = (IndexError, KeyError, OverflowError, TypeError, ValueError, struct.error)
 
 
 def _text(rng: random.Random) -> bytes:
@@ -96,7 +94,7 @@ def counts(rng: random.Random) -> None:
     contexts = [context_of(rng.choice("ab"), n + 1, n, n // 2, {"a": rng.randrange(9)}) for n in range(8)]
     for context in contexts:
         total += (amount := rng.randint(-(10**17), 10**17))
-        row = counters.added(row, amount, b"", context.stamp, context)
+        row = counters.added(row, amount, b"", context.stamp, context, primitives.Buffer())
     assert row is not None
     assert counters.digits(row) == b"%d" % total, row
     broken, last = _damaged(rng, row), contexts[-1]
@@ -104,7 +102,7 @@ def counts(rng: random.Random) -> None:
         *(counters.is_counter, counters.digits, counters.heads, counters.with_one_head),
         lambda row: counters.settled(row, 9),
         lambda row: counters.expand(row, Key("A")),
-        lambda row: counters.added(row, rng.getrandbits(63), b"", last.stamp, last),
+        lambda row: counters.added(row, rng.getrandbits(63), b"", last.stamp, last, primitives.Buffer()),
     ]
     for use in uses:
         with contextlib.suppress(*_OF_DAMAGE):

@@ -4,7 +4,7 @@ from causalcast.store.data cimport counters, packed, rows
 from causalcast.store.data.key cimport Key
 from causalcast.store.data.packed cimport Packer
 from causalcast.store.data.values cimport Value
-from causalcast.store.primitives cimport joined, u64
+from causalcast.store.primitives cimport Buffer, joined, u64
 
 cdef u64 NEVER
 cdef Py_ssize_t _LAST_SHARD
@@ -28,6 +28,7 @@ cdef class Keyspace:
     cdef dict _shards, _written
     cdef set _changed_fields
     cdef Packer _packer
+    cdef Buffer _work
     cdef object _context, _reverter
     cdef bint _missed
     cdef long long _epoch
@@ -49,7 +50,7 @@ cdef class Keyspace:
     cpdef _show(self, Key key)
     @cython.locals(kind=str, shard=dict, old=bytes, row=bytes)
     cdef bint _write_short(self, str name, write, context) except -1
-    @cython.locals(shard=dict, old=bytes, base=bytes, row=bytes, is_counter=bint)
+    @cython.locals(shard=dict, old=bytes, base=bytes, row=bytes, stamp=bytes, is_counter=bint)
     cpdef bint edit(self, str name, str kind, dict changes, tuple add, bytes lease, at, context) except -1
     cdef bytes _created(self, str kind, dict changes, u64 at, bytes stamp)
     @cython.locals(stamp=bytes)

@@ -25,7 +25,7 @@ from causalcast.store.data.packed import Packer
 from causalcast.store.data.shards import SHARDS, Shards
 from causalcast.store.data.storage import Storage
 from causalcast.store.data.values import WHOLE, String, Value
-from causalcast.store.primitives import joined
+from causalcast.store.primitives import Buffer, joined
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -110,7 +110,7 @@ class Keyspace:
         self._written, self._recording = self.storage.written, True
         self._changed_fields = self.storage.changed_fields
         self.large = LargeKeys(self, self._key, self._show)
-        self._packer = Packer()
+        self._packer, self._work = Packer(), Buffer()
         self._context: Any = None
         self._missed, self._stamp, self._epoch, self._header = False, b"", 0, b""
         self._reverter = self._revert  # binding it for each write would cost as much as the `partial`
@@ -278,7 +278,8 @@ class Keyspace:
             return False
         if add is not None:
             if kind == _STRING and not changes and (base is None or at is None):
-                row = counters.added(base, add[1], lease, self._labelled(lease) if lease else self._stamp, context)
+                stamp = self._labelled(lease) if lease else self._stamp
+                row = counters.added(base, add[1], lease, stamp, context, self._work)
             if self._missed and row is not None and len(counters.heads(row)) > 1:
                 self.conflicts["value"] += 1
         elif base is None:
