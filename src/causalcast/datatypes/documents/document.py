@@ -288,8 +288,8 @@ class Document:
             self._settling = None
         for key in filter(None, steps):
             self.holdings.storage_of(key).settled(key)
-        for each in storages:
-            each.checkpoint_if_due(at_rest=not root.tagged)
+        if sum(each.checkpoint_if_due(at_rest=not root.tagged) for each in storages):
+            return True  # merging in the same step would double the pause
         if any(each.merge() for each in storages) or self._settling is not None or self._settled_to != horizon:
             return True
         if root.tagged and self.timeline.idle:

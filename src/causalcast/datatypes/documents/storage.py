@@ -209,10 +209,10 @@ class Storage:
             self._dirty.add(key)
             self._log_bytes += ROW_OVERHEAD_BYTES  # so that settling many values makes many short checkpoints
 
-    def checkpoint_if_due(self, *, at_rest: bool) -> None:
-        """Write a checkpoint if the log pays for it, or if it is cheap and the replica is at rest."""
+    def checkpoint_if_due(self, *, at_rest: bool) -> bool:
+        """Write a checkpoint if the log pays for it, or if it is cheap at rest; returns whether it did."""
         if self._log_bytes < (1 if at_rest else self._due_at) or (self.history and self._writes <= self.history):
-            return
+            return False
         cost = sum(self._large[key] for key in self._large.keys() & self._dirty if self.root.holds(key))
         cost += sum(self._layers[key].cost for key in self._layers.keys() & self._dirty if self.root.holds(key))
         if self._epoch != self.timeline.epoch:
@@ -221,8 +221,9 @@ class Storage:
         due_at = int(cost * (SHORT_LOG_RATIO if stalled or at_rest else LOG_RATIO))
         if self._log_bytes >= due_at or (at_rest and cost <= MIN_LOG_BYTES):
             self.checkpoint()
-        else:
-            self._due_at = max(MIN_LOG_BYTES, min(due_at, self._log_bytes + STALLED_BYTES))
+            return True
+        self._due_at = max(MIN_LOG_BYTES, min(due_at, self._log_bytes + STALLED_BYTES))
+        return False
 
     def checkpoint(self) -> None:
         """Rewrite the changed values, and drop the log that is not kept as history."""
