@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 OUT: Final = ROOT / "build" / "fuzz" / "core"
-SANITIZED: Final = ("primitives", "numbers", "resp", "packed", "counters")
+SANITIZED: Final = ("primitives", "numbers", "resp", "rows", "packed", "counters")
 PLAIN: Final = runpy.run_path(str(compiled.SOURCES / "primitives.py"))
 _PIECES: Final = (b"\r\n", b"\r", b"\n", b"*", b"$", b"-", b"0", b"1", b"9" * 7, b"9" * 19, b"\0", b"\xff", b'"', b" ")
 _OF_DAMAGE: Final = (IndexError, KeyError, OverflowError, TypeError, ValueError, struct.error)
