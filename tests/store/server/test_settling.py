@@ -1,0 +1,43 @@
+"""A site rests between passes over its unsettled keys, for a multiple of the time that they took."""
+
+from __future__ import annotations
+
+import itertools
+from types import SimpleNamespace
+
+import pytest
+
+from causalcast.store.data.disposal import STEP_ELEMENTS
+from causalcast.store.server import site
+from tests.store.world import World
+
+ELEMENTS = 8 * STEP_ELEMENTS
+STEP_S = 0.001
+
+
+def rest_after_a_pass(monkeypatch, lines):
+    """The number of steps, and of those that have earned a rest."""
+    world = World(1)
+    node, ticks = world.nodes[0], itertools.count()
+    world.never_settling = {0}
+    for line in lines:
+        node(line)
+    world.settle()
+    monkeypatch.setattr(site, "time", SimpleNamespace(monotonic=lambda: next(ticks) * STEP_S))
+    host = SimpleNamespace(engine=node.engine, _replica=node.replica, _next_pass=0.0, _pass_took=0.0)
+    steps = 1 + sum(iter(lambda: site.Site._settle(host), False))
+    assert not node.replica.keyspace.unsettled
+    rest = host._next_pass - (next(ticks) - 1) * STEP_S
+    return steps, rest / (site.SETTLE_REST_FACTOR * STEP_S)
+
+
+def test_each_step_over_small_keys_earns_a_rest(monkeypatch):
+    steps, earned = rest_after_a_pass(monkeypatch, (f"incr k{n}" for n in range(ELEMENTS)))
+    assert steps > 1
+    assert earned == pytest.approx(steps)
+
+
+def test_the_steps_amid_a_large_key_earn_none_since_its_stamps_would_pile_up(monkeypatch):
+    steps, earned = rest_after_a_pass(monkeypatch, ["sadd k " + " ".join(map(str, range(ELEMENTS)))])
+    assert steps > 1
+    assert earned == pytest.approx(1)
