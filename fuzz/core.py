@@ -18,6 +18,7 @@ import struct
 import subprocess
 import sys
 import time
+from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -90,19 +91,20 @@ def rows(rng: random.Random) -> None:
 
 def counts(rng: random.Random) -> None:
     """Hold a counter to a number while sites add to it, then damage it and do all with it."""
-    row, total = None, 0
+    row, total, adder = None, 0, counters.Adder(Counter())
     contexts = [context_of(rng.choice("ab"), n + 1, n, n // 2, {"a": rng.randrange(9)}) for n in range(8)]
     for context in contexts:
         total += (amount := rng.randint(-(10**17), 10**17))
-        row = counters.added(row, amount, b"", context.stamp, context, primitives.Buffer())
+        row = adder.added(row, amount, b"", context)
+        assert row is not None
     assert row is not None
     assert counters.digits(row) == b"%d" % total, row
     broken, last = _damaged(rng, row), contexts[-1]
     uses: list[Callable[[bytes], object]] = [
-        *(counters.is_counter, counters.digits, counters.heads, counters.with_one_head),
+        *(counters.is_counter, counters.digits, counters.value_of, counters.heads, counters.with_one_head),
         lambda row: counters.settled(row, 9),
         lambda row: counters.expand(row, Key("A")),
-        lambda row: counters.added(row, rng.getrandbits(63), b"", last.stamp, last, primitives.Buffer()),
+        lambda row: adder.added(row, rng.getrandbits(63), b"", last),
     ]
     for use in uses:
         with contextlib.suppress(*_OF_DAMAGE):
@@ -120,6 +122,7 @@ def operations(rng: random.Random) -> None:
         *(("short_integer", b"%d" % value), ("add_bytes", data), ("add_bulk", data), ("add_line", 58, value)),
         *(("span", data, start, stop), ("counted", data * 20), ("Buffer.number", value, size)),
         *(("with_digits", data, value), ("big_endian", value, size), ("murmur", data, size)),
+        ("increased", b"x%d" % (value % 10**17 * rng.choice((1, -1))), 1, 2**62, value >> 8),
     ):
         found = [_outcome(module, str(name), arguments) for module in (vars(primitives), PLAIN)]
         assert found[0] == found[1], (name, arguments, found)

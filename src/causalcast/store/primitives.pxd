@@ -25,6 +25,7 @@ cpdef u64 murmur(bytes data, u64 seed) except? 1
 cpdef long long short_integer(bytes text) except? -1
 cpdef bytes big_endian(u64 value, int size)
 cpdef bytes with_digits(bytes data, value)
+cpdef bytes increased(bytes data, Py_ssize_t start, Py_ssize_t stop, long long amount)
 cpdef str prefixed(str letter, bytes key)
 cpdef int add_bytes(bytearray output, bytes data) except -1
 cpdef int add_line(bytearray output, unsigned char mark, value) except -1

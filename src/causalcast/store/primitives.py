@@ -99,6 +99,11 @@ def with_digits(data: bytes, value: int) -> bytes:
     return b"%b%d" % (data, value)
 
 
+def increased(data: bytes, start: int, stop: int, amount: int) -> bytes:
+    """Return the digits of the `short_integer` in a range plus an amount below 2^62. Others give any result."""
+    return b"%d" % (int(data[start:stop]) + amount)
+
+
 def prefixed(letter: str, key: bytes) -> str:
     """Return one ASCII letter followed by `key` as Latin-1."""
     return letter + (key.decode() if key.isascii() else key.decode("latin-1"))

@@ -191,9 +191,8 @@ cpdef u64 murmur(bytes data, u64 seed) except? 1:
     return state ^ state >> 47
 
 
-cpdef long long short_integer(bytes text) except? -1:
-    cdef Py_ssize_t at, size = len(text)
-    cdef const unsigned char* digits = _start(text)
+cdef inline long long _short_integer(const unsigned char* digits, Py_ssize_t size) noexcept:
+    cdef Py_ssize_t at
     cdef long long value = 0
     cdef bint negative = size > 0 and digits[0] == 45
     if not 0 < size - negative <= MAX_SHORT_DIGITS or (digits[negative] == 48 and size > 1):
@@ -203,6 +202,10 @@ cpdef long long short_integer(bytes text) except? -1:
             return LLONG_MIN
         value = value * 10 + (digits[at] - 48)
     return -value if negative else value
+
+
+cpdef long long short_integer(bytes text) except? -1:
+    return _short_integer(_start(text), len(text))
 
 
 cpdef bytes with_digits(bytes data, value):
@@ -216,6 +219,13 @@ cpdef bytes with_digits(bytes data, value):
     memcpy(PyBytes_AS_STRING(both), _start(data), before)
     memcpy(PyBytes_AS_STRING(both) + before, text + MAX_DIGITS - size, size)
     return both
+
+
+cpdef bytes increased(bytes data, Py_ssize_t start, Py_ssize_t stop, long long amount):
+    cdef char text[MAX_DIGITS]
+    cdef Py_ssize_t size = _cut(data, &start, stop)
+    size = _decimal(text + MAX_DIGITS, _short_integer(_start(data) + start, size) + amount)
+    return PyBytes_FromStringAndSize(text + MAX_DIGITS - size, size)
 
 
 cpdef str prefixed(str letter, bytes key):

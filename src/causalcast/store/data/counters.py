@@ -11,34 +11,49 @@ collection it takes concurrent writes, and settling makes it a compact row. Ever
 
 from __future__ import annotations
 
-from itertools import filterfalse
 from typing import TYPE_CHECKING, Final
 
 from causalcast.datatypes.crdts.cell import RunningSum
-from causalcast.datatypes.timeline import EPOCH_AT, HORIZON_LAG, ORIGIN_AT, series_of
+from causalcast.datatypes.timeline import EPOCH_AT, HORIZON_LAG, LABEL_MARK, ORIGIN_AT, series_of
 from causalcast.store.data import packed, rows
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import WHOLE, String
-from causalcast.store.primitives import NO_INTEGER, Buffer, compare, number, part, short_integer, with_digits
+from causalcast.store.primitives import (
+    NO_INTEGER,
+    big_endian,
+    increased,
+    joined,
+    number,
+    part,
+    short_integer,
+    with_digits,
+)
 
 if TYPE_CHECKING:
+    from collections import Counter
+
     from causalcast.datatypes.timeline import Context, Stamp
     from causalcast.store.data.key import Key
 
 _KIND: Final = String.kind
 _LETTER: Final = ord(_KIND)
-_HALF: Final = 2**62
-"""Amounts and totals below this add up within 64 bits."""
+_LEAST, _HALF = -(2**62), 2**62
+"""Amounts and totals between these add up within 64 bits."""
 _BYTES: Final = [bytes((size,)) for size in range(256)]
-_LASTING, _EXPIRING = (bytes((0, flag, _LETTER, 1, 0)) for flag in (0, 1))
-"""The beginnings of a packed row without and with a deadline."""
-_ELEMENTS: Final = [bytes((0, 2 + size, 0, 0)) for size in range(21)]
-"""By the number of digits, the beginning of an element that has neither a field nor a stamp."""
-_DIGITS: Final = 4
+_LASTING, _EXPIRING = (packed.header_of_one(_KIND, expiring=each) for each in (False, True))
+_HEAD: Final = len(_LASTING)
+_ELEMENTS: Final = [packed.element_header(size) for size in range(21)]
+"""By the number of digits."""
+_DIGITS: Final = len(_ELEMENTS[0])
+_SHORT_DIGITS: Final = 18
+"""A counter of no more characters is a `short_integer`, which spares it the check."""
 _SETTLED: Final = rows.compact_header(b"", NEVER)
 _MAX_COUNT: Final = 2**32 - 1
 _FIRST, _TOTAL, _END = 4, 10, 18
 """Offsets behind the stamp of a sum."""
+_SERIES, _ORIGIN = 1 + EPOCH_AT, 1 + ORIGIN_AT
+"""Offsets from the length of a stamp."""
+_ONCE: Final = big_endian(1, _FIRST)
 
 
 def is_counter(row: bytes | None) -> bool:
@@ -50,6 +65,17 @@ def digits(row: bytes) -> bytes:
     """Return the value of a counter."""
     at = packed.first_at(row)
     return part(row, at + _DIGITS, at + 2 + row[at + 1])
+
+
+def value_of(row: bytes) -> int:
+    """Return the `short_integer` in any row that is shown, or `NO_INTEGER`."""
+    if row[0]:
+        return short_integer(row[row[0] :])
+    if row[2] != _LETTER:
+        return NO_INTEGER
+    at = packed.first_at(row)
+    text = row[at + _DIGITS : at + 2 + row[at + 1]]
+    return int(text) if len(text) <= _SHORT_DIGITS else short_integer(text)
 
 
 def heads(row: bytes) -> list[Stamp]:
@@ -69,14 +95,15 @@ def with_one_head(row: bytes) -> bytes:
 
 def settled(row: bytes, horizon: int) -> bytes | None:
     """Return the compact row that is left of a counter, once all its writes lie before the horizon."""
-    at = _sums_at(row)
+    start = packed.first_at(row)
+    at = stop = start + 2 + row[start + 1]
     while at < len(row) and row[at]:
-        epoch = number(row, at + 1 + EPOCH_AT, at + 1 + ORIGIN_AT)
+        epoch = number(row, at + _SERIES, at + _ORIGIN)
         if epoch >= horizon:
             return None
         at += 1 + row[at] + _END
     if not row[1]:
-        return _SETTLED + digits(row)
+        return joined(_SETTLED, part(row, start + _DIGITS, stop))
     for stamp in heads(row):  # a deadline may be later than every sum
         if not rows.is_settled(stamp, horizon + HORIZON_LAG):
             return None
@@ -100,64 +127,97 @@ def expand(row: bytes, key: Key) -> None:
     key.part(_KIND).revert(WHOLE, value, String.cell_type(value, [], sums, base))
 
 
-def added(old: bytes | None, amount: int, lease: bytes, stamp: Stamp, context: Context, work: Buffer) -> bytes | None:
-    """Return the counter that an addition makes of a counter, of a compact row that has settled, or of nothing.
+class Adder:
+    """This applies additions to rows. It keeps what those of one batch share, and counts the concurrent ones."""
 
-    `stamp` includes the `lease` that the addition names. The result is `None` if only a `Key` can take it.
-    """
-    if len(stamp) >= len(_BYTES) or not -_HALF < amount < _HALF:
-        return None
-    epoch = context.epoch
-    row = _begun(old, stamp, epoch) if old is None or old[0] else old
-    if row is None or row[2] != _LETTER or lease != (packed.lease(row) if row[1] else b""):
-        return None
-    head_at = packed.head_at(row)
-    birth_at = head_at + 1 + row[head_at]
-    start = birth_at + 1 + row[birth_at]
-    at = start + 2 + row[start + 1]
-    value = short_integer(part(row, start + _DIGITS, at))
-    if value == NO_INTEGER:
-        return None
-    text, series = with_digits(b"", value + amount), part(stamp, EPOCH_AT, len(stamp))
-    work.span(row, 0, head_at)
-    work.counted(stamp)
-    work.span(row, birth_at, start)
-    work.extend(_ELEMENTS[len(text)])
-    work.extend(text)
-    count, first, total = 0, context.counter, 0
-    while at < len(row) and row[at]:
-        end, its_epoch = at + 1 + row[at], number(row, at + 1 + EPOCH_AT, at + 1 + ORIGIN_AT)
-        if its_epoch == epoch and not compare(row, at + 1 + EPOCH_AT, end, series):
-            count, first = number(row, end, end + _FIRST), number(row, end + _FIRST, end + _TOTAL)
-            total = number(row, end + _TOTAL, end + _END)
-            total -= _HALF
-        elif its_epoch > epoch - HORIZON_LAG:
-            work.span(row, at, end + _END)
-        at = end + _END
-    if count == _MAX_COUNT or not -_HALF < total + amount < _HALF:
-        work.take()
-        return None
-    work.counted(stamp)
-    work.number(count + 1, _FIRST)
-    work.number(first, _TOTAL - _FIRST)
-    work.number(total + amount + _HALF, _END - _TOTAL)
-    if row is old and context.missed and (concurrent := list(filterfalse(context.saw, heads(row)))):
-        work.append(0)
-        for head in concurrent:
-            work.counted(head)
-    row = work.take()
-    return row if len(row) <= packed.MAX_PACKED_BYTES else None
+    def __init__(self, conflicts: Counter[str]) -> None:
+        self._conflicts = conflicts
+        self._context: Context | None = None
+        self._stamp = self._unstable = self._first = self._lease = self._head = self._series = self._origin = b""
+        self._missed = False
 
+    def _enter(self, context: Context, lease: bytes) -> None:
+        """Take from a batch what its additions under one lease need."""
+        if context is not self._context:
+            self._context, self._stamp, self._missed = context, context.stamp, bool(context.missed)
+            horizon = context.epoch - HORIZON_LAG
+            self._unstable = big_endian(horizon + 1, ORIGIN_AT - EPOCH_AT) if horizon >= 0 else b""
+            self._first = joined(_ONCE, big_endian(context.counter, _TOTAL - _FIRST))
+        stamp = joined(self._stamp, joined(LABEL_MARK, lease)) if lease else self._stamp
+        size = len(stamp)
+        self._lease, self._head = lease, joined(_BYTES[size], stamp) if size < len(_BYTES) else b""
+        self._series, self._origin = part(stamp, EPOCH_AT, size), part(stamp, ORIGIN_AT, size) if self._missed else b""
 
-def _begun(row: bytes | None, stamp: Stamp, epoch: int) -> bytes | None:
-    """Return a counter without sums for a key that `stamp` creates, or for a compact row."""
-    if row is None:
-        return b"".join((_LASTING, b"\0", _BYTES[len(stamp)], stamp, _ELEMENTS[1], b"0"))
-    written, text = rows.compact_stamp(row), part(row, row[0], len(row))
-    if len(text) >= len(_ELEMENTS) or (written and not rows.is_settled(written, epoch)):
-        return None
-    start = b"".join((_EXPIRING, row[2:10], _BYTES[len(written)], written, b"\0")) if row[1] else _LASTING
-    return b"".join((start, b"\0\0", _ELEMENTS[len(text)], text))
+    def added(self, row: bytes | None, amount: int, lease: bytes, context: Context) -> bytes | None:
+        """Return the counter that an addition makes of a counter, of a compact row that has settled, or of nothing.
+
+        The result is `None` if only a `Key` can take it.
+        """
+        if context is not self._context or lease != self._lease:
+            self._enter(context, lease)
+        head = self._head
+        if not (head and _LEAST < amount < _HALF):
+            return None
+        if row is None or row[0]:
+            return self._begun(row, amount, lease, context.epoch)
+        if row[2] != _LETTER or lease != (packed.lease(row) if row[1] else b""):
+            return None
+        head_at = packed.head_at(row) if row[1] else _HEAD
+        birth_at = head_at + 1 + row[head_at]
+        start = birth_at + 1 + row[birth_at]
+        at, size = start + 2 + row[start + 1], len(row)
+        if at - start > _DIGITS + _SHORT_DIGITS and short_integer(digits(row)) == NO_INTEGER:
+            return None
+        text = increased(row, start + _DIGITS, at, amount)
+        others, own, total = b"", self._first, amount + _HALF
+        while at < size and row[at]:
+            end = at + 1 + row[at]
+            series = part(row, at + _SERIES, end)
+            if series == self._series:
+                count, total = number(row, end, end + _FIRST), number(row, end + _TOTAL, end + _END)
+                if count == _MAX_COUNT or not _LEAST < total - _HALF + amount < _HALF:
+                    return None
+                own = joined(big_endian(count + 1, _FIRST), part(row, end + _FIRST, end + _TOTAL))
+                total += amount
+            elif series > self._unstable:
+                others = joined(others, part(row, at, end + _END))
+            at = end + _END
+        front = part(row, 0, head_at) if row[1] else _LASTING
+        birth = part(row, birth_at, start) if row[birth_at] else b"\0"
+        last = b""
+        # A batch has seen its own site's writes, so a sole head of that site needs no look.
+        if self._missed and (at < size or part(row, head_at + _ORIGIN, birth_at) != self._origin):
+            last = self._concurrent(row, context)
+        row = b"".join((front, head, birth, _ELEMENTS[len(text)], text, others, head, own, big_endian(total, 8), last))
+        if len(row) > packed.MAX_PACKED_BYTES:
+            return None
+        if last:
+            self._conflicts["value"] += 1
+        return row
+
+    def _concurrent(self, row: bytes, context: Context) -> bytes:
+        """Return the heads of a counter that a batch has not seen, as the end of a row."""
+        found = b""
+        for head in heads(row):
+            if not context.saw(head):
+                found = joined(found or b"\0", joined(_BYTES[len(head)], head))
+        return found
+
+    def _begun(self, row: bytes | None, amount: int, lease: bytes, epoch: int) -> bytes | None:
+        """Return the counter that its first addition makes of nothing, or of a compact row."""
+        head = birth = self._head
+        front, value = _LASTING, 0
+        if row is not None:
+            written = rows.compact_stamp(row) if row[0] > len(_SETTLED) else b""
+            birth, value = b"\0", short_integer(part(row, row[0], len(row)))
+            if value == NO_INTEGER or (written and not rows.is_settled(written, epoch)):
+                return None
+            if lease != (written if row[1] else b""):
+                return None
+            if row[1]:
+                front = b"".join((_EXPIRING, row[2:10], _BYTES[len(lease)], lease, b"\0"))
+        text, total = with_digits(b"", value + amount), big_endian(amount + _HALF, 8)
+        return b"".join((front, head, birth, _ELEMENTS[len(text)], text, head, self._first, total))
 
 
 def _sums_at(row: bytes) -> int:

@@ -1,18 +1,19 @@
 cimport cython
 
 from causalcast.store.data cimport counters, packed, rows
+from causalcast.store.data.counters cimport Adder
 from causalcast.store.data.key cimport Key
 from causalcast.store.data.packed cimport Packer
 from causalcast.store.data.values cimport Value
-from causalcast.store.primitives cimport Buffer, joined, u64
+from causalcast.store.primitives cimport joined, u64
 
 cdef u64 NEVER
-cdef Py_ssize_t _LAST_SHARD
+cdef Py_ssize_t _LAST_SHARD, _COUNT
 cdef long long HORIZON_LAG, _STRING_OVERHEAD
 cdef str _STRING
 
 cdef bint _is_shown(bytes row) except -1
-cdef bint _are_alike(bytes old, bytes row) except -1
+cdef bint _share_deadline(bytes old, bytes row) except -1
 cdef bint _has_seen(context, bytes row) except -1
 
 @cython.final
@@ -28,7 +29,7 @@ cdef class Keyspace:
     cdef dict _shards, _written
     cdef set _changed_fields
     cdef Packer _packer
-    cdef Buffer _work
+    cdef Adder _adder
     cdef object _context, _reverter
     cdef bint _missed
     cdef long long _epoch
@@ -37,11 +38,11 @@ cdef class Keyspace:
     cdef Py_ssize_t _timer_limit
     @cython.locals(shards=list)
     cpdef dict shard(self, str name)
-    @cython.locals(old=object, shard=dict)
+    @cython.locals(old=object, shard=dict, is_compact=bint)
     cpdef put(self, str name, bytes value, u64 deadline, context)
     cpdef bint is_one_row(self, str name) except -1
     cdef _enter(self, context)
-    @cython.locals(name=str, key=Key)
+    @cython.locals(name=str, key=Key, done=bint)
     cpdef write(self, write, context)
     @cython.locals(name=str, kind=str, lease=bytes, changes=dict, part=Value, size="long long", growth="long long")
     cdef bint _write_fields(self, Key key, write, context) except -1
@@ -49,15 +50,17 @@ cdef class Keyspace:
     @cython.locals(name=str, shown=Value)
     cpdef _show(self, Key key)
     @cython.locals(kind=str, shard=dict, old=bytes, row=bytes)
-    cdef bint _write_short(self, str name, write, context) except -1
-    @cython.locals(shard=dict, old=bytes, base=bytes, row=bytes, stamp=bytes, is_counter=bint)
-    cpdef bint edit(self, str name, str kind, dict changes, tuple add, bytes lease, at, context) except -1
+    cdef bint _replace(self, str name, write, context) except -1
+    @cython.locals(shard=dict, old=bytes, row=bytes)
+    cpdef bint add(self, str name, amount, bytes lease, at, context) except -1
+    @cython.locals(shard=dict, old=bytes, base=bytes, row=bytes, is_counter=bint)
+    cpdef bint edit(self, str name, str kind, dict changes, bytes lease, at, context) except -1
     cdef bytes _created(self, str kind, dict changes, u64 at, bytes stamp)
     @cython.locals(stamp=bytes)
     cdef bytes _edited(self, bytes old, str kind, dict changes, bytes lease, at)
     cdef bytes _labelled(self, bytes lease)
     cdef _write_row(self, str name, dict shard, bytes old, bytes row, bint noticed)
-    @cython.locals(had=u64, at=u64)
+    @cython.locals(had_deadline=bint, at=u64)
     cdef _place(self, str name, dict shard, bytes old, bytes row)
     @cython.locals(key=Key, shard=dict, old=bytes, row=bytes)
     cpdef settle(self, str name, long long horizon)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast.datatypes.timeline import HORIZON_LAG, LABEL_MARK, epoch_of
 from causalcast.store.data import counters, packed, rows
 from causalcast.store.data.collector import hide
+from causalcast.store.data.counters import Adder
 from causalcast.store.data.disposal import drained
 from causalcast.store.data.field_deadlines import Timers, value_of
 from causalcast.store.data.key import Deadline, Key
@@ -25,7 +26,7 @@ from causalcast.store.data.packed import Packer
 from causalcast.store.data.shards import SHARDS, Shards
 from causalcast.store.data.storage import Storage
 from causalcast.store.data.values import WHOLE, String, Value
-from causalcast.store.primitives import Buffer, joined
+from causalcast.store.primitives import joined
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -43,22 +44,19 @@ KEY_OVERHEAD: Final = 800
 """Estimated bytes of memory beside the data, for a key in one row and for any other key."""
 _STRING_OVERHEAD = STRING_OVERHEAD  # as an integer of C
 _LAST_SHARD: Final = SHARDS - 1
+_COUNT: Final = packed.COUNT_AT
 _SPARE_TIMERS: Final = 1024
 _STRING: Final = String.kind
 
 
 def _is_shown(row: bytes | None) -> bool:
     """Whether there is a row, and it is not emptied."""
-    return row is not None and (row[0] > 0 or packed.length(row) > 0)
+    return row is not None and (row[0] > 0 or row[_COUNT] > 0)
 
 
-def _are_alike(old: bytes, row: bytes) -> bool:
-    """Whether two rows are shown, have one form and one deadline, so that no table but their shard tells them apart."""
-    if old[0] or row[0]:
-        return old[0] > 0 and row[0] > 0 and not (old[1] or row[1])
-    if (old[1] or row[1]) and packed.deadline(old) != packed.deadline(row):
-        return False
-    return packed.length(old) > 0 and packed.length(row) > 0
+def _share_deadline(old: bytes, row: bytes) -> bool:
+    """Whether two rows are packed and have one deadline."""
+    return not (old[0] or row[0]) and packed.deadline(old) == packed.deadline(row)
 
 
 def _has_seen(context: Context, row: bytes | None) -> bool:
@@ -73,6 +71,9 @@ def _has_seen(context: Context, row: bytes | None) -> bool:
 
 class Keyspace:
     """The keys of all databases. It knows no time: an expired key is here until an operation removes it."""
+
+    # CPython is slower at all attributes of an object that has 30 or more outside slots.
+    __slots__ = ("__dict__", "_shards", "_written", "emptied", "interest", "keys", "size", "undo", "unsettled")
 
     def __init__(self, state: State, horizon: int) -> None:
         self._state = state
@@ -110,7 +111,7 @@ class Keyspace:
         self._written, self._recording = self.storage.written, True
         self._changed_fields = self.storage.changed_fields
         self.large = LargeKeys(self, self._key, self._show)
-        self._packer, self._work = Packer(), Buffer()
+        self._packer, self._adder = Packer(), Adder(self.conflicts)
         self._context: Any = None
         self._missed, self._stamp, self._epoch, self._header = False, b"", 0, b""
         self._reverter = self._revert  # binding it for each write would cost as much as the `partial`
@@ -181,7 +182,8 @@ class Keyspace:
         old = shard.get(name)
         if old is None and self.emptied:
             old = self.emptied.get(name)
-        if self.is_one_row(name) and (not self._missed or _has_seen(context, old)):
+        is_compact = type(old) is bytes and old[0] > 0
+        if (is_compact or self.is_one_row(name)) and (not self._missed or _has_seen(context, old)):
             if not self._header or deadline != self._header_deadline:
                 self._header, self._header_deadline = rows.compact_header(self._stamp, deadline), deadline
             self._write_row(name, shard, old, None if value is None else joined(self._header, value), True)
@@ -208,7 +210,19 @@ class Keyspace:
             self.note(name)
         key = self.keys.get(name)
         if key is None:
-            if self.short_forms and not (write.revives or write.patch) and self._write_short(name, write, context):
+            if write.revives or write.patch:
+                done = False
+            elif write.ends:
+                done = self._replace(name, write, context)
+            elif write.add is None:
+                done = self.edit(name, write.kind, write.assign, write.lease, write.deadline, context)
+            else:
+                done = (
+                    write.kind == _STRING
+                    and not write.assign
+                    and self.add(name, write.add[1], write.lease, write.deadline, context)
+                )
+            if done:
                 return
             key = self.expand(name)
         if self.short_forms and self._write_fields(key, write, context):
@@ -228,11 +242,11 @@ class Keyspace:
         if name in self.interest and (name in values or (existed and not write.expired)):
             self.touched.append(name)
 
-    def _write_short(self, name: Name, write: Write, context: Context) -> bool:
-        """Apply a write to a key that is absent or in a short form, if the result has one; returns whether it did."""
+    def _replace(self, name: Name, write: Write, context: Context) -> bool:
+        """Apply a write that ends a key without a `Key`, if the result has a short form; returns whether it did."""
         kind, changes, at = write.kind, write.assign, write.deadline
-        if not write.ends:
-            return self.edit(name, kind, changes, write.add, write.lease, at, context)
+        if not self.short_forms:
+            return False
         shard = self._shards[name[0]][hash(name) & _LAST_SHARD]
         old = shard.get(name) or self.emptied.get(name)
         if counters.is_counter(old) or write.add is not None or (context.missed and not _has_seen(context, old)):
@@ -247,17 +261,28 @@ class Keyspace:
         self._write_row(name, shard, old, row, not write.expired)
         return True
 
+    def add(self, name: Name, amount: int, lease: bytes, at: int | None, context: Context) -> bool:
+        """As `edit`, for an addition to a string."""
+        if not self.short_forms:
+            return False
+        if self.noting:
+            self.note(name)
+        shard = self._shards[name[0]][hash(name) & _LAST_SHARD]
+        old = shard.get(name)
+        if (at != NEVER or lease or name in self.emptied) if old is None else at is not None:
+            return False
+        row = self._adder.added(old, amount, lease, context)
+        if row is None:
+            return False
+        self._write_row(name, shard, old, row, True)
+        if old is not None and old[0]:
+            self.unsettled.add(name)
+        return True
+
     def edit(
-        self,
-        name: Name,
-        kind: str,
-        changes: dict[bytes, Any] | None,
-        add: tuple[bytes, int] | None,
-        lease: bytes,
-        at: int | None,
-        context: Context,
+        self, name: Name, kind: str, changes: dict[bytes, Any] | None, lease: bytes, at: int | None, context: Context
     ) -> bool:
-        """As `_write_short`, for the fields of a `Write` that does not end its key. The name must have no `Key`."""
+        """As `_replace`, for the fields of a `Write` that neither ends its key nor adds. It must have no `Key`."""
         if not self.short_forms:
             return False
         if self.noting:
@@ -269,20 +294,14 @@ class Keyspace:
         if old is None and self.emptied:
             old = self.emptied.get(name)
         is_counter = counters.is_counter(old)
-        if self._missed and not (is_counter and add is not None) and not _has_seen(context, old):
+        if self._missed and not _has_seen(context, old):
             return False
         # A write that finds an emptied key without a lease owes nothing to what was there.
         base = None if old is not None and not (is_counter or old[1] or _is_shown(old)) else old
         row = None
         if base is None and (at != NEVER or lease):
             return False
-        if add is not None:
-            if kind == _STRING and not changes and (base is None or at is None):
-                stamp = self._labelled(lease) if lease else self._stamp
-                row = counters.added(base, add[1], lease, stamp, context, self._work)
-            if self._missed and row is not None and len(counters.heads(row)) > 1:
-                self.conflicts["value"] += 1
-        elif base is None:
+        if base is None:
             row = self._created(kind, changes, NEVER, self._stamp) if changes and kind != _STRING else None
         elif not (is_counter and changes):
             row = self._edited(counters.with_one_head(base) if is_counter else base, kind, changes, lease, at)
@@ -316,12 +335,19 @@ class Keyspace:
     def _write_row(
         self, name: Name, shard: dict[Name, Any], old: bytes | None, row: bytes | None, noticed: bool
     ) -> None:
+        """Replace a row. Whoever turns a compact row into a counter, or back, tells `unsettled`."""
         if old is None and row is None:
             return
         if self.undo is not None:
             self.undo.append(partial(self._reverter, name, old))
-        if old is not None and row is not None and _are_alike(old, row):
-            shard[name] = row  # the commonest write
+        if (
+            old is not None
+            and row is not None
+            and (old[0] or old[_COUNT])
+            and (row[0] or row[_COUNT])
+            and (not (old[1] or row[1]) or _share_deadline(old, row))
+        ):
+            shard[name] = row  # the commonest write: both are shown, and no other table tells them apart
             self.size += len(row) - len(old)
         else:
             self._place(name, shard, old, row)
@@ -332,30 +358,29 @@ class Keyspace:
 
     def _place(self, name: Name, shard: dict[Name, Any], old: bytes | None, row: bytes | None) -> None:
         """Put one row, or none, in the place of another in memory."""
-        had = at = NEVER
+        at, had_deadline = NEVER, False
         if old is not None:
-            if old[0] or packed.length(old):
+            if old[0] or old[_COUNT]:
                 self.size -= _STRING_OVERHEAD + len(name) + len(old)
-                if old[1]:
-                    had = rows.compact_deadline(old) if old[0] else packed.deadline(old)
-                if counters.is_counter(old):
+                had_deadline = old[1] > 0
+                if not old[0] and counters.is_counter(old):
                     self.unsettled.discard(name)
             else:
                 del self.emptied[name]
                 self.unsettled.discard(name)
-        if row is not None and (row[0] or packed.length(row)):
+        if row is not None and (row[0] or row[_COUNT]):
             shard[name] = row
             self.size += _STRING_OVERHEAD + len(name) + len(row)
             if row[1]:
                 at = rows.compact_deadline(row) if row[0] else packed.deadline(row)
-            if counters.is_counter(row):
+            if not row[0] and counters.is_counter(row):
                 self.unsettled.add(name)
         else:
             shard.pop(name, None)
             if row is not None:
                 self.emptied[name] = row
                 self.unsettled.add(name)
-        if at != had:
+        if had_deadline or at != NEVER:
             self._set_deadline(name, at)
 
     def _revert(self, name: Name, row: bytes | None) -> None:
@@ -439,6 +464,7 @@ class Keyspace:
             if counters.is_counter(old := shard.get(name)):
                 if (row := counters.settled(shard[name], horizon)) is not None:
                     self._write_row(name, shard, old, row, False)
+                    self.unsettled.discard(name)
             elif (old := self.emptied.get(name)) is not None and epoch_of(packed.head(old)) < horizon:
                 self._write_row(name, shard, old, None, False)
         elif key.settle(horizon, self.changing):

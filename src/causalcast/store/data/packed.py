@@ -32,7 +32,18 @@ MAX_PACKED_BYTES: Final = 4096
 """Of a packed row, which each write copies and journals whole."""
 _MAX_COUNTED: Final = 255
 _KIND, _COUNT, _STAMPED, _DEADLINE, _LEASE = 2, 3, 4, 5, 13
+COUNT_AT: Final = _COUNT
 _SORTED_SET, _LIST, _STREAM = b"zlx"
+
+
+def header_of_one(kind: str, *, expiring: bool) -> bytes:
+    """Return the first bytes of a row that has one element, without a stamp."""
+    return bytes((0, expiring, ord(kind), 1, 0))
+
+
+def element_header(size: int) -> bytes:
+    """Return what precedes a value of `size` bytes in an element that has neither a field nor a stamp."""
+    return (2 + size).to_bytes(2) + bytes(2)
 
 
 def kind_of(row: bytes) -> str:

@@ -69,6 +69,9 @@ class Part(NamedTuple):
 class Replica:
     """The key space of one site, on the rows of `state`. The open batch must be sent before another is received."""
 
+    # CPython is slower at all attributes of an object that has 30 or more outside slots.
+    __slots__ = ("__dict__", "_count", "batch", "context", "keyspace", "now")
+
     def __init__(self, identity: str, state: State, payload_limit: int, new_id: str) -> None:
         if not state:
             state[rows.FORMAT_ROW] = _formats(FORMAT)
@@ -236,7 +239,11 @@ class Replica:
             context = self._append((_WRITE, name, kind, changes, add, None, lease, at))
         else:
             context = self._append((_WRITE, name, kind, changes) if add is None else (_WRITE, name, kind, changes, add))
-        if not keyspace.edit(name, kind, changes, add, lease, at, context):
+        if add is None:
+            done = keyspace.edit(name, kind, changes, lease, at, context)
+        else:
+            done = kind == _STRING and not changes and keyspace.add(name, add[1], lease, at, context)
+        if not done:
             keyspace.write(Write(name, kind, changes, add, None, lease, at), context)
 
     def write(self, write: Write) -> None:
