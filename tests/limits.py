@@ -12,13 +12,14 @@ import causalcast
 RUNTIME = "causalcast.runtime.limits"
 
 
-def set_limits(owner=None, /, *, assign=setattr, **values):
+def set_limits(owner=None, /, *, alone=False, assign=setattr, **values):
     """Give limits other values. Limits that were computed from them, and defaults of arguments, stay as they are.
 
-    A name that several modules define is that of `runtime.limits`, unless `owner` is one of the others.
+    A name that several modules define is that of `runtime.limits`, unless `owner` is one of the others. With
+    `alone`, only `owner` sees the value, and it may be a module that imports the name.
     """
     for name, value in values.items():
-        for module in _holders(name, owner and owner.__name__):
+        for module in [owner] if alone else _holders(name, owner and owner.__name__):
             assign(module, name, value)
 
 

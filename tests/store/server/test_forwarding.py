@@ -37,9 +37,9 @@ def test_a_pipeline_for_one_home_takes_one_round_trip(tmp_path):
 
 
 @pytest.mark.parametrize("home", ["whole runs", "short runs", "first release"])
-def test_any_pipeline_gives_the_replies_that_it_gives_at_the_home(tmp_path, monkeypatch, home):
+def test_any_pipeline_gives_the_replies_that_it_gives_at_the_home(tmp_path, monkeypatch, limits, home):
     if home == "short runs":
-        monkeypatch.setattr(serving, "MAX_RUN_BYTES", 150)  # at the home alone; `limits` would tell the sender too
+        limits(serving, alone=True, MAX_RUN_BYTES=150)  # the sender must not know
     elif home == "first release":
         monkeypatch.setattr(Serving, "_run_more", lambda *_: None)
     common = ["rpush q a", "lpop q", "incr qn", "incr q", "llen q", "mget qn n", f"{BY_SHA} qn", "copy qn n replace"]

@@ -129,8 +129,8 @@ def test_the_table_changes_under_load_and_follows_flags_only_when_all_agree(tmp_
     run(tmp_path, scenario, homes=[(b"h*", "paris"), (b"typo", "pariss")])
 
 
-def test_homes_do_not_move_before_all_sites_are_upgraded(tmp_path, monkeypatch):
-    monkeypatch.setattr(site, "NEWEST_FORMAT", 1)
+def test_homes_do_not_move_before_all_sites_are_upgraded(tmp_path, limits):
+    limits(site, alone=True, NEWEST_FORMAT=1)  # what the sites announce
 
     async def scenario(sites):
         sites.homes = [(b"h*", "paris,tokyo")]
@@ -144,7 +144,7 @@ def test_homes_do_not_move_before_all_sites_are_upgraded(tmp_path, monkeypatch):
         for line in ("causal home h* tokyo", "causal handover tokyo"):
             assert "needs store format 2, which is not known to be read by paris" in await tokyo(line)
         assert sites.engine("paris").replica.format == 1
-        monkeypatch.setattr(site, "NEWEST_FORMAT", 2)
+        limits(site, alone=True, NEWEST_FORMAT=2)
         await clock.until(lambda: sites.engine("tokyo").homes.placement.in_force)
         assert await tokyo("causal handover tokyo h*") == 1
         await counting.end()
