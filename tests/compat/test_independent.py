@@ -22,6 +22,15 @@ for sys.argv[1:] in (["surface-0.1.0.json"], ["surface-9a7142a.json"]):
         if end.code:
             raise
 """
+RUN_SCRIPT = """
+import runpy, sys, tarfile
+
+if not hasattr(tarfile, "data_filter"):  # Debian 12's Python 3.11.2; the archives are the suite's own
+    extract = tarfile.TarFile.extractall
+    tarfile.TarFile.extractall = lambda archive, folder, filter=None: extract(archive, folder)
+del sys.argv[0]
+runpy.run_path(sys.argv[0], run_name="__main__")
+"""
 
 pytestmark = pytest.mark.skipif(
     not OUTSIDE.is_dir(), reason="no independent compatibility suite lies beside this clone"
@@ -49,4 +58,4 @@ def test_the_independent_suite_misses_nothing_of_a_released_surface():
 )
 def test_the_independent_suite_opens_what_a_release_stored(command, ports):
     with reserved(ports):
-        assert_silent(*command.split())
+        assert_silent("-c", RUN_SCRIPT, *command.split())

@@ -8,6 +8,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tarfile
 import tomllib
 import zipfile
 from importlib.metadata import entry_points
@@ -19,6 +20,7 @@ from packaging.version import Version
 
 import causalcast
 from causalcast.store import compiled
+from harness.releases import unpack
 from scripts.package_metadata import NEXT_RELEASE, REPOSITORY_VARIABLE, repository, version
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -84,7 +86,8 @@ def test_a_wheel_built_from_the_source_distribution_is_complete(clone, tmp_path)
     git(clone, "remote", "add", "origin", "https://example.org/a/b")
     build = (sys.executable, "-m", "hatchling", "build", "-d", tmp_path, "-t")
     call(clone, *build, "sdist")
-    shutil.unpack_archive(next(tmp_path.glob("*.tar.gz")), tmp_path / "source", filter="data")
+    with tarfile.open(next(tmp_path.glob("*.tar.gz"))) as archive:
+        unpack(archive, tmp_path / "source")
     source = next((tmp_path / "source").iterdir())
     built = subprocess.run([*build, "wheel"], cwd=source, env=os.environ | NO_COMPILER, capture_output=True, check=True)
     assert b"will run as plain Python" in built.stdout + built.stderr
