@@ -117,7 +117,7 @@ def operations(rng: random.Random) -> None:
     start, stop = rng.randrange(len(data) + 3), rng.choice((rng.randrange(len(data) + 3), 2**62))
     value, size = rng.choice((1, -1)) * rng.choice((rng.getrandbits(rng.randrange(70)), 2**63)), rng.randint(1, 8)
     for name, *arguments in (
-        *(("part", data, start, stop), ("compare", data, start, stop, other), ("number", data, start, start + size)),
+        *(("compare", data, start, stop, other), ("number", data, start, start + size)),
         *(("score", data, start), ("pack_score", value / 7), ("prefixed", "A", data), ("short_integer", data)),
         *(("short_integer", b"%d" % value), ("add_bytes", data), ("add_bulk", data), ("add_line", 58, value)),
         *(("span", data, start, stop), ("counted", data * 20), ("Buffer.number", value, size)),

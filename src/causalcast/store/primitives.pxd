@@ -1,5 +1,17 @@
 cimport cython
 
+# Cython slices `bytes` through a slice object, which costs three times as much as the copy. In each module that
+# cimports this one, a range that begins within the data is copied directly. CPython keeps all other cases.
+cdef extern from *:
+    """
+    static inline PyObject* causalcast_slice(PyObject* data, Py_ssize_t start, Py_ssize_t stop) {
+        if (PyBytes_CheckExact(data) && 0 <= start && start <= stop && start <= PyBytes_GET_SIZE(data))
+            return PyBytes_FromStringAndSize(PyBytes_AS_STRING(data) + start, Py_MIN(stop, PyBytes_GET_SIZE(data)) - start);
+        return PySequence_GetSlice(data, start, stop);
+    }
+    #define PySequence_GetSlice causalcast_slice
+    """
+
 ctypedef unsigned long long u64
 
 @cython.final
@@ -17,7 +29,6 @@ cdef class Buffer:
 cpdef double clock() noexcept
 cpdef bytes pack_score(double value)
 cpdef double score(bytes data, Py_ssize_t start) except? -1
-cpdef bytes part(bytes data, Py_ssize_t start, Py_ssize_t stop)
 cpdef bytes joined(bytes first, bytes second)
 cpdef u64 number(bytes data, Py_ssize_t start, Py_ssize_t stop) except? 1
 cpdef int compare(bytes data, Py_ssize_t start, Py_ssize_t stop, bytes other) except -2

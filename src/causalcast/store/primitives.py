@@ -1,7 +1,8 @@
 """These are the operations on bytes that the store's core is built on, in plain Python.
 
-`primitives.pyx` is the same module in terms of C, and takes this one's place in a compiled build. It is the only code
-of the store that uses pointers. A range is `start` to `stop` as in a slice: what lies outside the data is left out.
+`primitives.pyx` is the same module in terms of C, and takes this one's place in a compiled build. With its `.pxd` it
+is the only code of the store that uses pointers. A range is `start` to `stop` as in a slice: what lies outside the data
+is left out.
 """
 
 from __future__ import annotations
@@ -52,11 +53,6 @@ class Buffer(bytearray):
         data = bytes(self)
         self.clear()
         return data
-
-
-def part(data: bytes, start: int, stop: int) -> bytes:
-    """Return a range of `data`."""
-    return data[start:stop]
 
 
 def number(data: bytes, start: int, stop: int) -> int:
@@ -145,6 +141,11 @@ def split_requests(data: bytes, requests: list[list[bytes]]) -> bytes:
             if size(a) != len(name) or size(b) != len(key):
                 break
             requests.append([name, key])
+        elif count == 7:  # and so is SET
+            _, a, name, b, key, c, value = lines[at:end]
+            if size(a) != len(name) or size(b) != len(key) or size(c) != len(value):
+                break
+            requests.append([name, key, value])
         else:
             line = at + 2
             while line < end and size(lines[line - 1]) == len(lines[line]):

@@ -147,11 +147,6 @@ cpdef double score(bytes data, Py_ssize_t start) except? -1:
     return value
 
 
-cpdef bytes part(bytes data, Py_ssize_t start, Py_ssize_t stop):
-    cdef Py_ssize_t size = _cut(data, &start, stop)
-    return PyBytes_FromStringAndSize(<const char*>_start(data) + start, size)
-
-
 cpdef bytes joined(bytes first, bytes second):
     cdef Py_ssize_t before = len(first), size = len(second)
     both = PyBytes_FromStringAndSize(NULL, before + size)
@@ -312,7 +307,7 @@ cpdef bytes split_requests(bytes data, list requests):
         while count:
             size = _count(text, &at, end, 36)
             if not 0 <= size <= end - at - 2:
-                return part(data, done, end)
+                return data[done:]
             if arguments:
                 arguments.append(PyBytes_FromStringAndSize(<const char*>text + at, size))
             else:
@@ -324,4 +319,4 @@ cpdef bytes split_requests(bytes data, list requests):
             count -= 1
         requests.append(arguments)
         done = at
-    return part(data, done, end)
+    return data[done:]

@@ -3,7 +3,7 @@ cimport cython
 from causalcast.store.data.database cimport Database
 from causalcast.store.engine.client cimport Client
 from causalcast.store.numbers cimport integer
-from causalcast.store.primitives cimport big_endian, joined, number, part, short_integer
+from causalcast.store.primitives cimport big_endian, joined, number, short_integer
 
 @cython.locals(dash=Py_ssize_t, high="long long", low="long long")
 cpdef bytes parse_id(bytes text, bint or_end=*)

@@ -1,10 +1,10 @@
 cimport cython
 
 from causalcast.store.data cimport packed, rows
-from causalcast.store.primitives cimport big_endian, increased, joined, number, part, short_integer, with_digits
+from causalcast.store.primitives cimport big_endian, increased, joined, number, short_integer, with_digits
 
 cdef long long NO_INTEGER, HORIZON_LAG, _LEAST, _HALF, _MAX_COUNT
-cdef Py_ssize_t EPOCH_AT, ORIGIN_AT, _LETTER, _HEAD, _DIGITS, _SHORT_DIGITS, _SERIES, _ORIGIN, _FIRST, _TOTAL, _END
+cdef Py_ssize_t EPOCH_AT, ORIGIN_AT, _LETTER, _HEAD, _DIGITS, _SHORT_DIGITS, _SERIES, _ORIGIN, _EPOCH_BYTES, _FIRST, _TOTAL, _END
 cdef list _BYTES, _ELEMENTS
 cdef bytes _LASTING, _EXPIRING, _SETTLED, _ONCE
 
@@ -13,7 +13,7 @@ cpdef bint is_counter(bytes row) except -1
 cpdef bytes digits(bytes row)
 @cython.locals(at=Py_ssize_t, found=list)
 cpdef list heads(bytes row)
-@cython.locals(start=Py_ssize_t, stop=Py_ssize_t, at=Py_ssize_t, epoch="long long")
+@cython.locals(start=Py_ssize_t, stop=Py_ssize_t, at=Py_ssize_t, unstable=bytes)
 cpdef bytes settled(bytes row, long long horizon)
 @cython.locals(at=Py_ssize_t)
 cdef Py_ssize_t _sums_at(bytes row) except -1

@@ -18,16 +18,7 @@ from causalcast.datatypes.timeline import EPOCH_AT, HORIZON_LAG, LABEL_MARK, ORI
 from causalcast.store.data import packed, rows
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import WHOLE, String
-from causalcast.store.primitives import (
-    NO_INTEGER,
-    big_endian,
-    increased,
-    joined,
-    number,
-    part,
-    short_integer,
-    with_digits,
-)
+from causalcast.store.primitives import NO_INTEGER, big_endian, increased, joined, number, short_integer, with_digits
 
 if TYPE_CHECKING:
     from collections import Counter
@@ -53,6 +44,7 @@ _FIRST, _TOTAL, _END = 4, 10, 18
 """Offsets behind the stamp of a sum."""
 _SERIES, _ORIGIN = 1 + EPOCH_AT, 1 + ORIGIN_AT
 """Offsets from the length of a stamp."""
+_EPOCH_BYTES: Final = ORIGIN_AT - EPOCH_AT
 _ONCE: Final = big_endian(1, _FIRST)
 
 
@@ -64,7 +56,7 @@ def is_counter(row: bytes | None) -> bool:
 def digits(row: bytes) -> bytes:
     """Return the value of a counter."""
     at = packed.first_at(row)
-    return part(row, at + _DIGITS, at + 2 + row[at + 1])
+    return row[at + _DIGITS : at + 2 + row[at + 1]]
 
 
 def value_of(row: bytes) -> int:
@@ -82,7 +74,7 @@ def heads(row: bytes) -> list[Stamp]:
     """Return the stamps of the writes that no other has seen. The one that was applied last is the last."""
     found, at = [], _heads_at(row) + 1
     while at < len(row):
-        found.append(part(row, at + 1, at + 1 + row[at]))
+        found.append(row[at + 1 : at + 1 + row[at]])
         at += 1 + row[at]
     found.append(packed.head(row))
     return found
@@ -95,15 +87,14 @@ def with_one_head(row: bytes) -> bytes:
 
 def settled(row: bytes, horizon: int) -> bytes | None:
     """Return the compact row that is left of a counter, once all its writes lie before the horizon."""
-    start = packed.first_at(row)
+    start, unstable = packed.first_at(row), big_endian(horizon, _EPOCH_BYTES) if horizon > 0 else b""
     at = stop = start + 2 + row[start + 1]
     while at < len(row) and row[at]:
-        epoch = number(row, at + _SERIES, at + _ORIGIN)
-        if epoch >= horizon:
+        if row[at + _SERIES : at + _ORIGIN] >= unstable:
             return None
         at += 1 + row[at] + _END
     if not row[1]:
-        return joined(_SETTLED, part(row, start + _DIGITS, stop))
+        return joined(_SETTLED, row[start + _DIGITS : stop])
     for stamp in heads(row):  # a deadline may be later than every sum
         if not rows.is_settled(stamp, horizon + HORIZON_LAG):
             return None
@@ -141,12 +132,12 @@ class Adder:
         if context is not self._context:
             self._context, self._stamp, self._missed = context, context.stamp, bool(context.missed)
             horizon = context.epoch - HORIZON_LAG
-            self._unstable = big_endian(horizon + 1, ORIGIN_AT - EPOCH_AT) if horizon >= 0 else b""
+            self._unstable = big_endian(horizon + 1, _EPOCH_BYTES) if horizon >= 0 else b""
             self._first = joined(_ONCE, big_endian(context.counter, _TOTAL - _FIRST))
         stamp = joined(self._stamp, joined(LABEL_MARK, lease)) if lease else self._stamp
         size = len(stamp)
         self._lease, self._head = lease, joined(_BYTES[size], stamp) if size < len(_BYTES) else b""
-        self._series, self._origin = part(stamp, EPOCH_AT, size), part(stamp, ORIGIN_AT, size) if self._missed else b""
+        self._series, self._origin = stamp[EPOCH_AT:], stamp[ORIGIN_AT:] if self._missed else b""
 
     def added(self, row: bytes | None, amount: int, lease: bytes, context: Context) -> bytes | None:
         """Return the counter that an addition makes of a counter, of a compact row that has settled, or of nothing.
@@ -172,21 +163,21 @@ class Adder:
         others, own, total = b"", self._first, amount + _HALF
         while at < size and row[at]:
             end = at + 1 + row[at]
-            series = part(row, at + _SERIES, end)
+            series = row[at + _SERIES : end]
             if series == self._series:
                 count, total = number(row, end, end + _FIRST), number(row, end + _TOTAL, end + _END)
                 if count == _MAX_COUNT or not _LEAST < total - _HALF + amount < _HALF:
                     return None
-                own = joined(big_endian(count + 1, _FIRST), part(row, end + _FIRST, end + _TOTAL))
+                own = joined(big_endian(count + 1, _FIRST), row[end + _FIRST : end + _TOTAL])
                 total += amount
             elif series > self._unstable:
-                others = joined(others, part(row, at, end + _END))
+                others = joined(others, row[at : end + _END])
             at = end + _END
-        front = part(row, 0, head_at) if row[1] else _LASTING
-        birth = part(row, birth_at, start) if row[birth_at] else b"\0"
+        front = row[:head_at] if row[1] else _LASTING
+        birth = row[birth_at:start] if row[birth_at] else b"\0"
         last = b""
         # A batch has seen its own site's writes, so a sole head of that site needs no look.
-        if self._missed and (at < size or part(row, head_at + _ORIGIN, birth_at) != self._origin):
+        if self._missed and (at < size or row[head_at + _ORIGIN : birth_at] != self._origin):
             last = self._concurrent(row, context)
         row = b"".join((front, head, birth, _ELEMENTS[len(text)], text, others, head, own, big_endian(total, 8), last))
         if len(row) > packed.MAX_PACKED_BYTES:
@@ -209,7 +200,7 @@ class Adder:
         front, value = _LASTING, 0
         if row is not None:
             written = rows.compact_stamp(row) if row[0] > len(_SETTLED) else b""
-            birth, value = b"\0", short_integer(part(row, row[0], len(row)))
+            birth, value = b"\0", short_integer(row[row[0] :])
             if value == NO_INTEGER or (written and not rows.is_settled(written, epoch)):
                 return None
             if lease != (written if row[1] else b""):

@@ -4,7 +4,7 @@ from causalcast.store.data cimport counters, packed, rows
 from causalcast.store.data.keyspace cimport Keyspace
 from causalcast.store.data.replica cimport Replica
 from causalcast.store.data.values cimport Value
-from causalcast.store.primitives cimport part, prefixed, u64
+from causalcast.store.primitives cimport prefixed, u64
 
 cdef Py_ssize_t _LAST_SHARD, _MAX_REMEMBERED_BYTES
 

@@ -13,7 +13,7 @@ from causalcast.store.data.operations import NEVER, Flush, Name, Write, name_of
 from causalcast.store.data.shards import SHARDS
 from causalcast.store.data.values import KINDS, WHOLE, Hash, List, Stream, String, Value
 from causalcast.store.errors import WRONG_TYPE, ReplyError, TooLargeError
-from causalcast.store.primitives import part, prefixed
+from causalcast.store.primitives import prefixed
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -131,7 +131,7 @@ class Database:
         if isinstance(found, bytes):
             row = found
             if row[0]:
-                return part(row, row[0], len(row))
+                return row[row[0] :]
             return counters.digits(row) if counters.is_counter(row) else packed.view(row)
         return found.items[WHOLE] if type(found) is String else found
 

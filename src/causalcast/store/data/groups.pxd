@@ -1,7 +1,7 @@
 cimport cython
 
 from causalcast.store.data.runs cimport Runs
-from causalcast.store.primitives cimport big_endian, joined, number, part, u64
+from causalcast.store.primitives cimport big_endian, joined, number, u64
 
 cdef Py_ssize_t _NAME_AT
 cdef object _encode, _decode

@@ -28,7 +28,7 @@ import msgspec
 from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.timeline import EPOCH_AT, ORIGIN_AT, dot_of
 from causalcast.store.data.runs import Runs
-from causalcast.store.primitives import big_endian, joined, number, part
+from causalcast.store.primitives import big_endian, joined, number
 
 if TYPE_CHECKING:
     from causalcast.datatypes.timeline import Stamp
@@ -62,12 +62,12 @@ def prefix_for(name: bytes) -> bytes:
 def parse(field: bytes) -> tuple[bytes, bytes, bytes]:
     """Return the name of a field's group, its sort, and the consumer or ID."""
     at = _sort_at(field)
-    return part(field, _NAME_AT, at), part(field, at, at + 1), part(field, at + 1, len(field))
+    return field[_NAME_AT:at], field[at : at + 1], field[at + 1 :]
 
 
 def lease_of(field: bytes) -> bytes:
     """Return the field of the lease that a field of a group depends on."""
-    return joined(part(field, 0, _sort_at(field)), LEASE)
+    return joined(field[: _sort_at(field)], LEASE)
 
 
 def _sort_at(field: bytes) -> int:
@@ -230,7 +230,7 @@ def cell_type_of(field: bytes) -> type[GroupCell]:
 
 def index(groups: dict[bytes, Group], field: bytes, old: bytes | None, new: bytes | None) -> None:
     """Have a stream's groups, by name, follow the change of a field."""
-    name = part(field, _NAME_AT, _sort_at(field))
+    name = field[_NAME_AT : _sort_at(field)]
     group = groups.get(name)
     if group is None:
         group = groups[name] = Group(name)
@@ -267,12 +267,12 @@ class Group:
     def swap(self, field: bytes, old: bytes | None, new: bytes | None) -> None:
         """Follow the change of a field."""
         at = len(self.prefix)
-        sort, subject = part(field, at, at + 1), part(field, at + 1, len(field))
+        sort, subject = field[at : at + 1], field[at + 1 :]
         self.fields += (new is not None) - (old is not None)
         if sort == PENDING:
             before, after = (
-                None if old is None else part(old, 16, len(old)),
-                None if new is None else part(new, 16, len(new)),
+                None if old is None else old[16:],
+                None if new is None else new[16:],
             )
             if before == after:
                 return

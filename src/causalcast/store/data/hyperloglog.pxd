@@ -1,6 +1,6 @@
 cimport cython
 
-from causalcast.store.primitives cimport big_endian, murmur, part, u64
+from causalcast.store.primitives cimport big_endian, murmur, u64
 
 cdef long _LAST_REGISTER, _INDEX_BITS, _MAX_RANK, _MAX_SPARSE_RANK, _MAX_RUN, _HEADER_BYTES, _DENSE_BYTES, _STALE
 cdef u64 _SEED

@@ -20,7 +20,7 @@ import functools
 import math
 from typing import Final
 
-from causalcast.store.primitives import big_endian, murmur, part
+from causalcast.store.primitives import big_endian, murmur
 
 REGISTERS: Final = 16384
 MAX_SPARSE_BYTES: Final = 3000
@@ -90,7 +90,7 @@ def above(value: bytes | None, entries: bytes) -> bytes:
                 first, at = first + _length(value, at), at + _width(value, at)
             rank = _rank(value, at)
         if rank < entries[place + 2]:
-            raising += part(entries, place, place + 3)
+            raising += entries[place : place + 3]
     return raising
 
 
@@ -167,7 +167,7 @@ def _raised_sparse(value: bytes, entries: bytes) -> bytes | None:
         runs = _run(old, left) + _run(rank, length) + _run(old, right)
         if len(runs) > stop - at and len(value) + len(runs) - (stop - at) > MAX_SPARSE_BYTES:
             return None
-        value = part(value, 0, at) + runs + part(value, stop, len(value))
+        value = value[:at] + runs + value[stop:]
     return value
 
 
@@ -180,7 +180,7 @@ def _raised_dense(value: bytes, entries: bytes) -> bytes:
     """Here the entries may have any order."""
     # The usual single entry changes two bytes, and so needs one copy of the sketch in place of two.
     start = _HEADER_BYTES + (6 * (entries[0] << 8 | entries[1]) >> 3) if len(entries) == 3 else 0
-    buffer = bytearray(part(value, start, start + 2) if start else value)
+    buffer = bytearray(value[start : start + 2] if start else value)
     for place in range(0, len(entries), 3):
         index, rank = entries[place] << 8 | entries[place + 1], entries[place + 2]
         at, shift = _HEADER_BYTES + (6 * index >> 3) - start, 6 * index & 7

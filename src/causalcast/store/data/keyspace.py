@@ -460,9 +460,9 @@ class Keyspace:
         """Drop the stable metadata of a key, and give a settled one a short form if it can have one."""
         key = self.keys.get(name)
         if key is None:
-            shard = self.shard(name)
-            if counters.is_counter(old := shard.get(name)):
-                if (row := counters.settled(shard[name], horizon)) is not None:
+            shard = self._shards[name[0]][hash(name) & _LAST_SHARD]
+            if (old := shard.get(name)) is not None:
+                if counters.is_counter(old) and (row := counters.settled(old, horizon)) is not None:
                     self._write_row(name, shard, old, row, False)
                     self.unsettled.discard(name)
             elif (old := self.emptied.get(name)) is not None and epoch_of(packed.head(old)) < horizon:

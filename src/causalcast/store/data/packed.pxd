@@ -1,6 +1,6 @@
 cimport cython
 
-from causalcast.store.primitives cimport Buffer, compare, number, pack_score, part, score, u64
+from causalcast.store.primitives cimport Buffer, compare, number, pack_score, score, u64
 
 cdef u64 NEVER
 cdef Py_ssize_t _MAX_COUNTED, _KIND, _COUNT, _STAMPED, _DEADLINE, _LEASE, EPOCH_AT, ORIGIN_AT

@@ -24,7 +24,7 @@ from causalcast.store.data.groups import is_of_group
 from causalcast.store.data.key import Deadline, Key
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.values import KINDS, Value
-from causalcast.store.primitives import COMPILED, Buffer, compare, number, pack_score, part, score
+from causalcast.store.primitives import COMPILED, Buffer, compare, number, pack_score, score
 
 MAX_PACKED_ELEMENTS: Final = 64 if COMPILED else 16
 """Of a packed row. The interpreter walks over elements too slowly for more."""
@@ -123,7 +123,7 @@ def expand(row: bytes, key: Key) -> None:
 
 
 def _counted(row: bytes, at: int) -> bytes:
-    return part(row, at + 1, at + 1 + row[at])
+    return row[at + 1 : at + 1 + row[at]]
 
 
 def head_at(row: bytes) -> int:
@@ -144,7 +144,7 @@ def first_at(row: bytes) -> int:
 def _value(row: bytes, at: int) -> Any:
     start = at + 3 + row[at + 2]
     start += 1 + row[start]
-    return score(row, start) if row[_KIND] == _SORTED_SET else part(row, start, at + 2 + (row[at] << 8 | row[at + 1]))
+    return score(row, start) if row[_KIND] == _SORTED_SET else row[start : at + 2 + (row[at] << 8 | row[at + 1])]
 
 
 def _seek(row: bytes, field: bytes, at: int) -> int:

@@ -1,4 +1,4 @@
-from causalcast.store.primitives cimport big_endian, joined, number, part, u64
+from causalcast.store.primitives cimport big_endian, joined, number, u64
 
 cdef u64 NEVER, HORIZON_LAG
 cdef Py_ssize_t EPOCH_AT, ORIGIN_AT

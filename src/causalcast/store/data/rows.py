@@ -28,7 +28,7 @@ from typing import Final
 
 from causalcast.datatypes.timeline import EPOCH_AT, HORIZON_LAG, ORIGIN_AT
 from causalcast.store.data.operations import NEVER, Name
-from causalcast.store.primitives import big_endian, joined, number, part
+from causalcast.store.primitives import big_endian, joined, number
 
 ROW_FORMAT: Final = 2
 FORMAT_ROW: Final = "!format"
@@ -55,7 +55,7 @@ def compact_header(stamp: bytes, deadline: int) -> bytes:
 
 def compact_stamp(row: bytes) -> bytes:
     """The stamp of a compact row, which is also its lease; a settled string without a deadline has none."""
-    return part(row, 10 if row[1] else 2, row[0])
+    return row[10 if row[1] else 2 : row[0]]
 
 
 def compact_deadline(row: bytes) -> int:
