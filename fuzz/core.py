@@ -26,6 +26,7 @@ from causalcast.datatypes.timeline import context_of
 from causalcast.store import compiled, primitives
 from causalcast.store.data import counters, packed
 from causalcast.store.data.key import Key
+from causalcast.store.data.rows import compact_stamp
 from causalcast.store.resp import RequestParser, encode
 
 if TYPE_CHECKING:
@@ -126,6 +127,9 @@ def operations(rng: random.Random) -> None:
     ):
         found = [_outcome(module, str(name), arguments) for module in (vars(primitives), PLAIN)]
         assert found[0] == found[1], (name, arguments, found)
+    # Compiled slices go through the macro of `primitives.pxd`. This one may begin or end outside, or be reversed.
+    row = bytes((rng.randrange(len(data) + 14), rng.randrange(2))) + data
+    assert compact_stamp(row) == row[10 if row[1] else 2 : row[0]], row
 
 
 def _outcome(module: dict[str, Any], name: str, arguments: list[Any]) -> str:
