@@ -9,9 +9,9 @@ import os
 import pytest
 from msgspec.structs import replace
 
-from causalcast.protocols.tcb_dynamic.holders import GOING, Holders
-from causalcast.protocols.tcb_dynamic.multicast import Multicast
-from causalcast.protocols.tcb_dynamic.wants import Wants
+from causalcast.protocols.tcb_dynamic.multicast.holders import GOING, Holders
+from causalcast.protocols.tcb_dynamic.multicast.layer import Multicast
+from causalcast.protocols.tcb_dynamic.multicast.wants import Wants
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
 from causalcast.simulation.world.properties import own_tables

@@ -16,8 +16,8 @@ import msgspec
 
 from causalcast.model import Delivered, Dropped, Held, Message, Skipped, Stable, TopicError, Voided
 from causalcast.protocols import Stack, WireMessage, stack
-from causalcast.protocols.tcb_dynamic.holders import COMING, GOING, HOLDING, NONE
-from causalcast.protocols.tcb_dynamic.multicast import decode_cut
+from causalcast.protocols.tcb_dynamic.multicast.holders import COMING, GOING, HOLDING, NONE
+from causalcast.protocols.tcb_dynamic.multicast.layer import decode_cut
 
 REAL = stack("tcb-dynamic")
 encode = msgspec.msgpack.encode

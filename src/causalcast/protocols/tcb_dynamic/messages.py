@@ -79,7 +79,7 @@ class ForgetDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=15
 
 
 class HoldDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=168):
-    """The origin has this role in `topic` from now on: see `holders`."""
+    """The origin has this role in `topic` from now on: see `multicast.holders`."""
 
     counter: int
     context: tuple[RawDot, ...]

@@ -25,7 +25,8 @@ from causalcast import (
 )
 from causalcast import open as open_group
 from causalcast.audit import assert_causal
-from causalcast.protocols.tcb_dynamic import backlog, payloads
+from causalcast.protocols.tcb_dynamic import backlog
+from causalcast.protocols.tcb_dynamic.multicast import payloads
 from causalcast.runtime.hosts.dynamic import admission, bootstrap
 from causalcast.runtime.links.rpc import Answer, Question
 from causalcast.testing import Cluster

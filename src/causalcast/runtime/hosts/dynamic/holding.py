@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Final, Protocol
 import msgspec
 
 from causalcast.model import LastHolderError, TopicError, UnsupportedByStackError
-from causalcast.protocols.tcb_dynamic.holders import COMING, GOING, HOLDING
-from causalcast.protocols.tcb_dynamic.multicast import Cut
+from causalcast.protocols.tcb_dynamic.multicast.holders import COMING, GOING, HOLDING
+from causalcast.protocols.tcb_dynamic.multicast.layer import Cut
 from causalcast.runtime.hosts.dynamic.member import Member
 from causalcast.runtime.hosts.dynamic.transfer import chunks_of, whole_rows
 from causalcast.runtime.hosts.state import Copy
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator
 
     from causalcast.model import ProcessId
-    from causalcast.protocols.tcb_dynamic.multicast import Multicast
+    from causalcast.protocols.tcb_dynamic.multicast.layer import Multicast
     from causalcast.runtime.hosts.state import Table
     from causalcast.runtime.links.dynamic_mesh import DynamicMesh
     from causalcast.runtime.links.rpc import Rpc

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from causalcast.model import ProcessId
     from causalcast.protocols.tcb_dynamic.membership import DotMembership
     from causalcast.protocols.tcb_dynamic.messages import Copied
-    from causalcast.protocols.tcb_dynamic.payloads import Payloads
+    from causalcast.protocols.tcb_dynamic.multicast.payloads import Payloads
 
 WANTED_AT_ONCE: Final = 4096
 """How many of the events that wait are looked at for one `Want`."""

@@ -1,15 +1,12 @@
-"""Partial replication: every member gets the dot of a multicast, and only its recipients get the payload.
+"""This module turns the headers and payloads of multicasts into the events of one process.
 
-The dot is an ordinary message whose payload is a `Header`. The real payload travels beside it, from member to member.
-So repair, evictions, the backlog and joins carry no such payload, and tags and stability are as without multicasts.
-
-This layer stands between the `outbox` and the host from the group's first `HoldDot` on. It passes events on in their
+The layer stands between the `outbox` and the host from the group's first `HoldDot` on. It passes events on in their
 order, and turns each header into `Delivered`, `Skipped` or `Voided`. While a payload is missing (`wants`), the events
 behind it wait. What is not taken is not acknowledged, so all who have the payload keep it (`payloads`).
 
 A new holder of a topic *pauses*: it passes on no message of that topic. A holder that has taken all that this one had
 passed on gives it a `Cut`, with the state. Once the whole cut is delivered here, its events move to the head of the
-queue, which keeps causal order, and `Held` follows them. `docs/internals/tcb-dynamic.md` has the rules. Source: ours.
+queue, which keeps causal order, and `Held` follows them.
 """
 
 from __future__ import annotations
@@ -34,14 +31,14 @@ from causalcast.model import (
     TopicError,
     Voided,
 )
-from causalcast.protocols.tcb_dynamic.holders import COMING, GOING, HOLDING, NONE, Holders
 from causalcast.protocols.tcb_dynamic.members import INSTALLED, MEMBER
 from causalcast.protocols.tcb_dynamic.membership_snapshot import KeptEvents
 from causalcast.protocols.tcb_dynamic.messages import CONTROL, Copied, Have, Payload, TransferWithRoles, Want, member_of
+from causalcast.protocols.tcb_dynamic.multicast.holders import COMING, GOING, HOLDING, NONE, Holders
+from causalcast.protocols.tcb_dynamic.multicast.payloads import Payloads, PayloadsState
+from causalcast.protocols.tcb_dynamic.multicast.voids import Voids
+from causalcast.protocols.tcb_dynamic.multicast.wants import WANTED_AT_ONCE, Wants, WantsState
 from causalcast.protocols.tcb_dynamic.outbox import event_of, kept_of
-from causalcast.protocols.tcb_dynamic.payloads import Payloads, PayloadsState
-from causalcast.protocols.tcb_dynamic.voids import Voids
-from causalcast.protocols.tcb_dynamic.wants import WANTED_AT_ONCE, Wants, WantsState
 from causalcast.protocols.wire import UNDECODABLE
 
 if TYPE_CHECKING:
