@@ -37,7 +37,7 @@ TRACEBACK_VARIABLE: Final = "CAUSALCAST_TRACEBACK"
 
 _COMMANDS: Final = {
     "node": "node:node",
-    "store": "store:store",
+    "store": "store.command:store",
     "status": "admin:status",
     "members": "admin:members",
     "found": "admin:found",

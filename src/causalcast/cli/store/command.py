@@ -17,8 +17,9 @@ from urllib.parse import quote
 import typer
 
 import causalcast
-from causalcast.cli import redis_conf, settings
+from causalcast.cli import settings
 from causalcast.cli.errors import CommandError
+from causalcast.cli.store import redis_conf
 from causalcast.daemon import health
 from causalcast.extras import require
 from causalcast.runtime.transport.address import Address
@@ -133,15 +134,15 @@ def store(  # noqa: PLR0913, PLR0915, PLR0917 - the options of the command
     status 2.
     """
     require("causalcast store", "store", "lupa", "msgpack", "redis", "anycrc", "lzf")
-    from causalcast.cli import store_transfer  # noqa: PLC0415 - needs the extra
+    from causalcast.cli.store import transfer  # noqa: PLC0415 - needs the extra
 
-    chosen = store_transfer.selection(db, match or [])
+    chosen = transfer.selection(db, match or [])
     if name in {"import", "export"}:
         site = site or f"redis://127.0.0.1:{port}"
         if password_file and "@" not in site:
             site = site.replace("://", f"://:{quote(read_password(password_file), safe='')}@", 1)
-        transfer = store_transfer.Transfer(url, site, chosen, from_journal, follow, in_part, only_missing)
-        raise typer.Exit(0 if store_transfer.run(name, transfer) else EXIT_INCOMPLETE)
+        job = transfer.Transfer(url, site, chosen, from_journal, follow, in_part, only_missing)
+        raise typer.Exit(0 if transfer.run(name, job) else EXIT_INCOMPLETE)
     from causalcast.store.server.server import Server, fit_open_files, is_loopback  # noqa: PLC0415 - needs the extra
 
     if url or len(os.fsencode(name)) > MAX_SITE_NAME_BYTES:
@@ -191,7 +192,7 @@ def store(  # noqa: PLR0913, PLR0915, PLR0917 - the options of the command
 
     if restore and join:
         raise CommandError("--restore founds a new store: leave out --join here, and let the other sites join it", 2)
-    restoring = store_transfer.prepare_restore(restore, journal, chosen, open_group, partial=in_part)
+    restoring = transfer.prepare_restore(restore, journal, chosen, open_group, partial=in_part)
 
     async def run() -> None:
         lost_file = Path(f"{journal or name}.lost")
