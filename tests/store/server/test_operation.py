@@ -22,6 +22,7 @@ import trustme
 import causalcast
 from causalcast.cli.app import _run
 from chaos.store import suffering
+from harness.fork_server import ROOT
 from harness.ports import free_port
 from harness.store_sites import Cluster, SiteProcess, connect, redis_server, until
 from tests.cli.command import get
@@ -224,8 +225,13 @@ def test_with_the_policy_evict_the_survivor_of_two_goes_on(cluster):
     paris = cluster.add("paris", "--backlog=1mb", "--backlog-policy=evict")
     cluster.add("tokyo").kill()
     paris.kill()
-    limits = "from causalcast.runtime.hosts.dynamic import failure_detector; failure_detector.SILENCE_S = 1\n"
-    limits += "from causalcast.runtime.links import link; link.RESEND_BYTES = 2**20\n"
+    limits = (
+        f"import sys; sys.path.append({str(ROOT)!r})\n"
+        "from causalcast.runtime.hosts.dynamic import failure_detector\n"
+        "from tests.limits import set_limits\n"
+        "set_limits(failure_detector, alone=True, SILENCE_S=1)\n"
+        "set_limits(RESEND_BYTES=2**20)\n"
+    )
     paris.line[2] = limits + paris.line[2]
     paris.start()
     until(lambda: "tokyo is silent" in paris.log.read_text())
