@@ -149,13 +149,12 @@ def test_a_new_identity_is_recovered_from_a_journal_without_a_snapshot(play, tmp
 
 @pytest.mark.parametrize("lost", ["r", "r.a"])
 @pytest.mark.parametrize("end", ["close", "leave"])
-def test_an_inner_node_without_its_disk_is_replaced_and_leaves_join_below_it(play, tmp_path, limits, lost, end):
+def test_an_inner_node_without_its_disk_is_replaced_and_leaves_join_below_it(play, tmp_path, lost, end):
     async def scene(tree):
         await tree.start("r", "r.a", "r.b", "r.a.b", "r.a.b.c", "r.b.c")
         through = {"join": tree.nodes["r.b"].address} if lost == "r" else {}
         await tree.nodes[lost].broadcast(b"former")
         assert await heard(tree.nodes["r.a.b.c"], 1) == await heard(tree.nodes["r.b.c"], 1) == [b"former"]
-        limits(JOIN_S=3)
         with pytest.raises(causalcast.JoinError, match="is running"):
             await tree.start(lost, journal=None, **through)
         await getattr(tree.nodes[lost], end)()

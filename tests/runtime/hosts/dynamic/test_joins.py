@@ -230,8 +230,7 @@ def test_who_cannot_give_or_take_a_state_is_said_so_and_the_group_goes_on(caplog
     assert "d: cannot give its state to a new member, which is refused" in caplog.text
 
 
-def test_who_cannot_be_let_in(limits, caplog: pytest.LogCaptureFixture) -> None:
-    limits(JOIN_S=0.4)
+def test_who_cannot_be_let_in(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.ERROR)
 
     async def main() -> None:

@@ -409,13 +409,12 @@ def test_one_that_let_another_in_when_its_application_was_done_comes_back_and_wa
     run(main())
 
 
-def test_a_join_that_failed_has_used_up_its_identity_unless_nobody_was_asked(tmp_path: Path, limits) -> None:
+def test_a_join_that_failed_has_used_up_its_identity_unless_nobody_was_asked(tmp_path: Path) -> None:
     def fails(_: bytes) -> None:
         raise ValueError("no such thing")
 
     async def main() -> None:
         async with crowd("ab", journals=tmp_path, give_state=lambda: b"x", take_state=lambda _: None) as members:
-            limits(JOIN_S=0.3)
             with pytest.raises(JoinError, match="Connection refused"):
                 await members.join("c", join=free_address())
             await members.join("c")

@@ -133,9 +133,7 @@ def test_the_contact_may_be_gone_when_others_join_through_somebody_else() -> Non
     run(main())
 
 
-def test_an_unreachable_contact_is_one_clear_error(limits) -> None:
-    limits(JOIN_S=0.5)
-
+def test_an_unreachable_contact_is_one_clear_error() -> None:
     async def main() -> None:
         group = causalcast.open("a", listen="127.0.0.1:0", join="127.0.0.1:1", stack="cptcast")
         with pytest.raises(JoinError, match=r"a cannot join the group through 127\.0\.0\.1:1: .*Connection refused"):
@@ -161,9 +159,7 @@ def test_a_contact_that_starts_later_is_waited_for_and_of_several_one_is_enough(
     run(main())
 
 
-def test_who_is_not_a_member_yet_lets_nobody_in(limits) -> None:
-    limits(JOIN_S=0.8)
-
+def test_who_is_not_a_member_yet_lets_nobody_in() -> None:
     async def main() -> None:
         b = causalcast.open("b", listen="127.0.0.1:0", join="127.0.0.1:1", stack="cptcast")
         entering = asyncio.create_task(b.__aenter__())
@@ -384,8 +380,7 @@ def test_a_broadcast_waits_for_a_neighbour_that_does_not_read(limits) -> None:
     run(main())
 
 
-def test_members_of_an_overlay_know_each_other_by_certificates(tmp_path: Path, limits) -> None:
-    limits(JOIN_S=5.0)
+def test_members_of_an_overlay_know_each_other_by_certificates(tmp_path: Path) -> None:
     files = Files(tmp_path / "one")
     other = Files(tmp_path / "other")
 
@@ -405,7 +400,6 @@ def test_members_of_an_overlay_know_each_other_by_certificates(tmp_path: Path, l
             contact = groups[0].address
             with pytest.raises(JoinError, match="who calls itself 'x' shows a certificate of e"):
                 await member("x", contact, files.tls("e")).__aenter__()
-            limits(JOIN_S=0.4)
             for outsider in (other.tls("y"), None):
                 with pytest.raises(JoinError, match="y cannot join the group"):
                     await member("y", contact, outsider).__aenter__()
