@@ -1,4 +1,4 @@
-"""Settings of all tests: limits, the quick run, the fork server, their order, and less garbage collection."""
+"""Settings of all tests: limits, quick and repeated runs, the fork server, their order, and less garbage collection."""
 
 import contextlib
 import fcntl
@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, settings
 from harness import fork_server
 from tests.limits import set_limits
 from tests.quick import Quick
+from tests.repeat import Repeat
 
 GC_THRESHOLD = 20_000
 """Allocations between two collections; with Python's 700 the simulations spend much of their time in them."""
@@ -30,10 +31,13 @@ def limits(monkeypatch):
 
 def pytest_addoption(parser):
     parser.addoption("--quick", action="store_true", help="skip the tests that start child processes or Spark")
+    parser.addoption("--repeat", type=int, metavar="N", help="run each test N times, with uneven waits and disks")
 
 
 def pytest_configure(config):
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its idle threads spin at each import of NumPy
+    if runs := config.getoption("repeat"):
+        config.pluginmanager.register(Repeat(runs))
     if config.getoption("quick"):
         config.pluginmanager.register(Quick())
     else:

@@ -13,6 +13,7 @@ from causalcast.runtime.hosts.dynamic import bootstrap
 from causalcast.runtime.journal import writer
 from causalcast.runtime.journal.disk import Worker, finished
 from tests import clock
+from tests.repeat import extreme
 
 
 def test_the_clock_jumps_over_a_sleep_and_ignores_a_stall():
@@ -61,3 +62,8 @@ def test_a_limit_is_set_where_it_is_imported_and_not_where_its_name_means_anothe
     for name in ("KEPT_BYTES", "NO_SUCH_LIMIT"):
         with pytest.raises(LookupError, match=name):
             limits(**{name: 1})
+
+
+def test_repeated_runs_have_short_waits_then_long_ones_then_both():
+    short, long, both = ({round(extreme(run)(0.5, 1.5), 1) for _ in range(200)} for run in range(3))
+    assert (short, long, both) == ({0.5}, {1.5}, {0.5, 1.5})
