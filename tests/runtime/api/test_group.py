@@ -459,3 +459,19 @@ def test_a_group_that_was_never_entered_closes_at_once_and_cannot_be_entered_the
             await group.__aenter__()
 
     run(main(), 5)
+
+
+@pytest.mark.parametrize("stack", ["tcb", "cptcast", "locamu"])
+def test_other_stacks_refuse_all_of_multicast_and_name_the_one_that_has_it(stack: str) -> None:
+    async def main() -> None:
+        async with causalcast.open("a", listen="127.0.0.1:0", stack=stack) as a:
+            refusal = pytest.raises(causalcast.UnsupportedByStackError, match=f"{stack}' gets every payload: use `tcb-")
+            assert not a.can_multicast
+            for call in (lambda: a.held, lambda: a.holdings, lambda: a.send(b"x", to=["a"])):
+                with refusal:
+                    call()
+            for call in (a.begin_multicast, lambda: a.hold("t"), lambda: a.drop("t"), lambda: a.multicast(b"x", "t")):
+                with refusal:
+                    await call()
+
+    run(main())

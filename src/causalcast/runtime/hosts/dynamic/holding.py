@@ -92,6 +92,20 @@ class Holding:
             return "; ".join(self._waits)
         return f"its events wait for the payload of {dot[0]}:{dot[1]}, which {dot[0]} or a recipient must send"
 
+    @property
+    def held(self) -> Collection[str]:
+        """The topics that it holds, as of the events taken."""
+        return self.multicast.held
+
+    def holdings(self) -> dict[str, tuple[ProcessId, ...]]:
+        """By topic that is or was held, its holders."""
+        holders = self.multicast.holders
+        return {topic: tuple(holders.of(topic)) for topic in holders.roles if topic}
+
+    def is_mine(self, topic: str, to: Collection[ProcessId]) -> bool:
+        """Whether this member is a recipient of what it multicasts now."""
+        return self.multicast.is_mine(topic, to)
+
     def take_up(self) -> None:
         """After a start: take back what was half done."""
         multicast = self.multicast
