@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
+from pathlib import Path
 
 import pytest
 
@@ -67,3 +69,8 @@ def test_a_limit_is_set_where_it_is_imported_and_not_where_its_name_means_anothe
 def test_repeated_runs_have_short_waits_then_long_ones_then_both():
     short, long, both = ({round(extreme(run)(0.5, 1.5), 1) for _ in range(200)} for run in range(3))
     assert (short, long, both) == ({0.5}, {1.5}, {0.5, 1.5})
+
+
+def test_no_test_imports_a_file_of_tests():
+    imports = re.compile(r"^\s*(from|import) tests\S*(\.| import .*\b)test_", re.MULTILINE)
+    assert [str(file) for file in Path(__file__).parent.rglob("*.py") if imports.search(file.read_text("utf-8"))] == []

@@ -34,7 +34,7 @@ import pytest
 from harness.ports import free_ports
 from tests.cli.command import ENVIRONMENT
 from tests.cli.in_process import invoke
-from tests.examples.test_examples import SAID
+from tests.examples.output import SAID
 from tests.waiting import PATIENCE_S, wait_until
 
 ROOT = Path(__file__).resolve().parents[2]

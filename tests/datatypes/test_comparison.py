@@ -8,11 +8,11 @@ import random
 import pytest
 
 from causalcast.datatypes.comparing import comparer, comparison
-from causalcast.datatypes.comparing.digests import path_of
 from causalcast.model import EvictedError, NotAMemberError
 from tests.datatypes.network import Network
-from tests.datatypes.test_replica import on_a_loop, replica
-from tests.datatypes.test_schedules import SCHEDULES, WRITES, schedule
+from tests.datatypes.replicas import on_a_loop, replica
+from tests.datatypes.rounds import one_round
+from tests.datatypes.schedules import SCHEDULES, WRITES, schedule
 
 
 @pytest.fixture(autouse=True)
@@ -20,17 +20,6 @@ def small_bounds(limits):
     limits(comparison, AT_ONCE=2)
     limits(comparison, PART_BYTES=4)
     limits(comparison, MARKS=4096)
-
-
-def one_round(network):
-    network.exchange()
-    comparisons = [member.document.comparison for member in network.members]
-    comparisons[0].begin()
-    while any(each.active for each in comparisons):
-        for member in network.members:
-            member.compare()
-            network.exchange()
-    return [{path_of(name) for names in each.differences.values() for name in names} for each in comparisons]
 
 
 @pytest.mark.soak

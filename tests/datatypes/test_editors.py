@@ -14,11 +14,11 @@ from causalcast.datatypes.crdts.text import units
 from causalcast.datatypes.errors import WrongTypeError
 from causalcast.datatypes.lost import lost_batch
 from causalcast.model import Dot, Lost
+from tests.datatypes.agreement import agreed
 from tests.datatypes.network import Network
-from tests.datatypes.test_comparison import one_round
-from tests.datatypes.test_replica import on_a_loop, replica
-from tests.datatypes.test_schedules import SCHEDULES
-from tests.datatypes.test_values import agreed
+from tests.datatypes.replicas import on_a_loop, replica
+from tests.datatypes.rounds import one_round
+from tests.datatypes.schedules import SCHEDULES
 
 
 def fresh_characters():

@@ -16,9 +16,9 @@ import pytest
 from causalcast.datatypes import CopyError, InvalidValueError
 from causalcast.datatypes.batch import VERSION_AT
 from causalcast.testing import Cluster
+from tests.datatypes.agreement import agreed
 from tests.datatypes.network import Network
-from tests.datatypes.test_replica import on_a_loop, replica
-from tests.datatypes.test_values import agreed
+from tests.datatypes.replicas import on_a_loop, replica
 
 ID = UUID(int=7)
 

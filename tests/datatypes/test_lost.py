@@ -7,7 +7,7 @@ import pytest
 from causalcast.datatypes.lost import lost_batch
 from causalcast.model import Dot, Lost
 from tests.datatypes.network import Network
-from tests.datatypes.test_schedules import WRITES, attempt
+from tests.datatypes.schedules import WRITES, attempt
 
 HANDLES = {
     "enable-wins flag": lambda values, name: values.flag(name),

@@ -10,8 +10,8 @@ import pytest
 from causalcast.datatypes.crdts import pieces
 from causalcast.datatypes.errors import FormatError
 from tests.datatypes.network import Member, Network
-from tests.datatypes.test_comparison import one_round
-from tests.datatypes.test_schedules import LEAVES, SCHEDULES, WRITES, attempt, remove, schedule
+from tests.datatypes.rounds import one_round
+from tests.datatypes.schedules import LEAVES, SCHEDULES, WRITES, attempt, remove, schedule
 
 FIELDS = [
     lambda m, n: m.map("x").register(str(n % 9)).set(n),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -15,24 +15,7 @@ from causalcast import datatypes
 from causalcast.datatypes import BatchError, FormatError, HistoryError, Replica, TokenError, VersionError
 from causalcast.model import EvictedError, GroupClosedError, NoRoomError, NotAMemberError, PayloadTooLargeError
 from harness.ports import free_ports
-from tests import clock
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-ANY_PORT = "127.0.0.1:0"
-
-
-def on_a_loop(test: Callable[..., Any]) -> Callable[..., None]:
-    @functools.wraps(test)
-    def run(**fixtures: Any) -> None:
-        clock.run(asyncio.wait_for(test(**fixtures), 90))
-
-    return run
-
-
-def replica(name: str, contact: Replica | None = None, listen: str = ANY_PORT, **options: Any) -> Replica:
-    return datatypes.open(name, listen=listen, join=() if contact is None else contact.group.address, **options)
+from tests.datatypes.replicas import ANY_PORT, on_a_loop, replica
 
 
 async def plain(*replicas: Replica) -> None:

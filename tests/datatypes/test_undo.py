@@ -11,7 +11,7 @@ import pytest
 from causalcast.datatypes.errors import DeletedItemError
 from causalcast.model import PayloadTooLargeError
 from tests.datatypes.network import PAYLOAD_LIMIT, Network
-from tests.datatypes.test_schedules import SCHEDULES, WRITES, attempt, schedule
+from tests.datatypes.schedules import SCHEDULES, WRITES, attempt, schedule
 
 
 @pytest.mark.parametrize("kind", WRITES)

@@ -16,22 +16,13 @@ from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.crdts.sequence import Sequence
 from causalcast.datatypes.errors import WrongTypeError
 from causalcast.datatypes.timeline import context_of
+from tests.datatypes.agreement import agreed
 from tests.datatypes.network import Member, Network
 
 
 def upkeep(network: Network, draw: random.Random) -> None:
     member = network.members[0]
     draw.choice([member.stabilize, member.document.tidy] * 4 + [member.restart, member.document.storage.checkpoint])()
-
-
-def agreed(network: Network) -> dict[str, Any]:
-    network.exchange()
-    value = network.members[0].value
-    network.rest()
-    for member in network.members:
-        member.restart()
-        assert member.value == value
-    return value
 
 
 def stored_bytes(member: Member) -> int:

@@ -15,8 +15,8 @@ from causalcast.lab.claims import claims
 from causalcast.lab.compare import compare
 from causalcast.lab.experiment import Answer, Plot, Selection, current_names, load
 from causalcast.lab.grid import runs
+from tests.lab.made_results import experiment, results, size
 from tests.lab.miniatures import BUNDLED
-from tests.lab.test_compare import experiment, results, size
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:

@@ -8,27 +8,12 @@ import pytest
 
 from causalcast.lab.compare import Row, compare
 from causalcast.lab.estimate import NotMeasuredError, estimate, interval
-from causalcast.lab.experiment import Answer, Check, Experiment, Selection, expected_of, tolerance_of
+from causalcast.lab.experiment import Answer, Check, Selection, expected_of, tolerance_of
 from causalcast.lab.page import to_csv
 from causalcast.lab.references import references
-from causalcast.lab.summary import Cell, Machine, Summary, repeat
+from causalcast.lab.summary import Cell, Summary, repeat
 from causalcast.lab.tolerance import InvalidToleranceError, accepts, check_tolerance, expected_number
-
-MACHINE = Machine("Linux", "x86_64", 2, "3.11.7")
-
-
-def results(**cells: list[float | str | None]) -> Summary:
-    """One cell for each name, `stack_nodes`, with the values of one metric for each seed."""
-    made = []
-    for name, values in cells.items():
-        stack, _, nodes = name.partition("_")
-        made.append(Cell({"stack": stack, "nodes": int(nodes)}, {"size": {"mean": tuple(values)}}))
-    seeds = tuple(range(1, len(next(iter(cells.values()))) + 1))
-    return Summary("made", "by hand", "0", MACHINE, seeds, 0.0, tuple(made))
-
-
-def experiment(*answers: Answer) -> Experiment:
-    return Experiment("t", "s", "w", grid={"stack": ("a", "b"), "nodes": (4, 8)}, answers=answers)
+from tests.lab.made_results import MACHINE, experiment, results, size
 
 
 def verdict(summary: Summary | None, *checks: Check, explained: str = "", identifier: str = "TCB-07") -> Row:
@@ -37,11 +22,6 @@ def verdict(summary: Summary | None, *checks: Check, explained: str = "", identi
     compared = compare({"made": experiment(answer)}, summaries, everything=False)
     assert compared.summary[compared.rows[0].verdict] == 1 == len(compared.rows)
     return compared.rows[0]
-
-
-def size(stack: str = "a", nodes: int | None = 4, **more: Any) -> Check:
-    where: dict[str, Any] = {"stack": stack} | ({} if nodes is None else {"nodes": nodes})
-    return Check("size", "mean", where, **more)
 
 
 @pytest.mark.parametrize(

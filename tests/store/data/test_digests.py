@@ -10,8 +10,8 @@ import pytest
 from causalcast.datatypes.comparing import comparison
 from causalcast.store.data import packed
 from causalcast.store.data.operations import Operation, unpack
-from tests.store.data.test_convergence import GROUPS, RUNS, draw, worlds
-from tests.store.world import Node, World
+from tests.store.data.schedules import GROUPS, draw, worlds
+from tests.store.world import RUNS, Node, World
 
 pytestmark = pytest.mark.usefixtures("two_databases")
 

@@ -12,7 +12,7 @@ from causalcast.store.data.operations import NEVER, Write, unpack
 from causalcast.store.rdb.model import Value
 from causalcast.store.rdb.writing import payload
 from causalcast.store.resp import NULL_ARRAY
-from tests.store.data.test_convergence import GROUPS, draw, play, worlds
+from tests.store.data.schedules import GROUPS, draw, play, worlds
 from tests.store.world import ROSTER, RUNS, World, upgraded
 
 pytestmark = pytest.mark.usefixtures("two_databases")

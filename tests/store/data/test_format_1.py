@@ -15,8 +15,8 @@ from causalcast.runtime.hosts.state import ConvertedCopy
 from causalcast.runtime.links.rpc import Fetch
 from causalcast.store.data.format_1 import Format1
 from causalcast.store.data.rows import parse_field_row
-from tests.store.data.test_convergence import GROUPS, draw
-from tests.store.data.test_large import FILLS
+from tests.store.data.fills import FILLS
+from tests.store.data.schedules import GROUPS, draw
 from tests.store.server.nearby import run
 from tests.store.world import RUNS, Node, World, changed
 

@@ -11,7 +11,7 @@ from causalcast.store.data import hyperloglog
 from causalcast.store.data.hyperloglog import REGISTERS, DamagedError, entries_for, raised, registers, united
 from harness.redis_data import raw
 from harness.store_sites import redis_server
-from tests.store.data.test_convergence import worlds
+from tests.store.data.schedules import worlds
 from tests.store.world import RUNS, World, upgraded
 
 pytestmark = pytest.mark.usefixtures("two_databases")

@@ -28,19 +28,13 @@ from causalcast.store.engine.transfers import Transfers
 from causalcast.store.errors import ReplyError, TooLargeError
 from causalcast.store.resp import words
 from causalcast.store.server.lost_writes import LostWrites
-from tests.store.data.test_convergence import GROUPS, draw
+from tests.store.data.fills import FILLS
+from tests.store.data.schedules import GROUPS, draw
 from tests.store.world import RUNS, World, upgraded
 
 pytestmark = pytest.mark.usefixtures("two_databases")
 
 FIRST_SEED = int(os.environ.get("CAUSALCAST_STORE_SEED", "0"))
-FILLS = {
-    "hash": "hset K a 1 b 2 c 3 d 4 e 5",
-    "set": "sadd K a b c d e",
-    "zset": "zadd K 1 a 2 b 3 c 4 d 5 e",
-    "list": "rpush K a b c d e",
-    "stream": "xadd K * a 1",
-}
 EDITS = [next(each for each in GROUPS if word in each) for word in ("hsetex", "srem", "zrem", "lpop", "xgroup")]
 """For each of `FILLS`."""
 CHANGES = (

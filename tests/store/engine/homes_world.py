@@ -29,7 +29,7 @@ from causalcast.store.errors import ReplyError
 from causalcast.store.resp import NULL_ARRAY, encode, words
 from harness.linearizability import Call, judge
 from tests import clock
-from tests.store.data.test_convergence import GROUPS, draw
+from tests.store.data.schedules import GROUPS, draw
 from tests.store.world import changed
 
 STEP_S, STEPS, STEPS_PER_TICK = 0.01, 400, 5

@@ -14,8 +14,8 @@ from causalcast.store.errors import ReplyError
 from causalcast.store.resp import words
 from causalcast.store.server import lost_replay
 from causalcast.store.server.lost_writes import LostWrites
-from tests.store.data.test_convergence import GROUPS, RUNS, draw
-from tests.store.world import Node, World, upgraded
+from tests.store.data.schedules import GROUPS, draw
+from tests.store.world import RUNS, Node, World, upgraded
 
 
 class Loss:

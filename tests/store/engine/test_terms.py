@@ -15,7 +15,7 @@ from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
 from causalcast.store.data.operations import Entry, LogId, Position, Term
 from causalcast.store.engine.homes.terms import NO_ENTRY, Log, Terms
-from tests.store.engine.test_homes_schedules import RULES, take_out
+from tests.store.engine.homes_rules import RULES, take_out
 from tests.store.world import RUNS
 
 NOBODY = Roster(())

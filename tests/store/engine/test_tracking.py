@@ -14,7 +14,7 @@ from causalcast.store.engine.client import Client
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import encode, words
 from causalcast.store.table import find
-from tests.store.data.test_convergence import GROUPS, draw, worlds
+from tests.store.data.schedules import GROUPS, draw, worlds
 from tests.store.world import RUNS, World
 
 pytestmark = pytest.mark.usefixtures("two_databases")

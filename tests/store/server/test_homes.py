@@ -15,7 +15,7 @@ from causalcast.store.engine.transfers import MAX_SENT_AT_ONCE
 from causalcast.store.server import site
 from causalcast.store.table import find
 from tests import clock
-from tests.store.data.test_convergence import GROUPS, draw
+from tests.store.data.schedules import GROUPS, draw
 from tests.store.server.nearby import run
 
 NAMES = ("paris", "london", "tokyo")

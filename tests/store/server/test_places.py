@@ -13,9 +13,8 @@ from causalcast.store.data.operations import Place
 from causalcast.store.engine.places import moving
 from tests import clock
 from tests.store.server.nearby import ROUND_TRIP_S, run
+from tests.store.server.placed import EU, THREE, placed, whole
 
-THREE = ("paris", "london", "tokyo")
-EU = Place(b"eu:*", ("paris", "london"))
 RUNS = int(os.environ.get("CAUSALCAST_PLACES_RUNS", "1"))
 
 
@@ -24,24 +23,6 @@ def _no_defects(caplog):
     yield
     logged = [record.getMessage() for record in caplog.get_records("call")]
     assert not [text for text in logged if "defect" in text or "never retrieved" in text]
-
-
-def placed(folder, scenario, names=THREE, places=(EU,), **settings):
-    """Run `scenario(sites, *connections)` once every listed site has its keys."""
-
-    async def begin(sites):
-        await whole(sites)
-        await scenario(sites, *[await sites.dial(name) for name in names])
-
-    run(folder, begin, names, places=places, **settings)
-
-
-async def whole(sites):
-    def is_whole(name):
-        figures = sites.engine(name).places.summary()
-        return sites.servers[name].ready and not figures["places_incomplete"] + figures["places_changing"]
-
-    await clock.until(lambda: all(map(is_whole, sites.servers)), 100)
 
 
 async def level(*lines):

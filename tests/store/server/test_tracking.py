@@ -8,7 +8,7 @@ import pytest
 
 from causalcast.store.data.operations import Place
 from tests.store.server import nearby
-from tests.store.server.test_places import placed
+from tests.store.server.placed import placed
 
 SITES = ("paris", "tokyo", "lima")
 
