@@ -1,9 +1,9 @@
 """`pytest --repeat N` finds tests that fail by chance: it runs each N times, with uneven waits and disks.
 
 The runtime draws its waits, such as the back-off of a redial, with `random.uniform`. A test that relies on their mean
-fails once in a hundred runs or less. Here all waits are short in the first run and long in the second. In later runs
-each is short or long by chance. In every other run some jobs of the journal's thread are late, as on a busy machine.
-Child processes are not affected.
+fails only now and then. Here all waits are short in the first run and long in the second. In later runs each is short
+or long by chance. In every other run some jobs of the journal's thread are late, as on a busy machine. Child processes
+are not affected.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ A `replica` applies its own `operations` at once and sends them in batches. Comm
 
 A `key` gives each write its meaning. It holds `values`, which are made of `cells`. Lists have `places`, and streams
 have `groups` with `positions`; both keep their elements in `runs`. Hashes have `field_deadlines`, and a string may be a
-`hyperloglog`. While a key meets no conflict it has a short form, such as those of `packed` and `counters`.
+`hyperloglog`. A small key that meets no conflict has a short form, such as those of `packed` and `counters`.
 
 `large`, `disposal`, `trail` and `collector` keep each step short. `repair` mends what a concurrent expiry took, and
 `replayed` records lost batches that were sent again. Keys leave a site through `copies`, `cut`, `portable`,
