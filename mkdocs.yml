@@ -37,8 +37,6 @@ nav:
       - Groups and messages: library/library.md
       - Members: library/members.md
       - Data for some members only: library/partial.md
-      - Overlays: library/overlays.md
-      - Multicast over a tree: library/locamu.md
   - Store:
       - A Redis at several sites: store/index.md
       - Commands and concurrent writes: store/store.md
@@ -85,6 +83,9 @@ nav:
       - The explorer: research/explorer.md
       - The laboratory: research/lab.md
       - From a protocol to a paper's figure: research/paper.md
+      - Overlays: research/overlays.md
+      - Multicast over a tree: research/locamu.md
+      - One workload on every stack: research/charts.md
       - Stacks side by side: research/comparisons.md
       - Reproduction: research/reproduction.md
       - Errata: research/errata.md

@@ -1,4 +1,4 @@
-"""Write the charts of docs/start/choosing.md from the kept results; `--check` only says whether they are current."""
+"""Write the charts of docs/research/charts.md from the kept results; `--check` only says whether they are current."""
 
 from __future__ import annotations
 
@@ -54,4 +54,4 @@ def generated() -> str:
 
 
 if __name__ == "__main__":
-    sys.exit(keep_current("start/choosing.md", "`causalcast lab run choosing`", "choosing_charts.py", generated()))
+    sys.exit(keep_current("research/charts.md", "`causalcast lab run choosing`", "choosing_charts.py", generated()))
