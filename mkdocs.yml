@@ -126,21 +126,6 @@ markdown_extensions:
 
 plugins:
   - search
-  - mkdocstrings:
-      handlers:
-        python:
-          paths: [src]
-          options:
-            docstring_style: google
-            heading_level: 3
-            show_root_heading: true
-            show_root_full_path: false
-            show_attribute_values: false
-            show_signature_annotations: true
-            show_source: false
-            show_if_no_docstring: false
-            members_order: source
-            separate_signature: true
 
 validation:
   links:

@@ -27,7 +27,7 @@ def page(name: str) -> str:
     return (ROOT / "docs" / name).read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("script", ["reference_tables.py", "listings.py", "choosing_charts.py"])
+@pytest.mark.parametrize("script", ["reference_tables.py", "listings.py", "choosing_charts.py", "api_reference.py"])
 def test_the_tables_that_scripts_write_are_current(script: str) -> None:
     done = subprocess.run(
         [sys.executable, str(ROOT / "scripts" / script), "--check"],
@@ -72,7 +72,7 @@ def test_stacks_take_a_line_each_and_a_name_gives_the_rest() -> None:
 @pytest.mark.parametrize("package", ["", ".audit", ".datatypes", ".protocols", ".simulation", ".trace"])
 def test_the_api_reference_has_every_exported_name(package: str) -> None:
     text = page("reference/api.md") + page("reference/datatypes-api.md") + page("reference/simulation-api.md")
-    shown = set(re.findall(r"(?m)^::: \S+\.(\w+)$", text))
+    shown = set(re.findall(r"(?m)^### `\S+\.(\w+)`$", text))
     assert set(importlib.import_module(f"causalcast{package}").__all__) <= shown
 
 
