@@ -1,8 +1,9 @@
-"""The package's version and links, derived from git when it is built. Hatchling runs this as a metadata hook.
+"""The package's version and links, filled in when it is built. Hatchling runs this as a metadata hook.
 
-The version counts by the commit's time, not by its distance from a tag as setuptools-scm does: a shallow clone, a
-mirror without tags and an archive know the time, so they all build the same version. A source distribution carries
-the result in its PKG-INFO, which Hatchling prefers.
+A release is a commit whose `VERSION` is a plain number, so no build depends on a tag. Between releases each commit has
+a version of its own, because a journal's replay must know whether the same code wrote it. That version counts by the
+commit's time, which a shallow clone and an archive know too. A source distribution carries the result in its PKG-INFO,
+which Hatchling prefers.
 """
 
 from __future__ import annotations
@@ -16,12 +17,11 @@ from typing import Any, Final
 
 from hatchling.metadata.plugin.interface import MetadataHookInterface
 
-NEXT_RELEASE: Final = "0.2.0"
-"""Untagged commits are development versions of this one. Raise it in the first commit after a release."""
+VERSION: Final = "0.2.0"
+"""The number of this release. The first commit after it names the next one with `.dev`, as in `0.3.0.dev`."""
 REPOSITORY_VARIABLE: Final = "CAUSALCAST_REPOSITORY"
 
-_COMMIT: Final = re.compile(r"(?P<time>\d+) (?P<hash>[0-9a-f]{40,})(?P<refs>.*)")
-_RELEASE_TAG: Final = re.compile(r"tag: v(\d+\.\d+\.\d+(?:(?:a|b|rc)\d+)?)(?:,|$)")
+_COMMIT: Final = re.compile(r"(?P<time>\d+) (?P<hash>[0-9a-f]{40,})")
 _REMOTES: Final = (
     re.compile(r"https://(?:[^/]*@)?(?P<host>[^/@]+)/(?P<path>[\w./-]+)"),
     re.compile(r"ssh://(?:[^/]*@)?(?P<host>[^/@:]+)(?::\d+)?/(?P<path>[\w./-]+)"),
@@ -41,17 +41,17 @@ def _git(root: Path, *arguments: str) -> str:
     return done.stdout.strip()
 
 
-def version(root: Path) -> str:
-    """The version of a tree: `X.Y.Z` at the tag `vX.Y.Z`, else `NEXT_RELEASE.devTIME+gHASH`, or `.dev0` if unknown."""
-    described = _git(root, "log", "-1", "--no-show-signature", "--format=%ct %H %D")
+def version(root: Path, declared: str = VERSION) -> str:
+    """Return `declared` if it is a release. `X.Y.Z.dev` becomes `X.Y.Z.devTIME+gHASH`, or `X.Y.Z.dev0` without git."""
+    if not declared.endswith(".dev"):
+        return declared
+    described = _git(root, "log", "-1", "--no-show-signature", "--format=%ct %H")
     if not described and (archival := root / ".git_archival.txt").is_file():
         described = archival.read_text(encoding="utf-8").strip()
     commit = _COMMIT.fullmatch(described)
     if commit is None:
-        return f"{NEXT_RELEASE}.dev0"
-    if tag := _RELEASE_TAG.search(commit["refs"]):
-        return tag[1]
-    return f"{NEXT_RELEASE}.dev{datetime.fromtimestamp(int(commit['time']), UTC):%Y%m%d%H%M%S}+g{commit['hash'][:7]}"
+        return f"{declared}0"
+    return f"{declared}{datetime.fromtimestamp(int(commit['time']), UTC):%Y%m%d%H%M%S}+g{commit['hash'][:7]}"
 
 
 def repository(root: Path) -> str | None:

@@ -21,7 +21,7 @@ from packaging.version import Version
 import causalcast
 from causalcast.store import compiled
 from harness.releases import unpack
-from scripts.package_metadata import NEXT_RELEASE, REPOSITORY_VARIABLE, repository, version
+from scripts.package_metadata import REPOSITORY_VARIABLE, repository, version
 
 ROOT = Path(__file__).resolve().parents[2]
 NO_COMPILER = {"CC": "no-such-compiler", "CAUSALCAST_PURE": ""}
@@ -51,24 +51,30 @@ def clone(tmp_path, monkeypatch):
     return folder
 
 
-def test_a_later_commit_has_a_higher_version_and_a_release_the_highest(clone):
-    first = version(clone)
+def test_a_release_has_its_number_without_a_tag_and_without_git(clone):
+    assert version(clone, "0.2.0") == "0.2.0"
+    shutil.rmtree(clone / ".git")
+    assert version(clone, "0.2.0") == "0.2.0"
+
+
+def test_between_two_releases_a_later_commit_has_a_higher_version(clone):
+    first = version(clone, "0.3.0.dev")
     git(clone, "commit", "--allow-empty", "-m", "Second", when="2027-01-01T23:00:00-08:00")
-    second = version(clone)
-    git(clone, "tag", f"v{NEXT_RELEASE}")
-    assert Version("0.1.0") < Version(first) < Version(second) < Version(version(clone)) == Version(NEXT_RELEASE)
+    second = version(clone, "0.3.0.dev")
+    assert Version("0.2.0") < Version(first) < Version(second) < Version("0.3.0")
 
 
 @pytest.mark.skipif(not (ROOT / ".git").exists(), reason="an archive's .git_archival.txt is filled in already")
 def test_an_archive_and_a_shallow_clone_have_the_version_of_their_commit(clone, tmp_path):
     git(clone, "archive", "-o", tmp_path / "source.zip", "HEAD")
     git(tmp_path, "clone", "--depth=1", clone.as_uri(), "shallow")
-    wanted = version(clone)
+    wanted = version(clone, "0.3.0.dev")
     shutil.unpack_archive(tmp_path / "source.zip", clone / "vendored")
     git(clone, "commit", "--allow-empty", "-m", "Of the project around the archive")
-    assert version(clone / "vendored") == version(tmp_path / "shallow") == wanted != version(clone)
+    assert version(clone / "vendored", "0.3.0.dev") == version(tmp_path / "shallow", "0.3.0.dev") == wanted
+    assert version(clone, "0.3.0.dev") != wanted
     shutil.rmtree(clone / ".git")
-    assert version(clone) == f"{NEXT_RELEASE}.dev0"
+    assert version(clone, "0.3.0.dev") == "0.3.0.dev0"
 
 
 @pytest.mark.parametrize(
