@@ -1,42 +1,16 @@
 """The README and the first page of each folder of the manual, carried out from top to bottom.
 
-A page runs in a folder that has only `examples`, and its ports are replaced by free ones.
-
-- Each line of an `sh` block is a command, and so is each line after `$ ` in a `console` block. It must exit with 0, or
-  as a comment `# exits with N` says. It must print what follows it in a `console` block, or `# prints TEXT`.
-- `causalcast node`, `causalcast store --listen` and a line that ends with `&` go on in the background. While they do,
-  a command is repeated until it does what the page says.
-- A `python` block is a program, which must print the comments of its `print` lines.
-- `<!-- save as NAME -->` before a block writes it to that file instead. `<!-- printed -->` before a block waits until
-  something has printed its lines. `<!-- file: PATH -->` marks an example that the page or another test runs.
-- `<!-- type at NAME: TEXT -->` gives a line to a member, and `<!-- stop NAME -->`, `<!-- kill NAME -->` and
-  `<!-- stop all -->` end members.
-- `make` and the commands that install are not run: their targets and extras must exist.
+`tests/cli/reader.py` says how to mark their blocks.
 """
 
 from __future__ import annotations
 
-import contextlib
-import os
 import re
-import shlex
-import shutil
-import signal
-import socket
-import subprocess
-import sys
-import time
-import tomllib
 from pathlib import Path
 
 import pytest
 
-from harness.ports import free_ports
-from harness.processes import SyncChild
-from tests.cli.command import ENVIRONMENT
-from tests.cli.in_process import invoke
-from tests.examples.output import SAID
-from tests.waiting import PATIENCE_S, wait_until
+from tests.cli.reader import carry_out
 
 ROOT = Path(__file__).resolve().parents[2]
 NAVIGATION = re.findall(r"(?m): (\w+/\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"))
@@ -46,130 +20,6 @@ ELSEWHERE = {
 }
 PAGES = ["README.md", *(f"docs/{page}" for page in sorted(set(FIRST.values()) - ELSEWHERE))]
 
-STEP = re.compile(
-    r"^(?:<!-- (?P<mark>.*) -->\n)?```(?P<language>\w*)\n(?P<block>(?:.*\n)*?)```$"
-    r"|^<!-- (?P<action>type at|stop|kill) (?P<name>[\w.-]+)(?:: (?P<text>.*))? -->$",
-    re.MULTILINE,
-)
-PORT = re.compile(r"(?:127\.0\.0\.1:|localhost:|--port | -p )(\d{4,5})\b")
-MEMBER = re.compile(r"causalcast (?:node|store(?=.*--listen)) (\S+)")
-# A pipe gets the replies as a terminal shows them, and an error is an exit status.
-SHELL = 'redis-cli() { command redis-cli -e --no-raw "$@"; }; set -o pipefail; '
-
-
-def flat(text):
-    return " ".join(text.split())
-
-
-def listens(port):
-    with socket.socket() as client:
-        return client.connect_ex(("127.0.0.1", port)) == 0
-
-
-class Reader:
-    """Does what a page says, in the working directory."""
-
-    def __init__(self, logs):
-        self.logs = logs
-        self.running = {}
-        self.printed = ""
-        self.commands = 0
-        self.environment = ENVIRONMENT | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-
-    def follow(self, page):
-        for step in STEP.finditer(page):
-            mark, language, block, action, name, text = step.groups("")
-            if action == "type at":
-                self.running[name].stdin.write(f"{text}\n".encode())
-            elif action:
-                self.end(list(self.running) if name == "all" else [name], kill=action == "kill")
-            elif mark.startswith("save as "):
-                Path(mark.removeprefix("save as ")).write_text(block, encoding="utf-8")
-            elif mark.startswith("file: "):
-                name = Path(mark.removeprefix("file: ")).name
-                assert name in SAID or page.count(name) > 1, f"nothing runs {name}"
-            elif mark == "printed":
-                self.await_lines(block.splitlines())
-            elif language == "python":
-                Path("program.py").write_text(block, encoding="utf-8")
-                self.run("python program.py", re.findall(r"print\(.*\)  # (.*)", block))
-            elif language == "sh":
-                for line in filter(None, block.replace("\\\n", "").splitlines()):
-                    self.run(line, re.findall(r"# prints (.*)", line))
-            elif language == "console":
-                for line, shown in re.findall(r"(?m)^\$ (.*)\n((?:(?!\$ ).*\n)*)", block.replace("\\\n", "")):
-                    self.run(line, shown.splitlines())
-
-    def run(self, line, shown):
-        self.commands += 1
-        command = line.partition("  #")[0].strip()
-        if command.startswith("make "):
-            assert f"\n{command.split()[1]}:" in (ROOT / "Makefile").read_text(encoding="utf-8")
-        elif command.startswith(("python3 -m venv", "pip install")):
-            project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-            for extras in re.findall(r"\[(.*?)\]", command):
-                assert set(extras.split(",")) <= set(project["optional-dependencies"])
-        elif MEMBER.match(command) or command.endswith("&"):
-            self.start(command.removesuffix("&"))
-        else:
-            status = int(next(iter(re.findall(r"# exits with (\d+)", line)), 0))
-            deadline = time.monotonic() + PATIENCE_S
-            while True:
-                done = self.execute(command)
-                output = flat(done.stdout + done.stderr)
-                if done.returncode == status and all(flat(each) in output for each in shown):
-                    break
-                assert self.running, done
-                assert time.monotonic() < deadline, (done, self.all_printed())
-                time.sleep(0.2)
-            self.printed += output
-
-    def execute(self, command):
-        if command.startswith("causalcast ") and not re.search(r"[|<>;&$*]", command):
-            return invoke(*shlex.split(command)[1:])  # spares the imports of a new process
-        if "redis-cli" in command:
-            assert " -p " in command, "without a port, this would reach a server that is not the test's"
-        return subprocess.run(
-            ["bash", "-c", SHELL + command],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            env=self.environment,
-            timeout=PATIENCE_S,
-            check=False,
-        )
-
-    def start(self, command):
-        name = member[1] if (member := MEMBER.match(command)) else command
-        with (self.logs / f"{self.commands}.log").open("wb") as log:
-            process = self.running[name] = SyncChild(
-                ["bash", "-c", f"exec {command}"],
-                stdin=subprocess.PIPE,
-                stdout=log,
-                stderr=log,
-                bufsize=0,
-                env=self.environment,
-            )
-        if port := re.search(r"--listen \S*:(\d+)", command):
-            wait_until(lambda: process.poll() is not None or listens(int(port[1])))
-        assert not process.poll(), self.all_printed()
-
-    def end(self, names, *, kill):
-        processes = [self.running.pop(name) for name in names]
-        for process in processes:
-            process.send_signal(signal.SIGKILL if kill else signal.SIGINT)
-        for process in processes:
-            process.communicate(timeout=PATIENCE_S)
-
-    def all_printed(self):
-        return self.printed + flat("".join(log.read_text(errors="replace") for log in self.logs.iterdir()))
-
-    def await_lines(self, lines):
-        with contextlib.suppress(AssertionError):  # the assertion below shows more
-            wait_until(lambda: not self.running or all(flat(line) in self.all_printed() for line in lines))
-        for line in lines:
-            assert flat(line) in self.all_printed()
-
 
 def test_every_folder_is_in_the_navigation_and_begins_with_its_index() -> None:
     folders = {page.parent.name for page in (ROOT / "docs").glob("*/*.md")}
@@ -178,18 +28,5 @@ def test_every_folder_is_in_the_navigation_and_begins_with_its_index() -> None:
 
 
 @pytest.mark.parametrize("name", PAGES)
-def test_the_page_does_what_it_says(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    page = (ROOT / name).read_text(encoding="utf-8")
-    assert not re.search(r"\n\n {4}\w", STEP.sub("", page)), "an indented block would not be run: fence it"
-    written = sorted(set(PORT.findall(page)))
-    ports = dict(zip(written, map(str, free_ports(len(written))), strict=True))
-    page = re.sub(r"\b\d{4,5}\b", lambda number: ports.get(number[0], number[0]), page)
-    shutil.copytree(ROOT / "examples", tmp_path / "work" / "examples")
-    (tmp_path / "logs").mkdir()
-    monkeypatch.chdir(tmp_path / "work")
-    reader = Reader(tmp_path / "logs")
-    try:
-        reader.follow(page)
-    finally:
-        reader.end(list(reader.running), kill=True)
-    assert reader.commands
+def test_the_page_does_what_it_says(name: str, tmp_path: Path) -> None:
+    carry_out((ROOT / name).read_text(encoding="utf-8"), tmp_path)
