@@ -1,6 +1,6 @@
 """The program that `instructions` runs under callgrind. Each argument is a case, as TURNSxDEPTH, and gives one dump.
 
-It also runs with the code of b612e4c, so it imports nothing of the benchmarks, and tries both names of a class.
+It also runs with the code of 0.1.2, so it imports nothing of the benchmarks, and tries both names of a class.
 """
 
 from __future__ import annotations

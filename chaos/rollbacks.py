@@ -367,7 +367,7 @@ def main() -> int:
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS, help="a blackout hits all members")
     parser.add_argument("--durability", choices=("interval", "every-message"), default="interval")
     parser.add_argument("--patience", type=float, default=90, help="seconds in which members must become equal")
-    parser.add_argument("--release", help="run this commit in place of the checkout")
+    parser.add_argument("--release", help="run this release or commit in place of the checkout")
     parser.add_argument("--seed", type=int, default=secrets.randbelow(10**6))
     parser.add_argument("--out", type=Path, default=Path("build/chaos-rollbacks"), help="gets disks and logs")
     options = parser.parse_args()

@@ -46,7 +46,7 @@ NEWER_COMMANDS: Final = {
 }
 """Each with the error that it gets while sites of format 1 are members, if any. Afterwards all work."""
 PLACED: Final = {f"eu:{number}": b"%d" % number for number in range(100)}
-REFUSAL: Final = "the store has format 2, which 9a7142a cannot read: upgrade this site"
+REFUSAL: Final = "the store has format 2, which 0.1.1 cannot read: upgrade this site"
 
 
 class Upgrade:
@@ -218,7 +218,7 @@ def main() -> int:
     """Run the upgrades; the status is 1 if a check fails."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=40, help="of load between the steps, in all")
-    parser.add_argument("--release", help="the commit to upgrade from; by default each release that has the store")
+    parser.add_argument("--release", help="a release or commit to upgrade from; by default each that has the store")
     parser.add_argument("--durability", choices=("every-message", "interval"), default="every-message")
     parser.add_argument("--seed", type=int, default=secrets.randbelow(10**6))
     options = parser.parse_args()

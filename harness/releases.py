@@ -13,16 +13,19 @@ from typing import Final
 
 from harness.processes import ROOT, RunError
 
-FORMAT_1_RELEASE: Final = "9a7142a"
+COMMITS: Final = {"0.1.0": "60e6db6", "0.1.1": "9a7142a", "0.1.2": "b612e4c"}
+"""The commit of each earlier release. A test holds the table in `docs/operate/upgrading.md` to this one."""
+FORMAT_1_RELEASE: Final = "0.1.1"
 """The first with the store and the data types. It reads only format 1 of both."""
-LAST_RELEASE: Final = "b612e4c"
+LAST_RELEASE: Final = "0.1.2"
 
 
-def environment_of(commit: str) -> dict[str, str]:
-    """Return an environment in which Python imports causalcast as of `commit`, with that commit's version.
+def environment_of(release: str) -> dict[str, str]:
+    """Return an environment in which Python imports causalcast as of a release in `COMMITS`, or of any commit.
 
     The first call installs it in `build/releases`, as plain Python and without its dependencies. Raises `RunError`.
     """
+    commit = COMMITS.get(release, release)
     installed = ROOT / "build" / "releases" / commit
     if not installed.is_dir():
         installed.parent.mkdir(parents=True, exist_ok=True)

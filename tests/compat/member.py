@@ -1,4 +1,4 @@
-"""A member with state, or a replica, that runs on every release from 9a7142a on: `member.py KIND NAME LISTEN [JOIN]`.
+"""A member with state, or a replica, that runs on every release from 0.1.1 on: `member.py KIND NAME LISTEN [JOIN]`.
 
 Each line of input is a method's name and arguments as JSON, and is answered by a line. It closes at the input's end.
 """

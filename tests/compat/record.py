@@ -1,4 +1,4 @@
-"""Store a release's surface and journals in `stored/COMMIT`: `python -m tests.compat.record COMMIT`."""
+"""Store a release's surface and journals in `stored/RELEASE`: `python -m tests.compat.record RELEASE`."""
 
 import json
 import subprocess
@@ -60,8 +60,9 @@ def write(path, entries):
     path.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
-def main(commit):
-    folder, environment = HERE / "stored" / commit, environment_of(commit)
+def main(release):
+    folder = HERE / "stored" / release
+    environment = environment_of(release)
     (folder / "pairs").mkdir(parents=True)
     write(folder / "surface.json", record_surface(environment))
     for scene in SCENES:

@@ -7,15 +7,19 @@ from pathlib import Path
 import pytest
 
 from harness.ports import reserved
+from harness.releases import COMMITS
 
 OUTSIDE = Path(__file__).resolve().parents[3] / "shared" / "compat"
 COMPARE_SURFACES = """
-import ast, functools, runpy, sys
+import ast, functools, glob, runpy, sys
 import surface
 
 # It parses a module for each class, and describes the installed package for each release.
 ast.parse, surface.surface = functools.cache(ast.parse), functools.cache(surface.surface)
-for sys.argv[1:] in (["surface-0.1.0.json"], ["surface-9a7142a.json"], ["surface-b612e4c.json"]):
+files = sorted(glob.glob("surface-*.json"))
+assert len(files) >= 3, files
+for file in files:
+    sys.argv[1:] = [file]
     try:
         runpy.run_path("compare.py", run_name="__main__")
     except SystemExit as end:
@@ -49,14 +53,14 @@ def test_the_independent_suite_misses_nothing_of_a_released_surface():
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("command", "ports"),
+    ("release", "command", "ports"),
     [
-        ("open_stored.py stored/0.1.0", range(27_401, 27_404)),
-        ("open_stored_9a7142a.py stored/9a7142a", range(24_901, 24_905)),
-        ("stored_b612e4c.py open stored/b612e4c", range(24_911, 24_917)),
+        ("0.1.0", "open_stored.py stored/0.1.0", range(27_401, 27_404)),
+        ("0.1.1", "open_stored_{commit}.py stored/{commit}", range(24_901, 24_905)),
+        ("0.1.2", "stored_{commit}.py open stored/{commit}", range(24_911, 24_917)),
     ],
-    ids=["0.1.0", "9a7142a", "b612e4c"],
+    ids=["0.1.0", "0.1.1", "0.1.2"],
 )
-def test_the_independent_suite_opens_what_a_release_stored(command, ports):
+def test_the_independent_suite_opens_what_a_release_stored(release, command, ports):
     with reserved(ports):
-        assert_silent("-c", RUN_SCRIPT, *command.split())
+        assert_silent("-c", RUN_SCRIPT, *command.format(commit=COMMITS[release]).split())

@@ -96,7 +96,7 @@ def test_every_released_stack_experiment_and_probe_is_known_by_its_name(release)
     assert set(released("calculation ")) <= set(metrics.CALCULATIONS)
 
 
-@pytest.mark.parametrize("release", ["9a7142a", "b612e4c"], indirect=True)
+@pytest.mark.parametrize("release", ["0.1.1", "0.1.2"], indirect=True)
 def test_the_store_has_every_released_command_setting_and_field(release):
     site = SiteProcess("paris", release, ["--journal=paris.journal"])
     site.start()
@@ -120,8 +120,8 @@ def test_the_store_has_every_released_command_setting_and_field(release):
         ("0.1.0", "tutorial/simulate.py causal traced", 0, "60 broadcasts, 120 messages sent, 120 deliveries"),
         ("0.1.0", "tutorial/explore.py fifo P3", 1, "breaks P3"),
         ("0.1.0", "tutorial/explore.py causal", 0, "P3"),
-        ("9a7142a", "shared_text.py", 0, "all agree: True\nthe draft was: Buy.\nwithout tokyo: Buy milk."),
-        ("9a7142a", "shopping_cart.py", 0, "tokyo ends with {'cups': 4, 'tea': 1}"),
+        ("0.1.1", "shared_text.py", 0, "all agree: True\nthe draft was: Buy.\nwithout tokyo: Buy milk."),
+        ("0.1.1", "shopping_cart.py", 0, "tokyo ends with {'cups': 4, 'tea': 1}"),
     ],
     indirect=["release"],
 )

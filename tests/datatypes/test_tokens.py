@@ -25,7 +25,7 @@ def test_tokens_stay_short_and_exact_while_identities_come_and_go(cluster, limit
     away = cluster.restart("away")
     for token, values in cuts:
         assert len(token) <= 160
-        assert Token.parse(token, internals.host_of(a).group_id)  # as in 9a7142a
+        assert Token.parse(token, internals.host_of(a).group_id)  # as in 0.1.1
         for replica in (away, a, b):
             cluster.run(replica.wait_for(token))
             assert set(values.get("log", ())) <= set(replica.get("log", ()))

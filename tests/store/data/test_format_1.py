@@ -1,4 +1,4 @@
-"""A joiner of 9a7142a gets rows of format 1, whatever is written meanwhile. `chaos.upgrade` has the real release."""
+"""A joiner of 0.1.1 gets rows of format 1, whatever is written meanwhile. `chaos.upgrade` has the real release."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def low_bounds(limits):
 
 
 class Joiner:
-    """It fetches as 9a7142a does. The contact must not restart meanwhile."""
+    """It fetches as 0.1.1 does. The contact must not restart meanwhile."""
 
     def __init__(self, contact):
         self.contact, self.rows, self.converted = contact, {}, Counter()

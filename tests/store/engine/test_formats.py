@@ -32,7 +32,7 @@ def test_a_format_waits_for_every_site_and_then_spreads_and_stays():
     assert all(node.engine.formats.adopt(2) and node("get k") == b"2" for node in world.nodes)
 
 
-def test_format_3_waits_for_a_site_of_b612e4c_also_after_a_restart_and_a_rollback():
+def test_format_3_waits_for_a_site_of_0_1_2_also_after_a_restart_and_a_rollback():
     world = World(3)
     a, b, _ = world.nodes
     a.engine.formats.hear("b", FORMAT_3)

@@ -55,7 +55,7 @@ def test_rules_about_what_the_store_lacks_load_and_are_saved_but_not_sent_to_a_h
 
 
 def test_a_home_of_the_first_release_gets_no_rule_about_a_later_command():
-    surface = json.loads((Path(__file__).parents[2] / "compat/stored/9a7142a/surface.json").read_text())
+    surface = json.loads((Path(__file__).parents[2] / "compat/stored/0.1.1/surface.json").read_text())
     assert {name.split()[-1] for name in surface if name.startswith("store command ")} == FIRST_COMMANDS
     rules = [b"+" + name.encode() for name in every_command()]
     app = User(b"app", rules)

@@ -87,7 +87,7 @@ def test_a_holder_gets_the_last_write_of_a_dead_one_from_a_third_site(tmp_path, 
 
 @pytest.mark.parametrize("method", ["hear", "open"])
 def test_a_holder_whose_key_is_unknown_or_wrong_gets_the_writes_directly(tmp_path, monkeypatch, method):
-    """A site of b612e4c tells no key."""
+    """A site of 0.1.2 tells no key."""
 
     async def scenario(_sites, paris, london, _tokyo):
         await paris.pipeline(*["INCR eu:a", "INCR all"] * 20)

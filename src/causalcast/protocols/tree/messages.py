@@ -51,7 +51,7 @@ class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
 class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
     """Neighbours of the sender that are near the receiver. Without any, it greets a node just learnt of.
 
-    The later fields serve the replacement of an inner node. Release 9a7142a ignores them.
+    The later fields serve the replacement of an inner node. Release 0.1.1 ignores them.
     """
 
     positions: tuple[tuple[str, TreePosition], ...]

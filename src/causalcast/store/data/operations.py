@@ -15,7 +15,7 @@ from causalcast.store.errors import StoreError
 FORMAT: Final = 1
 """The format in which a store writes its messages until a feature needs a newer one."""
 FORMAT_3: Final = 3
-"""The format of the operations that sites of b612e4c lack. Call `Formats.adopt` with it only where one of them pays."""
+"""The format of the operations that sites of 0.1.2 lack. Call `Formats.adopt` with it only where one of them pays."""
 NEWEST_FORMAT: Final = FORMAT_3
 """The newest format of messages that this release reads."""
 NEVER: Final = 2**63

@@ -66,7 +66,7 @@ class Departure:
 
     async def _find_heir(self) -> bool:
         """Return whether some site has confirmed that it has all that this site has."""
-        # A site of 9a7142a takes no calls, so its probe has to stand for a confirmation.
+        # A site of 0.1.1 takes no calls, so its probe has to stand for a confirmation.
         reaches_first_release = self._formats.reaches_first_release
         deadline = time.monotonic() + HEIR_S
         await poll_until(lambda: bool(self._candidates()) or reaches_first_release(), deadline=deadline)

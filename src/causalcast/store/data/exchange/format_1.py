@@ -1,4 +1,4 @@
-"""This module gives a joiner of 9a7142a the rows of format 1, which has no packed rows, owners, tombstones or flushes.
+"""This module gives a joiner of 0.1.1 the rows of format 1, which has no packed rows, owners, tombstones or flushes.
 
 Of a row that the copy brings, only the name is used. The content is read from the key space, so it includes its patches
 and is never garbage. A packed row becomes the rows of the `Key` that it stands for. All else that format 1 lacks comes
@@ -39,9 +39,9 @@ class Format1:
 
     @property
     def obstacle(self) -> str:
-        """Why no site of 9a7142a can join, or nothing."""
+        """Why no site of 0.1.1 can join, or nothing."""
         number = self._replica.format
-        return f"the store has format {number}, which 9a7142a cannot read: upgrade this site" if number > FORMAT else ""
+        return f"the store has format {number}, which 0.1.1 cannot read: upgrade this site" if number > FORMAT else ""
 
     def complete(self) -> None:
         """Delete all garbage now, since the joiner may have some and knows no tombstones."""
