@@ -33,7 +33,7 @@ nav:
       - Changing a data model: library/migrations.md
       - Editors and boards: library/editors.md
       - Testing an application: library/testing.md
-      - When replicas fail: library/failures.md
+      - Handling failures in your program: library/failures.md
       - Groups and messages: library/library.md
       - Members: library/members.md
       - Data for some members only: library/partial.md
@@ -50,18 +50,18 @@ nav:
       - Running: store/store-operation.md
       - Monitoring: store/monitoring.md
       - Backups: store/backup.md
-      - Repair: store/repair.md
+      - Checking that sites are equal: store/comparison.md
       - Large keys and long scripts: store/large-keys.md
   - Operate:
       - Run a group: operate/index.md
+      - Runbook: operate/runbook.md
       - Troubleshooting: operate/troubleshooting.md
-      - Absent members: operate/absent.md
+      - Membership and absent members: operate/absent.md
       - Settings and monitoring: operate/operations.md
       - Web workers: operate/workers.md
       - Security: operate/security.md
       - Sizing: operate/sizing.md
       - The journal: operate/journal.md
-      - Restored disks: operate/forks.md
       - Upgrading: operate/upgrading.md
   - Audit:
       - Audit your logs: audit/index.md

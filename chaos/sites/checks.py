@@ -248,7 +248,10 @@ class Checks:
     # ------------------------------------------------------------------ afterwards
 
     async def check_replay(self) -> None:
-        """Replaying the lost writes, twice, leaves the holders equal and repeats no write."""
+        """Replaying the lost writes, twice, leaves the holders equal and repeats no write.
+
+        Follows runbook.md#replay-lost-writes.
+        """
         sites = [site for site in self._sites if "journal.lost" in self._world.files(site)]
         if not sites:
             return

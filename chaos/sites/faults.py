@@ -420,6 +420,7 @@ class Faults:
                 ledger.note_sighting(everywhere, site)
 
     async def _evict(self, strike: Strike) -> None:
+        """Evict a site, which need not be dead. Follows runbook.md#replace-a-dead-site."""
         site = strike.site
         self._ledger.identity_losses.append("evict")
         absence = strike.chance.choice(("cut", "cut", "kill", "stop", "none"))
@@ -438,7 +439,10 @@ class Faults:
             await asyncio.sleep(strike.chance.uniform(0, 3))
 
     async def _replace(self, old: str, new: str, asked: str) -> None:
-        """Put a site in the place of a dead one in all lists. After OK, the site that was asked must show that."""
+        """Put a site in the place of a dead one in all lists. After OK, the site that was asked must show that.
+
+        Follows runbook.md#replace-a-dead-site.
+        """
         ledger = self._ledger
         ledger.has_changed_tables = True
         for prefix, lists in list(ledger.holder_lists.items()):

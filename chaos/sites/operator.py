@@ -1,4 +1,8 @@
-"""The operator and the supervisor. They go by `/readyz`, the metrics and the logs, and do only what the manual says."""
+"""The operator and the supervisor. They go by `/readyz`, the metrics and the logs, and follow the runbook.
+
+Each remedy names its section of the runbook in its docstring. `tests/sites/test_runbook.py` checks that the section has
+the commands that the remedy gives, and the texts that the remedy looks for.
+"""
 
 from __future__ import annotations
 
@@ -199,7 +203,10 @@ class Operator:
                 return
 
     async def _act_on_logs(self) -> bool:
-        """Do what the logs ask for: a restart after a sync has dropped data, and memory for the keys of a place."""
+        """Do what the logs ask for: a restart after a sync has dropped data, and memory for the keys of a place.
+
+        Follows runbook.md#the-disk-is-full-or-fails and runbook.md#a-place-does-not-fit-a-site.
+        """
         has_acted = False
         for site in self._sites:
             lines = self._world.log(site)[self._read_lines[site] :]
@@ -217,7 +224,10 @@ class Operator:
         return has_acted
 
     async def _settle_conflict(self) -> bool:
-        """docs/store/repair.md: choose the site whose data is to count, and name it at those that give way."""
+        """Keep the side with the most sites, and resynchronize the other. If no site serves, bootstrap from one.
+
+        Follows runbook.md#split-brain and runbook.md#a-site-refuses-to-rejoin.
+        """
         infos = {site: await self.info(site) for site in self._sites}
         in_conflict = [site for site, info in infos.items() if info.get("causal_conflict")]
         if not in_conflict:
@@ -234,7 +244,9 @@ class Operator:
         beside = {chosen} | {site for site in self._sites if any(f"site={site},up=1" in link for link in links)}
         for site in [site for site in self._sites if site not in beside][:1] or in_conflict[-1:]:
             if site != chosen:
-                await self.command(site, "causal", "resync", chosen, "force")
+                reply = await self.command(site, "causal", "resync", chosen)
+                if isinstance(reply, Error) and "add FORCE" in reply:
+                    await self.command(site, "causal", "resync", chosen, "force")
         return True
 
     def _may_conflict_after_one_loss(self) -> bool:
@@ -242,7 +254,7 @@ class Operator:
         return has_restored or "backlog evicts" in self._ledger.plan.features
 
     async def _renew_places(self) -> bool:
-        """docs/store/places.md: a place whose holders are all gone is begun anew."""
+        """Start a place anew whose holders are all gone. Follows runbook.md#a-place-has-no-holder."""
         site = self._sites[0]
         for prefix, row in (await self.table(site, "places")).items():
             if not row["holders"] and row["sites"]:
@@ -252,7 +264,7 @@ class Operator:
         return False
 
     async def _renew_homes(self) -> bool:
-        """docs/store/homes.md: a home that has lost its majority, or its one site, is given living sites."""
+        """Give a home that has lost its quorum its list again. Follows runbook.md#a-home-has-no-leader."""
         site = self._sites[0]
         for prefix, row in (await self.table(site, "homes")).items():
             if not row["reachable"] and not self._ledger.is_exact(prefix):

@@ -119,12 +119,13 @@ def test_every_test_named_for_a_situation_or_an_erratum_is_there() -> None:
     assert [name for name in named if f"def {name}(" not in source] == []
 
 
-def test_every_text_that_troubleshooting_quotes_is_in_the_source() -> None:
+@pytest.mark.parametrize(("name", "fewest_rows"), [("operate/troubleshooting.md", 40), ("operate/runbook.md", 15)])
+def test_every_text_that_a_page_of_symptoms_quotes_is_in_the_source(name: str, fewest_rows: int) -> None:
     source = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "src").rglob("*.py"))
     source = re.sub(r'"\n *f?"', "", source)  # joins the strings that go on in the next line
-    tables = re.findall(r"(?m)^\| Text \|.*\n((?:\|.*\n)+)", page("operate/troubleshooting.md"))
+    tables = re.findall(r"(?m)^\| (?:Text|The log says) \|.*\n((?:\|.*\n)+)", page(name))
     cells = [row.split("|")[1] for table in tables for row in table.splitlines()[1:]]
-    assert len(cells) > 40
+    assert len(cells) > fewest_rows
     for cell in cells:
         texts = re.findall(r"`(.+?)`", cell)
         assert texts, cell
