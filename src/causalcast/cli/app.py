@@ -12,10 +12,11 @@ from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
-from typer.core import TyperGroup
 
 from causalcast.cli.console import forget_stdout, open_standard_streams
 from causalcast.cli.errors import EXIT_NO_NODE, CommandError
+from causalcast.cli.help_layout import COMMAND_GROUPS
+from causalcast.cli.help_page import CommandWithHelp, GroupWithHelp
 from causalcast.cli.passwords import hide_from_ps, without_passwords
 from causalcast.daemon.errors import ControlError
 from causalcast.extras import MissingExtraError
@@ -36,8 +37,8 @@ EXIT_INTERRUPTED: Final = 130
 TRACEBACK_VARIABLE: Final = "CAUSALCAST_TRACEBACK"
 
 _COMMANDS: Final = {
-    "node": "node:node",
     "store": "store.command:store",
+    "node": "node:node",
     "status": "admin:status",
     "members": "admin:members",
     "found": "admin:found",
@@ -45,14 +46,14 @@ _COMMANDS: Final = {
     "resync": "admin:resync",
     "leave": "admin:leave",
     "moved": "admin:moved",
-    "simulate": "simulate:simulate",
-    "explore": "explore:explore",
     "audit": "audit:audit",
+    "watch": "watch:watch",
     "import": "importing:import_",
     "history": "history:history",
-    "watch": "watch:watch",
-    "stacks": "stacks:stacks",
+    "simulate": "simulate:simulate",
+    "explore": "explore:explore",
     "lab": "lab:lab",
+    "stacks": "stacks:stacks",
 }
 """The module in this package and the function or group of each sub-command, in the order of the help."""
 
@@ -64,11 +65,13 @@ class _LazyCommands(UserDict[str, Any]):
         if isinstance(target := self.data[name], str):
             with _importing():
                 found = resolve_name(f"{__package__}.{target}")
-                holder = typer.Typer(pretty_exceptions_enable=False, rich_markup_mode=app.rich_markup_mode)
+                holder = typer.Typer(pretty_exceptions_enable=False, rich_markup_mode=None)
                 if isinstance(found, typer.Typer):
-                    holder.add_typer(found, name=name)
+                    for command in found.registered_commands:
+                        command.cls = CommandWithHelp
+                    holder.add_typer(found, name=name, cls=GroupWithHelp)
                 else:
-                    holder.command(name)(found)
+                    holder.command(name, cls=CommandWithHelp)(found)
                 self.data[name] = typer.main.get_group(holder).commands[name]
         return self.data[name]
 
@@ -88,22 +91,23 @@ def _importing() -> Iterator[None]:
             gc.enable()
 
 
-class _Group(TyperGroup):
+class _Program(GroupWithHelp):
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
         self.commands = _LazyCommands(_COMMANDS)
 
+    def summaries(self) -> dict[str, dict[str, str]]:
+        return COMMAND_GROUPS
+
 
 app = typer.Typer(
     name="causalcast",
-    cls=_Group,
-    help="""Causal broadcast: run it, try it, prove it.
-
-    Start with `causalcast simulate --nodes 5 --messages 100 --trace build/first`, then
-    `causalcast audit build/first`.""",
+    cls=_Program,
+    help="""Causal broadcast, and what is built on it: a Redis-compatible store that takes writes at several sites,
+    replicated data types for Python (`from causalcast import datatypes`), and an audit of any system's logs.""",
     add_completion=False,
     pretty_exceptions_enable=False,
-    rich_markup_mode="markdown",
+    rich_markup_mode=None,
 )
 
 

@@ -34,9 +34,7 @@ class Format(StrEnum):
 
 
 def import_(  # noqa: PLR0913, PLR0917 - one argument an option
-    source: Annotated[
-        Format, typer.Argument(metavar="FORMAT", help="shiviz, tla, opentelemetry, jaeger, zipkin or schema1.")
-    ],
+    source: Annotated[Format, typer.Argument(metavar="FORMAT", help="What wrote the logs.")],
     files: Annotated[list[Path], typer.Argument(metavar="FILE...", help="The logs of one run.")],
     out: Annotated[Path, typer.Option(metavar="DIR", help="A new or empty folder for the import.")],
     regex: Annotated[

@@ -48,9 +48,11 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     name: Annotated[str, typer.Argument(metavar="NAME", help="This site's name, or `import` or `export`.")],
     url: Annotated[str, typer.Argument(metavar="[URL]", help="For `import` and `export`: the Redis, or a file.")] = "",
     port: Annotated[int, typer.Option(min=0, max=65535, help="The port for Redis clients.")] = 6379,
-    bind: Annotated[str, _option("HOST", "Its address. Any but loopback needs a password.")] = "127.0.0.1",
+    bind: Annotated[
+        str, _option("HOST", "The address for Redis clients. Any but loopback needs a password.")
+    ] = "127.0.0.1",
     unixsocket: Annotated[Path | None, _option("FILE", "Serve clients at this Unix socket too.")] = None,
-    unixsocketperm: Annotated[str, _option("MODE", "Its permissions, such as 660; 0 leaves them to the umask.")] = "0",
+    unixsocketperm: Annotated[str, _option("MODE", "The socket's mode, such as 660; 0 leaves it to the umask.")] = "0",
     sentinel_port: Annotated[
         int, typer.Option(min=0, max=65535, help="A second port, where the site calls itself a Sentinel; 0 is none.")
     ] = 0,
@@ -58,10 +60,12 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     join: Annotated[str, _option("HOST:PORT,...", "Where other sites listen; may be one list for all.")] = "",
     advertise: Annotated[str, _option("HOST:PORT", "Where others reach this site if not at --listen.")] = "",
     group: Annotated[str, typer.Option(help="Sites of different groups do not talk.")] = "store",
-    journal: Annotated[Path | None, _option("FILE", "Keep the data there.")] = None,
+    journal: Annotated[
+        Path | None, _option("FILE", "Keep the data in this file, so that it survives a restart.")
+    ] = None,
     durability: Annotated[
         Literal["every-message", "interval", "none"],
-        typer.Option(help="A reply waits for the disk, or with the other two for the operating system."),
+        typer.Option(help="With `every-message` a reply waits for the disk, otherwise only for the operating system."),
     ] = "every-message",
     exact: Annotated[
         str, _option("SITE,SITE,SITE", "Behave as one Redis: all keys have a home that fails over among these sites.")
@@ -72,7 +76,9 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     home: Annotated[
         list[str] | None,
-        _option("PATTERN=SITE,...", "Run writes to these keys at one site; a list fails over. Repeatable."),
+        _option(
+            "PATTERN=SITE,...", "Run writes to these keys at one site, their leader; a list fails over. Repeatable."
+        ),
     ] = None,
     home_for: Annotated[
         list[str] | None, _option("LIBRARY=SITES", f"--home for the keys of {', '.join(PATTERNS)}. Repeatable.")
@@ -84,12 +90,12 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     strict_place: Annotated[
         list[str] | None, _option("PATTERN=SITE,...", "As --place, but the other sites refuse. Repeatable.")
     ] = None,
-    backlog: Annotated[str, _option("BYTES", "Disk for what absent sites lack.")] = "4gb",
+    backlog: Annotated[str, _option("BYTES", "Disk space for the writes that absent sites lack.")] = "4gb",
     backlog_policy: Annotated[
-        Literal["refuse", "evict"], typer.Option(help="When that is full: refuse writes, or evict the absent site.")
+        Literal["refuse", "evict"], typer.Option(help="At a full backlog: refuse writes, or evict the absent site.")
     ] = "refuse",
     maxmemory: Annotated[str, _option("BYTES", "The bound on the data, such as `2gb`; 0 is none.")] = "0",
-    maxmemory_policy: Annotated[str, _option("POLICY", "As in Redis.")] = "noeviction",
+    maxmemory_policy: Annotated[str, _option("POLICY", "Which keys go at --maxmemory, as in Redis.")] = "noeviction",
     setting: Annotated[list[str] | None, _option("NAME=VALUE", "As CONFIG SET. Repeatable.", "--set")] = None,
     password_file: Annotated[Path | None, _option("FILE", "The password of the user `default`.")] = None,
     acl_file: Annotated[Path | None, _option("FILE", "Users, as in Redis's `aclfile`.")] = None,
@@ -101,7 +107,7 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
         Path | None,
         _option("PEM", "Between sites: a certificate that names this one. For `import` and `export`: the client's."),
     ] = None,
-    tls_key: Annotated[Path | None, _option("PEM", "Its key.")] = None,
+    tls_key: Annotated[Path | None, _option("PEM", "The private key of --tls-certificate.")] = None,
     tls_authority: Annotated[
         Path | None,
         _option("PEM", "The authority of the sites' certificates. For `import` and `export`: of the servers'."),
@@ -109,14 +115,14 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
     client_tls_certificate: Annotated[
         Path | None, _option("PEM", "Speak TLS to clients, with this certificate.")
     ] = None,
-    client_tls_key: Annotated[Path | None, _option("PEM", "Its key.")] = None,
+    client_tls_key: Annotated[Path | None, _option("PEM", "The private key of --client-tls-certificate.")] = None,
     client_tls_authority: Annotated[
         Path | None, _option("PEM", "Demand client certificates of this authority.")
     ] = None,
     metrics: Annotated[str, _option("HOST:PORT", "Serve a page, /metrics, /livez and /readyz there.")] = "",
     site: Annotated[str, _option("URL", "For `import` and `export`: the site, if not on loopback at --port.")] = "",
     restore: Annotated[
-        list[Path] | None, _option("FILE", "Found a new store from this RDB file or journal. Repeatable, for places.")
+        list[Path] | None, _option("FILE", "Start a new store from this RDB file or journal. Repeatable, for places.")
     ] = None,
     from_journal: Annotated[Path | None, _option("FILE", "For `export`: read this journal, not a site.")] = None,
     match: Annotated[list[str] | None, _option("PATTERN", "Copy or restore only such keys. Repeatable.")] = None,
@@ -129,7 +135,7 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
         bool, typer.Option("--follow", help="For `import`: go on with the Redis's writes until Ctrl-C.")
     ] = False,
     only_missing: Annotated[
-        bool, typer.Option("--only-missing", help="A copy leaves the keys alone that are there already.")
+        bool, typer.Option("--only-missing", help="Do not overwrite keys that the destination has.")
     ] = False,
     in_part: Annotated[bool, typer.Option("--partial", help="Copy or restore even if something is lacking.")] = False,
     unixsocket_only: Annotated[bool, typer.Option("--unixsocket-only", help="Open no TCP port for clients.")] = False,
@@ -137,15 +143,21 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
         bool, typer.Option("--pin-address", help="At a new address, the journal reaches no site until CAUSAL MOVED.")
     ] = False,
 ) -> None:
-    """Serve Redis clients as one of several sites that all take writes.
+    """Serve Redis clients as one of several sites that all take writes, or copy keys to and from a site.
+
+    Serve, each site in a terminal of its own. A site that cannot start ends with status 2.
 
     - `causalcast store paris --port 6379 --listen 127.0.0.1:7401 --journal paris.journal`
 
     - `causalcast store tokyo --port 6380 --listen 127.0.0.1:7402 --join 127.0.0.1:7401 --journal tokyo.journal`
 
-    `causalcast store import redis://HOST:PORT` copies all keys of a Redis, a Redis Cluster or with `FILE.rdb` a backup
-    to a site, and `export` back; they end with status 1 if something did not arrive. A site that cannot start ends with
-    status 2.
+    Import from a Redis, a Redis Cluster or a backup; see `causalcast store import --help`.
+
+    - `causalcast store import redis://old-redis:6379`
+
+    Export to a Redis or a backup; see `causalcast store export --help`.
+
+    - `causalcast store export backup.rdb`
     """
     require("causalcast store", "store", "lupa", "redis", "anycrc", "lzf", "cryptography")
     from causalcast.cli.store import migration  # noqa: PLC0415 - needs the extra
