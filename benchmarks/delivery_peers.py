@@ -6,6 +6,7 @@ None of them orders messages across senders, acknowledges them or repeats them a
 from __future__ import annotations
 
 import asyncio
+import gc
 import shutil
 import struct
 import subprocess
@@ -52,6 +53,8 @@ class Load(NamedTuple):
 
 async def await_start(control: Connection) -> Callable[[], None]:
     """Report that this member is connected, and wait until all are. Returns the call that reports the time spent."""
+    # The first full collection after a fork copies the whole heap. It would be two fifths of a short run.
+    gc.collect()
     control.send("connected")
     await asyncio.to_thread(control.recv)
     began = time.monotonic()
