@@ -217,6 +217,19 @@ def test_spans_change_nothing_in_random_schedules(limits, page_weight):
     assert used.keys() == {"own", "received", Delivered, Stable}
 
 
+def test_a_burst_is_a_span_from_its_second_message_if_the_previous_burst_was_long(limits):
+    limits(SPAN_LEAST=4)
+    run = Run("abc", spans=True)
+    graph = run.members["a"].process.ordering.ledger.graph
+
+    def longest_span_of_a_burst(length):
+        run.rest()
+        run.broadcast("a", length)
+        return max((len(span.tags) for span in graph.spans.get("a", ())), default=0)
+
+    assert [longest_span_of_a_burst(length) for length in (4, 12, 12, 3, 3)] == [0, 8, 11, 2, 0]
+
+
 def interleavings(programs):
     """Every order of the steps of `programs` that keeps the order within each."""
     if not any(programs):

@@ -17,7 +17,7 @@ from causalcast import (
     PayloadTooLargeError,
     UnknownStackError,
 )
-from causalcast.runtime.limits import EVENTS_AT_ONCE, TURN_S
+from causalcast.runtime.limits import EVENTS_AT_ONCE, QUICK_EVENTS_AT_ONCE, TURN_S
 from tests.runtime.cluster import DIALS_US, Application, applications, members, run
 
 
@@ -248,11 +248,14 @@ def test_everything_becomes_stable_after_everyone_goes_idle() -> None:
     run(main())
 
 
-@pytest.mark.parametrize(("per_ms", "most"), [(10, EVENTS_AT_ONCE), (100, 2 * EVENTS_AT_ONCE)])
+@pytest.mark.parametrize(
+    ("per_turn", "most"),
+    [(10, EVENTS_AT_ONCE), (100, 2 * EVENTS_AT_ONCE), (380, 2 * EVENTS_AT_ONCE + QUICK_EVENTS_AT_ONCE)],
+)
 def test_the_event_loop_gets_its_turn_while_events_are_taken_and_messages_sent(
-    monkeypatch: pytest.MonkeyPatch, per_ms: int, most: int
+    monkeypatch: pytest.MonkeyPatch, per_turn: int, most: int
 ) -> None:
-    """An application that does `per_ms` things in a millisecond is never at it for longer than `most` of them."""
+    """An application that does `per_turn` things in `TURN_S` is never at it for longer than `most` of them."""
     done = 0
     at_turns: list[int] = []
 
@@ -269,7 +272,7 @@ def test_the_event_loop_gets_its_turn_while_events_are_taken_and_messages_sent(
             while a.untaken < 1_000:
                 await asyncio.sleep(0.01)
             monkeypatch.setattr(
-                "causalcast.runtime.api.group.time", SimpleNamespace(monotonic=lambda: done * TURN_S / per_ms)
+                "causalcast.runtime.api.group.time", SimpleNamespace(monotonic=lambda: done * TURN_S / per_turn)
             )
             watching = asyncio.create_task(turns())
             async for _ in a:

@@ -37,24 +37,30 @@ _payload_of = attrgetter("message.payload")
 class Bursts:
     """Makes, extends and shortens the spans in the graph of one process."""
 
-    __slots__ = ("_ledger", "_members", "_outbox")
+    __slots__ = ("_ledger", "_members", "_outbox", "_was_long")
 
     def __init__(self, members: MemberTable, ledger: DotLedger, outbox: EventOutbox) -> None:
         self._members = members
         self._ledger = ledger
         self._outbox = outbox
+        self._was_long = False
+        """Whether the latest own span has grown to `SPAN_LEAST` messages."""
 
     # ------------------------------------------------------------------ own messages
 
     def begin_own(self, node: DotNode, payload: bytes, topic: str) -> None:
         """Turn the `node` of the latest own message, which follows only the previous one, into a span that may grow.
 
-        It declines unless the last `SPAN_LEAST` deliveries were own messages, since short spans do not pay.
+        Short spans do not pay. So this method declines unless the previous own span was long, or the last `SPAN_LEAST`
+        deliveries were own messages.
         """
         graph = self._ledger.graph
-        earlier = graph.singles.get((node.column, node.counter - SPAN_LEAST))
-        if earlier is None or earlier.index != node.index - SPAN_LEAST or node.tag is None:
-            return
+        if not self._was_long:
+            earlier = graph.singles.get((node.column, node.counter - SPAN_LEAST))
+            if earlier is None or earlier.index != node.index - SPAN_LEAST:
+                return
+        assert node.tag is not None
+        self._was_long = False
         vectors = self._ledger.vectors
         unit = vectors.lanes.units[vectors.view.columns[node.column]]
         graph.leave(node)
@@ -82,6 +88,8 @@ class Bursts:
         if not (is_next_delivery and follows_only_the_span and fits and is_plain):
             ledger.graph.growing = None
             return None
+        if size == SPAN_LEAST:
+            self._was_long = True
         base = span.digests[-1]
         digest = digest_of(payload, base, 0, topic) if topic else crc32(payload, base) | 1
         context = ((me, counter - 1),)
