@@ -90,6 +90,10 @@ class VirtualLoop(asyncio.BaseEventLoop):
             self._now += self.reading_s
         return self._now
 
+    def block(self, seconds: float) -> None:
+        """Let time pass within a callback, as a blocking call does. All processes share the loop, so all wait."""
+        self._now += seconds
+
     def tasks_of(self, process: VirtualProcess) -> list[VirtualTask]:
         """Return the unfinished tasks of a process, oldest first."""
         tasks = [task for task in asyncio.all_tasks(self) if isinstance(task, VirtualTask) and task.process is process]

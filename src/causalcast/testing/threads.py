@@ -33,6 +33,9 @@ class InstantWorker:
             done.set_result(None)
         return done
 
+    def do_here(self, job: Callable[[], bool]) -> bool:
+        return job()
+
     def stop(self) -> None:
         pass
 
@@ -74,6 +77,10 @@ class SteppedWorker:
             self._plan(0)
         return submitted
 
+    def do_here(self, job: Callable[[], bool]) -> bool:
+        self._loop.block(self._draw_sync_s())
+        return job()
+
     def stop(self) -> None:
         pass
 
@@ -98,5 +105,7 @@ class SteppedWorker:
             self._plan(0)
 
     def _plan(self, pause_s: float) -> None:
-        seconds = pause_s + self._loop.chance.expovariate(1 / self._process.machine.disk.mean_sync_s)
-        self._timer = self._loop.call_later(seconds, self.step)
+        self._timer = self._loop.call_later(pause_s + self._draw_sync_s(), self.step)
+
+    def _draw_sync_s(self) -> float:
+        return self._loop.chance.expovariate(1 / self._process.machine.disk.mean_sync_s)

@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import errno
 import fcntl
+import itertools
 import os
 import random
+import socket
 import sqlite3
 import threading
+import time
 from contextlib import asynccontextmanager, closing
 from itertools import permutations
 from unittest import mock
@@ -248,6 +251,65 @@ def test_a_commit_without_await_fails_if_the_journal_has_lost_its_name(tmp_path)
                 a.try_commit(ends.append)
 
     run(main())
+
+
+async def commit_until_the_loop_syncs(member):
+    for _ in range(200):
+        member.send(b"early")
+        if member.try_commit(lambda _: None, may_block=True):
+            return
+        await member.commit()
+    pytest.fail("every sync has gone to the thread")
+
+
+def test_a_commit_that_may_block_syncs_on_the_loop_only_while_the_disk_is_quick(tmp_path, monkeypatch, limits):
+    limits(QUICK_SYNC_S=0.1)
+    synced = []
+    monkeypatch.setattr(tail, "sync_data", lambda file: synced.append(os.pread(file, 2 * TAIL_BYTES, 0)))
+
+    def slow_sync(_):
+        ends = time.monotonic() + 1
+        while time.monotonic() < ends:  # reading moves the test's clock
+            pass
+
+    async def main():
+        async with pair(tmp_path / "j") as (a, _):
+            await commit_until_the_loop_syncs(a)
+            a.send(b"on the disk")
+            assert a.try_commit(print, may_block=True)
+            assert b"on the disk" in synced[-1]
+            with mock.patch.object(tail, "sync_data", slow_sync):
+                a.send(b"slow")
+                assert a.try_commit(print, may_block=True)
+            a.send(b"after")
+            assert not a.try_commit(lambda _: None, may_block=True)
+            await commit_until_the_loop_syncs(a)
+
+    run(main())
+
+
+@pytest.mark.parametrize("fault", ["failed sync", "lost name"])
+def test_a_sync_on_the_loop_that_proves_nothing_lets_nothing_leave(tmp_path, monkeypatch, caplog, fault):
+    monkeypatch.setattr(tail, "sync_data", lambda _: None)
+
+    async def main():
+        async with pair(tmp_path / "j") as (a, _):
+            await commit_until_the_loop_syncs(a)
+            if fault == "lost name":
+                (tmp_path / "j-tail").unlink()
+            else:
+                errors = itertools.chain([OSError(errno.EIO, "I/O error")], itertools.repeat(None))
+                monkeypatch.setattr(tail, "sync_data", mock.Mock(side_effect=errors))
+            a.send(b"1")
+            ends = []
+            with mock.patch.object(socket.socket, "send") as send:
+                assert not a.try_commit(ends.append, may_block=True)
+            assert not send.called
+            await until(lambda: ends)
+            assert ends == [fault == "failed sync"]
+
+    run(main())
+    assert ("written anew" in caplog.text) == (fault == "failed sync")
 
 
 @pytest.mark.parametrize("end_of_pause", ["its time", "hurry", "replicated", "close"])

@@ -84,6 +84,10 @@ class DiskWorker:
         self.start(job, lambda error: done.set_result(None) if error is None else done.set_exception(error))
         return done
 
+    def do_here(self, job: Callable[[], bool]) -> bool:
+        """Run a short job in the caller's thread, and return its result. A simulation lets time pass here."""
+        return job()
+
     def stop(self) -> None:
         """End the thread after the jobs so far, whose pauses are cut short."""
         self._stopping.set()

@@ -3,6 +3,9 @@
 A reply goes through up to two waits. It stays in its connection's output until the end of this turn of the event loop,
 when the open batch is sent. At a site with a journal it is then *deferred* until the journal has that batch. Replies to
 reads wait too, since a read may show a write that a crash would undo.
+
+While a site serves one client alone, nobody gains from an event loop that goes on during the sync. The gate then lets
+the group sync on the loop.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from causalcast.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from causalcast.store.data.replication.replica import SiteReplica
+    from causalcast.store.engine.client import Client
     from causalcast.store.engine.statistics import Statistics
     from causalcast.store.server.connection import ClientConnection
     from causalcast.store.server.sender import BatchSender
@@ -32,6 +36,10 @@ STALL_S: Final = 1.0
 """Reads wait for the journal no longer than this. Writes fail after so long if the journal reports errors."""
 RETRY_S: Final = 0.1
 """The pause after a commit that has failed."""
+ALONE_MS: Final = 1000
+"""A site serves one client alone if no other has sent anything for so long."""
+LOOK_MS: Final = 100
+"""The other clients are looked at no more often than this."""
 _UNSAVED: Final = b"-MISCONF the journal cannot be written; this write is not safe, but may still take effect\r\n"
 
 
@@ -43,12 +51,20 @@ class ReplyGate:
     """
 
     def __init__(
-        self, group: Group, replica: SiteReplica, sender: BatchSender, statistics: Statistics, *, journaled: bool
+        self,
+        group: Group,
+        replica: SiteReplica,
+        sender: BatchSender,
+        statistics: Statistics,
+        clients: dict[int, Client],
+        *,
+        journaled: bool,
     ) -> None:
         self._group = group
         self._replica = replica
         self._sender = sender
         self._statistics = statistics
+        self._clients = clients
         self._journaled = journaled
         self._loop = asyncio.get_running_loop()
         self._outbox: dict[ClientConnection, None] = {}
@@ -56,6 +72,9 @@ class ReplyGate:
         self._scheduled = False
         """The end of this turn is scheduled."""
         self._linger = Linger()
+        self._looked_ms = 0
+        self._has_one_client = False
+        """At `_looked_ms`, at most one client had sent something within `ALONE_MS`."""
         self._lingering: asyncio.TimerHandle | None = None
         self._deferred: deque[tuple[int, ClientConnection, bytes, bool]] = deque()
         """Replies, each with the counter of the message it waits for, and whether it answers a write."""
@@ -88,10 +107,18 @@ class ReplyGate:
         if self._scheduled:
             return
         if self._linger.is_alone(connection):
+            if not 0 <= self._replica.now - self._looked_ms < LOOK_MS:
+                self._look_for_others(connection)
             self._scheduled = True
-            self._end_turn()
+            self._end_turn(may_block=self._has_one_client)
         else:
             self._end_turn_soon()
+
+    def _look_for_others(self, connection: ClientConnection) -> None:
+        """Find out whether any client but `connection` is active. O(clients)."""
+        self._looked_ms = self._replica.now
+        since = self._looked_ms - ALONE_MS
+        self._has_one_client = all(each is connection or each.active < since for each in self._clients.values())
 
     def hurry(self) -> None:
         """Have the open batch sent at the end of this turn, without lingering for more clients."""
@@ -110,7 +137,7 @@ class ReplyGate:
         if not self._scheduled and (self._outbox or needs_commit):
             self._end_turn_soon()
 
-    def _end_turn(self) -> None:
+    def _end_turn(self, *, may_block: bool = False) -> None:
         """Send the open batch, unless it lingers, and write or defer the replies of this turn."""
         now = time.monotonic()
         is_open = self._replica.context is not None
@@ -125,7 +152,7 @@ class ReplyGate:
             self._linger.answered(self._outbox, now)
         try:
             if self._journaled and not self._is_committing and (is_open or self._unsynced_since is not None):
-                self._commit()
+                self._commit(may_block=may_block)
             else:
                 self._sender.flush()
         except CausalcastError:
@@ -147,11 +174,11 @@ class ReplyGate:
 
     # The wait for the journal
 
-    def _commit(self) -> None:
+    def _commit(self, *, may_block: bool = False) -> None:
         """Have the group send the open batch and commit all batches. Raises what has ended the group."""
         self._is_committing = True
         try:
-            is_safe = self._group.try_commit(self._commit_ended)
+            is_safe = self._group.try_commit(self._commit_ended, may_block=may_block)
         except JournalError:
             self._commit_ended(False)
             return
