@@ -109,6 +109,7 @@ nav:
       - Links and backpressure: internals/runtime.md
       - The tcb-dynamic protocol: internals/tcb-dynamic.md
       - Inside the data types: internals/datatypes.md
+      - Words of the code: internals/vocabulary.md
       - What is tested: internals/tested.md
       - The simulator of sites: internals/simulator.md
 

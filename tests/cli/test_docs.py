@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import doctest
 import functools
 import importlib
 import re
@@ -17,6 +18,7 @@ from typer.testing import CliRunner
 
 from causalcast.cli.app import app
 from causalcast.protocols import STACKS
+from causalcast.testing import Cluster
 from causalcast.trace import EVENTS, TraceEvent
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -130,3 +132,14 @@ def test_every_text_that_a_page_of_symptoms_quotes_is_in_the_source(name: str, f
         texts = re.findall(r"`(.+?)`", cell)
         assert texts, cell
         assert [part for text in texts for part in text.split(" … ") if part not in source] == []
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("name", ["library/datatypes.md", "library/editors.md"])
+def test_the_sessions_in_a_page_print_what_they_show(name: str, seed: int) -> None:
+    session = "\n".join(re.findall(r"(?ms)^```pycon\n(.*?)^```$", page(name)))
+    with Cluster(seed) as cluster:
+        examples = doctest.DocTestParser().get_doctest(session, {"cluster": cluster}, name, name, 0)
+        failed, attempted = doctest.DocTestRunner(verbose=False).run(examples)
+    assert attempted
+    assert not failed

@@ -1,4 +1,4 @@
-"""The README and the first page of each folder of the manual, carried out from top to bottom.
+"""The README, the first page of each folder of the manual and its step-by-step guides, carried out from top to bottom.
 
 `tests/cli/reader.py` says how to mark their blocks.
 """
@@ -18,7 +18,8 @@ FIRST = {page.partition("/")[0]: page for page in reversed(NAVIGATION)}
 ELSEWHERE = {
     "research/tutorial.md",  # tests/examples/test_tutorial.py runs it
 }
-PAGES = ["README.md", *(f"docs/{page}" for page in sorted(set(FIRST.values()) - ELSEWHERE))]
+GUIDES = {"library/migrations.md"}
+PAGES = ["README.md", *(f"docs/{page}" for page in sorted({*FIRST.values(), *GUIDES} - ELSEWHERE))]
 
 
 def test_every_folder_is_in_the_navigation_and_begins_with_its_index() -> None:
