@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import ast
 import inspect
+import json
+import re
 import sys
 from collections import Counter
 from itertools import pairwise
@@ -11,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import typer
 
+import api_reference
 import performance
 from causalcast.cli.app import app
 from causalcast.cli.lab import RESULTS
@@ -93,6 +96,22 @@ def bounds() -> str:
     return table(("Name", "Value", "Meaning"), rows)
 
 
+def fields(path: str, heading: str) -> str:
+    """Each field of a struct below `causalcast`, with its type, its default and its docstring."""
+    struct = api_reference.public(path)
+    rows = []
+    for field in api_reference.members(struct, set()):
+        if isinstance(field.node, ast.AnnAssign):
+            kind = ast.unparse(field.node.annotation).removesuffix(" | None")
+            kind = re.sub(r"tuple\[(.*), \.\.\.\]", r"list[\1]", kind).replace(" | ", "` or `")
+            default = ast.literal_eval(field.node.value) if field.node.value else None
+            shown_default = "" if default is None else f"`{json.dumps(default)}`"
+            rows.append((f"`{field.name}`", f"`{kind}`", shown_default, field.docstring))
+    if any(row[2] for row in rows):
+        return table((heading, "Type", "Default", "Meaning"), rows)
+    return table((heading, "Type", "Meaning"), ((name, kind, meaning) for name, kind, _, meaning in rows))
+
+
 def probes() -> str:
     """Each probe with its options and metrics."""
     rows = []
@@ -128,6 +147,8 @@ def sections() -> Iterator[tuple[str, str, str]]:
     yield "reference/protocols.md", "the other stacks", stacks(deployable=False)
     yield "research/references.md", "the works", works()
     yield "reference/options.md", "the commands", "\n".join(options(typer.main.get_command(app), "causalcast"))
+    yield "audit/trace.md", "the fields", fields("trace.TraceEvent", "Field")
+    yield "audit/mapping.md", "the options", fields("audit.mapping.file.MappingOptions", "Key")
     yield "reference/limits.md", "the limits", bounds()
     yield "reference/probes.md", "the probes", probes()
     yield from (("research/reproduction.md", *each) for each in account())

@@ -16,6 +16,9 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
+from causalcast.audit.mapping.file import FIELDS
+from causalcast.audit.mapping.presets import PRESETS
+from causalcast.audit.mapping.promise import QUEUE_EVENTS, QUEUE_FIELDS
 from causalcast.cli.app import app
 from causalcast.protocols import STACKS
 from causalcast.testing import Cluster
@@ -104,6 +107,11 @@ def test_every_method_on_the_way_of_a_write_is_in_its_class(name: str) -> None:
 def test_the_page_of_the_trace_names_every_field_and_event() -> None:
     text = page("audit/trace.md")
     assert not {name for name in (*TraceEvent.__struct_fields__, *EVENTS) if f"`{name}`" not in text}
+
+
+def test_the_pages_of_the_mapping_name_every_field_event_and_preset() -> None:
+    assert [name for name in (*FIELDS, *PRESETS) if f"| `{name}` |" not in page("audit/mapping.md")] == []
+    assert [name for name in (*QUEUE_FIELDS, *QUEUE_EVENTS) if f"`{name}`" not in page("audit/queues.md")] == []
 
 
 def test_every_link_between_pages_and_from_the_readme_leads_somewhere() -> None:

@@ -46,16 +46,27 @@ class TraceEvent(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """One row of a trace. Fields that do not apply are `None` and are left out of the JSON."""
 
     process: str
+    """The process that logs. A process that has lost its state needs a new name."""
     seq: int
+    """The row's number within the process: 1, 2, 3, ... without gaps."""
     event: str
+    """What happened, such as `broadcast` or `deliver`."""
     origin: str | None = None
+    """The sender of the message. `origin` and `counter` identify a message in all logs."""
     counter: int | None = None
+    """The message's number at its sender, from 1 without gaps."""
     topic: str | None = None
+    """The topic, if topics are used. By default it is the whole group."""
     peer: str | None = None
+    """The other process of `send`, `receive` or `evict`. On `deliver`, `(void)` says that the payload was lost."""
     time_ns: int | None = None
+    """The local clock, for latency and grace periods. It never decides the order of a broadcast's events."""
     payload_bytes: int | None = None
+    """On `broadcast` and `send`: the size of the application's payload."""
     overhead_bytes: int | None = None
+    """On `broadcast` and `send`: the size of all other bytes on the wire."""
     context: tuple[tuple[str, int], ...] | None = None
+    """On `broadcast`: the origin and counter of each direct cause, if the system sends them with the message."""
 
 
 def other_schema(version: object) -> str | None:

@@ -50,14 +50,23 @@ class MappingOptions(msgspec.Struct, frozen=True):
     """The table `[options]`. Where `run_audit` has an argument of the same name, the argument wins."""
 
     order: str = "lines"
+    """How the events of a process are ordered: `"lines"` or `"time"`."""
     time_unit: str | None = None
+    """`"s"`, `"ms"`, `"us"` or `"ns"`, for numeric times that do not count from 1970."""
     processes: int | tuple[str, ...] | None = None
+    """The number or the names of the processes that must have a log."""
     crashed: tuple[str, ...] = ()
+    """The processes that crashed, although no log says so."""
     properties: tuple[str, ...] | None = None
+    """The properties to judge, such as `["P1", "P3"]`. By default all are judged."""
     members_throughout: bool = False
+    """Whether every process was a member for the whole run, so that it is owed every message of its topics."""
     grace: float | None = None
+    """The seconds within which a join or a leave takes effect, or within which a queue must handle a message."""
     across_topics: bool = False
+    """Whether causal order is also judged across topics."""
     wildcards: str = "auto"
+    """The syntax of subscriptions: `"auto"`, `"nats"`, `"mqtt"`, `"amqp"`, `"glob"` or `"none"`."""
     window: bool = False
     """Whether the logs of a broadcast are truncated at both ends. Those of a queue are always taken to be."""
     tolerance: float | None = None
