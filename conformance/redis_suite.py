@@ -12,7 +12,10 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from collections import Counter
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -21,12 +24,18 @@ from harness.store_sites import Cluster
 
 FOLDER: Final = Path("build/conformance").resolve()
 UNITS: Final = (
-    *(f"type/{name}" for name in ("string", "incr", "hash", "set", "zset", "list", "list-3")),
-    *("type/stream", "type/stream-cgroups"),
-    *("sort", "keyspace", "scan", "expire", "multi", "pubsub", "quit", "scripting", "geo", "hyperloglog"),
-    *("tracking", "functions", "bitops", "bitfield", "pubsubshard", "introspection"),
+    *("geo", "scripting", "sort", "scan", "hyperloglog", "bitops"),
+    *(f"type/{name}" for name in ("zset", "string", "list", "list-3", "set", "stream", "hash", "stream-cgroups", "incr")),
+    *("keyspace", "expire", "multi", "pubsub", "quit", "tracking", "functions", "bitfield", "pubsubshard"),
+    "introspection",
 )
-UNIT_LIMIT_S: Final = 900
+"""The long ones come first, so that the workers end together."""
+OPTIONS: Final = {"scripting": ("--set", "script-time-limit=10000")}
+"""The further options of a unit's site. Some scripts of the suite compute for more than a second."""
+WORKERS: Final = min(os.cpu_count() or 1, 4)
+"""A unit keeps about one core busy, since the suite and its site take turns."""
+SILENCE_LIMIT_S: Final = 300
+"""The suite gives a unit up when no test has ended for so long."""
 MAX_BASE_PORT: Final = 55_000
 """The suite also binds the port that lies 10,000 above its own."""
 
@@ -60,37 +69,39 @@ def fetch() -> Path:
 
 
 def run(source: Path, unit: str) -> Counter[str]:
-    """The outcomes of one unit; its output is kept beside the source."""
+    """Run one unit, print its counts and its failed tests, and return the counts. Its log is kept beside the source."""
+    began = time.monotonic()
     log = FOLDER / f"{Path(unit).name}.log"
     with (
         tempfile.TemporaryDirectory() as folder,
         Cluster(Path(folder), direct=True) as cluster,
         log.open("w") as output,
     ):
-        site = cluster.add("judged", "--durability", "none", "--set", "script-time-limit=10000")
+        site = cluster.add("judged", "--durability", "none", *OPTIONS.get(unit, ()))
         base_port = next(port for port in iter(free_port, None) if port <= MAX_BASE_PORT)
         line = ["tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(site.port), "--durable"]
         # needs:repl also leaves out the tests that would point a server at another address.
         line += ["--single", f"unit/{unit}", "--tags", "-slow -needs:debug -needs:repl", "--ignore-encoding"]
-        line += ["--ignore-digest", "--baseport", str(base_port), "--timeout", str(UNIT_LIMIT_S)]
+        line += ["--ignore-digest", "--baseport", str(base_port), "--timeout", str(SILENCE_LIMIT_S)]
         line += [word for name in skipped("redis_suite.skip") for word in ("--skiptest", name)]
         done = subprocess.run(
             line, cwd=source, stdout=output, stderr=output, check=False, env=os.environ | {"TERM": "dumb"}
         )
         output.write(site.log.read_text())
-    outcomes = Counter(re.findall(r"^\[(ok|err|skip)\]", log.read_text(errors="replace"), re.MULTILINE))
-    outcomes["err"] = max(outcomes["err"], done.returncode != 0)
+    text = log.read_text(errors="replace")
+    outcomes = Counter(re.findall(r"(?m)^\[(ok|err|skip)\]", text))
+    outcomes["err"] = max(outcomes["err"], int(done.returncode != 0))
+    counts = f"{outcomes['ok']:4} passed {outcomes['err']:3} failed {outcomes['skip']:3} skipped"
+    failures = re.findall(r"(?m)^\[(?:err|exception|TIMEOUT)\].*", text)
+    print(f"{unit:19} {counts} {time.monotonic() - began:4.0f} s", *failures, sep="\n  ", flush=True)
     return outcomes
 
 
 def main() -> int:
     """Run the units; status 1 if a test fails that is not in the skip file."""
-    source, total = fetch(), Counter[str]()
-    for unit in sys.argv[1:] or UNITS:
-        total += (outcomes := run(source, unit))
-        print(
-            f"{unit:12} {outcomes['ok']:4} passed {outcomes['err']:3} failed {outcomes['skip']:3} skipped", flush=True
-        )
+    source = fetch()
+    with ProcessPoolExecutor(WORKERS) as workers:
+        total = sum(workers.map(partial(run, source), sys.argv[1:] or UNITS), Counter[str]())
     print(f"{total['ok']} passed, {total['err']} failed, {total['skip']} skipped; logs are in {FOLDER}")
     return int(total["err"] > 0)
 
