@@ -13,7 +13,7 @@ from causalcast.store.numbers cimport integer
 cdef tuple _group(Client client, bytes key, bytes name, str where=*)
 cdef _bounded(count, ConsumerGroup group, bytes consumer)
 cdef _acknowledgement(Client client, bytes key)
-cdef _serve(Client client, bytes key, ConsumerGroup group, bytes consumer, dict changes)
+cdef _serve(Client client, bytes key, ConsumerGroup group, bytes consumer, dict changes, bint is_active=*)
 cdef tuple _source(Client client, ReadRequest request, at)
 @cython.locals(stream=StreamValue, group=ConsumerGroup, position=GroupPosition, key=bytes, entries=list, ids=list, changes=dict)
 cdef list _read(Client client, ReadRequest request, at)

@@ -19,6 +19,7 @@ from causalcast.store.commands.types.streams import (
     replies,
     starting_top,
 )
+from causalcast.store.data.operations import FORMAT_3
 from causalcast.store.data.types import group_positions
 from causalcast.store.data.types.chunks import CHUNK_ELEMENTS, ChunkedMap
 from causalcast.store.data.types.group_positions import deliver, unread
@@ -29,11 +30,13 @@ from causalcast.store.data.types.groups import (
     LAST_ID,
     LEASE,
     LEASED,
+    NEVER_ACTIVE,
     NO_ID,
     PENDING,
     POSITION,
     UNKNOWN,
     ConsumerGroup,
+    ConsumerTimes,
     delivery,
     parse_delivery,
     preceding,
@@ -51,7 +54,7 @@ if TYPE_CHECKING:
 
 _Changes: TypeAlias = dict[bytes, Any]
 SERVED_MS: Final = 100
-"""The time at which a consumer was last seen is written at most this often, so its idle time may be so much more."""
+"""Each time of a consumer is written at most this often, so `idle` and `inactive` may be so much too high."""
 REMOVED_AT_ONCE: Final = 2000
 """The most pending entries that one write of XGROUP DELCONSUMER removes."""
 MAX_DELIVERED_BYTES: Final = 2**21
@@ -94,13 +97,22 @@ def _acknowledgement(client: Client, key: bytes) -> bytes | None:
     return ACKNOWLEDGED if is_shared(client, key) else None
 
 
-def _serve(client: Client, key: bytes, group: ConsumerGroup, consumer: bytes, changes: _Changes) -> None:
-    """Write the `changes` of a read or a claim, and the time at which the consumer was seen if that is due."""
+def _serve(
+    client: Client, key: bytes, group: ConsumerGroup, consumer: bytes, changes: _Changes, is_active: bool = False
+) -> None:
+    """Write the `changes` of a read or a claim, and the consumer's times if they are due.
+
+    A consumer `is_active` if the changes make an entry pending for it anew. While a site reads only format 2, which
+    has one time for each consumer, every read and claim counts as activity.
+    """
     db = client.db
     served = group.served.get(consumer)
     now: int = db.replica.now
-    if served is None or now - served >= SERVED_MS:
-        changes[group.prefix + CONSUMER + consumer] = now.to_bytes(8)
+    if served is None or now - (served.active_ms if is_active else served.seen_ms) >= SERVED_MS:
+        active_ms = now
+        if not is_active and client.engine.formats.adopt(FORMAT_3):
+            active_ms = NEVER_ACTIVE if served is None else served.active_ms
+        changes[group.prefix + CONSUMER + consumer] = ConsumerTimes(now, active_ms).dump()
     db.update(key, StreamValue, changes, False)
     if served is None:
         db.notify("t", "xgroup-createconsumer", key)
@@ -276,7 +288,7 @@ def _read(client: Client, request: ReadRequest, at: Integer) -> Read:
         value = delivery(client.db.replica.now, 1, request.consumer)
         for each in ids:
             changes[prefix + each] = value
-    _serve(client, key, group, request.consumer, changes)
+    _serve(client, key, group, request.consumer, changes, request.acknowledges)
     return read
 
 
@@ -430,7 +442,7 @@ class _Claims:
     def write(self) -> None:
         """Make the changes. Raises `AbortError` before that if the reply would be too large."""
         require_sendable([StreamValue.text(LAST_ID), self.claimed, self.gone])
-        _serve(self._client, self._key, self.group, self._consumer, self.changes)
+        _serve(self._client, self._key, self.group, self._consumer, self.changes, bool(self.claimed))
 
 
 @command("xclaim", -6, "write fast @stream")
@@ -526,8 +538,11 @@ def _xinfo_consumers(client: Client, args: Arguments) -> Reply:
     found = []
     now: int = client.db.replica.now
     for name in group.consumers():
-        idle = max(now - group.served.get(name, now), 0)
-        found.append({b"name": name, b"pending": len(group.owned.get(name, ())), b"idle": idle, b"inactive": idle})
+        seen_ms, active_ms = group.served.get(name, (now, now))
+        idle = max(now - seen_ms, 0)
+        inactive = NEVER_ACTIVE if active_ms == NEVER_ACTIVE else max(now - active_ms, 0)
+        pending = len(group.owned.get(name, ()))
+        found.append({b"name": name, b"pending": pending, b"idle": idle, b"inactive": inactive})
     return found
 
 
@@ -567,10 +582,11 @@ def _in_full(client: Client, stream: StreamValue, name: bytes, group: ConsumerGr
         ]
 
     consumers = []
+    now: int = client.db.replica.now
     for each in group.consumers():
-        served = group.served.get(each, client.db.replica.now)
+        seen_ms, active_ms = group.served.get(each, (now, now))
         owned = len(group.owned.get(each, ()))
-        times = {b"name": each, b"seen-time": served, b"active-time": served}
+        times = {b"name": each, b"seen-time": seen_ms, b"active-time": active_ms}
         consumers.append(times | {b"pel-count": owned, b"pending": pending(each)})
     lists = {b"pel-count": group.pending(), b"pending": pending(None), b"consumers": consumers}
     return {b"name": name, **_progress(stream, group), **lists}

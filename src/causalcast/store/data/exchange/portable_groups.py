@@ -14,6 +14,7 @@ from causalcast.store.data.types.groups import (
     PENDING,
     POSITION,
     UNKNOWN,
+    ConsumerTimes,
     delivery,
     parse_delivery,
     preceding,
@@ -41,9 +42,8 @@ def exported_groups(stream: StreamValue) -> list[RdbGroup]:
             for field, value in stream.items.after(prefix, prefix + LAST_ID)
         }
         consumers = {each: list(group.owned.get(each, ())) for each in group.consumers()}
-        exported.append(
-            RdbGroup(name, last, pending, consumers, {each: group.served.get(each, 0) for each in consumers})
-        )
+        seen_ms = dict.fromkeys(consumers, 0) | {each: times.seen_ms for each, times in group.served.items()}
+        exported.append(RdbGroup(name, last, pending, consumers, seen_ms))
     return exported
 
 
@@ -63,6 +63,7 @@ def imported_stream(value: RdbValue) -> tuple[bytes, Any, dict[bytes, bytes]]:
         fields[prefix + LEASE] = LEASED
         fields[prefix + POSITION] = group_positions.position_at(stream, group.last_id, read).dump()
         for name, ids in group.consumers.items():
-            fields[prefix + CONSUMER + name] = group.served_ms[name].to_bytes(8)
+            seen_ms = group.served_ms[name]
+            fields[prefix + CONSUMER + name] = ConsumerTimes(seen_ms, seen_ms).dump()
             fields.update((prefix + PENDING + each, delivery(*group.pending[each], name)) for each in ids)
     return top, entries, fields

@@ -4,7 +4,7 @@
 |---|---|---|
 | the group's *lease* | a mark that XGROUP CREATE assigns | all stay |
 | its `GroupPosition` | which entries it has passed | they are joined |
-| each consumer | when it was last served | the latest counts |
+| each consumer | its `ConsumerTimes` | the latest of each time counts |
 | each pending entry | time, deliveries, consumer | the last, with the most deliveries; `ACKNOWLEDGED` beats all |
 
 The state is a function of the writes and of happens-before. An assignment is *live* unless a later assignment or
@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -49,6 +49,7 @@ ACKNOWLEDGED: Final = b""
 """Assigned to a pending entry, it removes that and the deliveries and claims that have not seen it."""
 NO_LANE: Final = b""
 UNKNOWN: Final = -1
+NEVER_ACTIVE: Final = -1
 _NAME_AT: Final = len(GROUPS) + 4
 
 
@@ -90,6 +91,25 @@ def delivery(at_ms: int, count: int, consumer: bytes) -> bytes:
 def parse_delivery(value: bytes) -> tuple[int, int, bytes]:
     """Return the time, the number of deliveries and the consumer from the value of a pending entry."""
     return number(value, 0, 8), number(value, 8, 16), value[16:]
+
+
+class ConsumerTimes(NamedTuple):
+    """Redis's `seen-time` and `active-time` of a consumer, in milliseconds."""
+
+    seen_ms: int
+    """When the consumer last tried to read or to claim."""
+    active_ms: int
+    """When an entry last became pending for the consumer, or `NEVER_ACTIVE`."""
+
+    def dump(self) -> bytes:
+        """Return the value of the consumer's field. Equal times are written once; two times need store format 3."""
+        seen = self.seen_ms.to_bytes(8)
+        return seen if self.active_ms == self.seen_ms else seen + self.active_ms.to_bytes(8, signed=True)
+
+
+def load_times(value: bytes) -> ConsumerTimes:
+    """Return the times that `ConsumerTimes.dump` has encoded."""
+    return ConsumerTimes(int.from_bytes(value[:8]), int.from_bytes(value[-8:], signed=True))
 
 
 class GroupPosition:
@@ -208,6 +228,16 @@ class _PositionCell(GroupCell):
         return values[0] if len(values) == 1 else _joined(list(map(load_position, values))).dump()
 
 
+class _ConsumerCell(GroupCell):
+    """The cell of a consumer. A read that finds nothing does not hide a concurrent one that gets entries."""
+
+    def merged(self, values: list[bytes]) -> bytes | None:
+        if len(values) == 1:
+            return values[0]
+        times = list(map(load_times, values))
+        return ConsumerTimes(max([each.seen_ms for each in times]), max([each.active_ms for each in times])).dump()
+
+
 class _PendingCell(GroupCell):
     """The cell of a pending entry. An acknowledgement beats concurrent deliveries and claims."""
 
@@ -235,7 +265,7 @@ def acknowledgement(timestamp: Timestamp) -> Acknowledgement:
     return Acknowledgement(None, [(timestamp, ACKNOWLEDGED)])
 
 
-_CELLS: Final = {LEASE: GroupCell, POSITION: _PositionCell, CONSUMER: GroupCell, PENDING: _PendingCell}
+_CELLS: Final = {LEASE: GroupCell, POSITION: _PositionCell, CONSUMER: _ConsumerCell, PENDING: _PendingCell}
 
 
 def cell_type_of(field: bytes) -> type[GroupCell]:
@@ -268,8 +298,8 @@ class ConsumerGroup:
         self.fields = 0
         """The number of the stream's fields that belong to this group. The index is dropped at 0."""
         self._position: bytes | None = None
-        self.served: dict[bytes, int] = {}
-        """By consumer, the time at which it was last served."""
+        self.served: dict[bytes, ConsumerTimes] = {}
+        """By consumer, when it was last seen and last active."""
         self.owned: dict[bytes, ChunkedMap] = {}
         """By consumer, the IDs of its pending entries, if it has any."""
 
@@ -313,4 +343,4 @@ class ConsumerGroup:
         elif new is None:
             self.served.pop(subject, None)
         else:
-            self.served[subject] = int.from_bytes(new)
+            self.served[subject] = load_times(new)
