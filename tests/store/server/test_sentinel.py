@@ -92,6 +92,34 @@ def test_in_a_rolling_update_a_follower_moves_only_for_its_own_site(tmp_path, ma
     run(tmp_path, scenario, THREE)
 
 
+@pytest.mark.parametrize("absence", ["restart", "partition"])
+@pytest.mark.parametrize(("masters", "is_closed"), [(["tokyo"], True), (["tokyo", "paris"], False), ([], False)])
+def test_a_site_closes_the_connections_that_a_pool_of_jedis_has_left_behind(tmp_path, absence, masters, is_closed):
+    async def scenario(sites):
+        await asyncio.sleep(1)
+        with contextlib.ExitStack() as stack:
+            for master in masters:
+                stack.enter_context(contextlib.closing(Follower(sites, master)))
+            await asyncio.sleep(1)
+            pooled = await sites.dial("paris")
+            await pooled("client setinfo lib-name jedis")
+            of_another_library = await sites.dial("paris")
+            if absence == "restart":
+                await sites.stop("tokyo")
+                await asyncio.sleep(SETTLED_S)
+                assert await pooled("ping") == "PONG"
+                await sites.start("tokyo")
+            else:
+                with sites.apart("tokyo"):
+                    await asyncio.sleep(SETTLED_S)
+                    assert await pooled("ping") == "PONG"
+            await asyncio.sleep(SETTLED_S)
+            assert pooled.reader.at_eof() == is_closed
+            assert await of_another_library("ping") == "PONG"
+
+    run(tmp_path, scenario)
+
+
 def test_one_cut_link_moves_no_follower(tmp_path):
     async def scenario(sites):
         await asyncio.sleep(1)

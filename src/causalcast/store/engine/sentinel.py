@@ -12,6 +12,10 @@ The last row serves clients that ask their sentinels in turn, and so find the fi
 clients that follow whichever sentinel has spoken last, so all sites must give the same answer. The senior site is the
 one that has served for longest. It changes only when it is lost, not when another site stops or comes back.
 
+A Sentinel closes the connections of a master that it demotes, and `JedisSentinelPool` relies on that: the pool keeps a
+connection that is in use while it moves. So a site that is no longer named closes those connections too. Otherwise one
+pool would stay at two sites, and miss its own writes.
+
 Sources: Redis's "Sentinel client spec", and `JedisSentinelPool`, Lettuce's `SentinelTopologyRefresh` and
 StackExchange.Redis's `ConnectionMultiplexer.Sentinel`.
 """
@@ -38,6 +42,8 @@ if TYPE_CHECKING:
 
 INTRODUCTION_MS: Final = 5000
 """For so long after its start, a site waits for the announcements of the connected sites before it names another."""
+MOVING_MS: Final = 1000
+"""For so long after a site has named another, Jedis may finish its commands there and close its idle connections."""
 _SWITCH: Final = b"+switch-master"
 _DOWN: Final = b"+sdown"
 
@@ -75,6 +81,8 @@ class Sentinel:
         """The other sites that were serving at the last tick."""
         self._asked: dict[int, bytes] = {}
         """By the ID of a client, the name whose address it has asked for."""
+        self._moved_hosts: dict[str, int] = {}
+        """The hosts whose Jedis was told to leave this site, each with the end of its `MOVING_MS`."""
 
     def begin_serving(self) -> None:
         """Record that this site takes clients from now on."""
@@ -139,13 +147,45 @@ class Sentinel:
         before = self._announced
         after = self._serving_sites(connected)
         self._announced = after
-        if before == after:
-            return
+        if before != after:
+            self._publish_changes(before, after)
+            for host in self._pooling_hosts(before) - self._pooling_hosts(after):
+                self._moved_hosts[host] = self._replica.now + MOVING_MS
+        if self._moved_hosts:
+            self._close_left_connections(clients)
+
+    def _publish_changes(self, before: list[_Nominee], after: list[_Nominee]) -> None:
         lost = [site for site in before if site not in after]
         for client, head in self._subscribers(_DOWN):
             self._pubsub.due += ((client, Push([*head, text])) for text in self._losses(client, lost, after))
         for client, head in self._subscribers(_SWITCH):
             self._pubsub.due += ((client, Push([*head, text])) for text in self._switches(client, before, after))
+
+    def _pooling_hosts(self, others: list[_Nominee]) -> set[str]:
+        """Return the hosts of the Jedis subscribers whose master is this site, if these other sites serve."""
+        return {
+            _host_of(client)
+            for client, _ in self._subscribers(_SWITCH)
+            if _is_jedis(client)
+            and client.id in self._asked
+            and self._master_among(others, client, self._asked[client.id]) == self._own
+        }
+
+    def _close_left_connections(self, clients: dict[int, Client]) -> None:
+        """Close the connections that Jedis still has here after its time for a move. O(clients) for each move.
+
+        A connection does not say to which pool it belongs, so a host that has another pool here keeps all of them.
+        """
+        due = {host for host, until_ms in self._moved_hosts.items() if until_ms <= self._replica.now}
+        if not due:
+            return
+        for host in due:
+            del self._moved_hosts[host]
+        gone = due - self._pooling_hosts(self._announced)
+        for client in list(clients.values()):
+            is_for_data = client.id not in self._asked and not client.subscribed
+            if is_for_data and _is_jedis(client) and _host_of(client) in gone:
+                client.close()
 
     def _running(self, connected: list[str]) -> list[NeighbourSite]:
         """Return those of the connected sites whose announcements are known to be of their present process."""
@@ -169,7 +209,7 @@ class Sentinel:
         return sorted({self._own.name, *(member_name(each).encode() for each in self._sites.others())})
 
     def _follows_all_sentinels(self, client: Client) -> bool:
-        return self.is_at_own_port(client) or client.library[0].lower().startswith(b"jedis")
+        return self.is_at_own_port(client) or _is_jedis(client)
 
     def _is_agreed(self, client: Client, name: bytes) -> bool:
         """Return whether all sites must name the same master to this client."""
@@ -231,6 +271,14 @@ class Sentinel:
                 new = min([self._own, *after])
             if old.name != new.name or old.address != new.address:
                 yield b" ".join([name, *self._address_of(old, client), *self._address_of(new, client)])
+
+
+def _is_jedis(client: Client) -> bool:
+    return client.library[0].lower().startswith(b"jedis")
+
+
+def _host_of(client: Client) -> str:
+    return split_address(client.address)[0]
 
 
 def _takes_clients(site: NeighbourSite) -> bool:
