@@ -25,13 +25,19 @@ from harness.store_sites import Cluster
 FOLDER: Final = Path("build/conformance").resolve()
 UNITS: Final = (
     *("geo", "scripting", "sort", "scan", "hyperloglog", "bitops"),
-    *(f"type/{name}" for name in ("zset", "string", "list", "list-3", "set", "stream", "hash", "stream-cgroups", "incr")),
+    *(
+        f"type/{name}"
+        for name in ("zset", "string", "list", "list-3", "set", "stream", "hash", "stream-cgroups", "incr")
+    ),
     *("keyspace", "expire", "multi", "pubsub", "quit", "tracking", "functions", "bitfield", "pubsubshard"),
     "introspection",
 )
 """The long ones come first, so that the workers end together."""
-OPTIONS: Final = {"scripting": ("--set", "script-time-limit=10000")}
-"""The further options of a unit's site. Some scripts of the suite compute for more than a second."""
+OPTIONS: Final = {
+    "scripting": ("--set", "script-time-limit=10000"),  # some scripts compute for seconds
+    "introspection": ("--set", "lua-time-limit=5000"),  # it sets this default again, which raises script-time-limit
+}
+"""The further options of a unit's site."""
 WORKERS: Final = min(os.cpu_count() or 1, 4)
 """A unit keeps about one core busy, since the suite and its site take turns."""
 SILENCE_LIMIT_S: Final = 300

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import random
+import re
 import socket
 import time
 
@@ -13,12 +14,26 @@ from harness.store_sites import redis_server
 from tests.store.drawn import COMMON, RELAY, UNORDERED, VALUES, draw
 from tests.store.world import World
 
+COORDINATE = re.compile(rb",?(-?\d+\.\d+(?:e[+-]\d+)?)\r\n")
+
 
 def read(stream):
     line = stream.readline()
     if line[0] in b"*~%":
         return line, [read(stream) for _ in range(int(line[1:]) * (1 + (line[:1] == b"%")))]
     return line, stream.read(int(line[1:]) + 2) if line[0] in b"$=" and line[1:2] != b"-" else b""
+
+
+def in_substance(args, reply):
+    """Return a reply without the text of its error, and without digits that are more than a float needs."""
+    head, body = reply
+    if isinstance(body, list):
+        return head, [in_substance(args, each) for each in body]
+    if head[:1] == b"-":
+        return head.split()[0], b""
+    if args[0].startswith(b"geo") and (number := COORDINATE.fullmatch(body or head)):
+        return head[:1], round(float(number[1]), 9)
+    return reply
 
 
 class Pair:
@@ -33,6 +48,10 @@ class Pair:
         self._link.sendall(encode(args))
         self.world.now = time.time_ns() // 10**6
         return read(io.BytesIO(encode(self.node("", *args), self.node.client.resp3))), read(self._replies)
+
+    def version(self):
+        """Return the server's version of Redis, such as `7.0`."""
+        return re.search(rb"redis_version:(\d+\.\d+)", self(b"info", b"server")[1][1])[1].decode()
 
     def differences(self, groups, seeds, values=VALUES, alike=lambda _args, reply: reply):
         """Return a line for each command whose replies have differed. `alike` takes out what may differ."""

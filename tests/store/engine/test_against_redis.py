@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from tests.store.differential import pair
+from tests.store.differential import in_substance, pair
 from tests.store.drawn import GROUPS
-from tests.store.world import RUNS
+from tests.store.world import RUNS, World
 
 LONG_NUMBER = re.compile(rb",?(-?(?:\d+\.\d+|\d{17,}|[\d.]+e[+-]\d+))\r\n")
 
@@ -25,11 +25,28 @@ def alike(args, reply):
     return reply
 
 
+def alike_in_any_version(args, reply):
+    return in_substance(args, alike(args, reply))
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("protocol", [b"2", b"3"])
 def test_random_commands_get_the_replies_of_redis(protocol):
     with pair(protocol) as both:
-        if b"redis_version:7.0." not in both(b"info", b"server")[1][1]:
-            pytest.skip("other versions than Redis 7.0 print floats and errors differently")
-        differences = both.differences(GROUPS, range(RUNS), alike=alike)
+        compared = alike if both.version() in {"7.0", "7.4"} else alike_in_any_version
+        differences = both.differences(GROUPS, range(RUNS), alike=compared)
     assert not differences, differences
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("bitpos k 0 x 1 y", "not an integer"),
+        ("bitpos k 0 0 x y", "syntax"),
+        ("bitpos k 0 0 x bit", "not an integer"),
+        ("bitcount k 0 x y", "not an integer"),
+        ("bitcount k 0 1 y", "syntax"),
+    ],
+)
+def test_a_range_of_bits_is_checked_in_the_order_of_redis_7_4(line, error):
+    assert error in str(World().nodes[0](line))

@@ -1,4 +1,4 @@
-"""Random commands of consumer groups get the replies of Redis 7.0. `make conformance` compares the rest with 7.4."""
+"""Random commands of consumer groups get the replies of any Redis from 7.0 on, and in full those of 7.4."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.store.differential import pair
+from tests.store.differential import in_substance, pair
 from tests.store.drawn import VALUES
 from tests.store.world import RUNS
 
@@ -26,27 +26,30 @@ WORDS = VALUES | {
     "C": ["a", "b"],
     "D": ["9-0", "9-0", "9-1", "9-2", "9-3", "9-5", "3-0", "3-1", "3", "0-0", "z"],
 }
-TIMES = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"inactive", b"seen-time", b"active-time"}
-
-
-CHANGED_SINCE_7_0 = {b"consumers", b"lag", b"entries-read"}
-"""Later versions create a consumer for a read that finds nothing, and know the lag after trimming."""
-TEMPLATES_FOR_7_0 = ";".join(
+TIMES = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"seen-time"}
+TIMES_OF_ACTIVITY = {b"inactive", b"active-time"}
+"""These are -1 for a consumer that has never been active."""
+CHANGED_BETWEEN_VERSIONS = {b"consumers", b"lag", b"entries-read"}
+"""After 7.0, a read that finds nothing creates its consumer, and the lag is known after trimming."""
+AFTER_7_4 = {
+    *(b"idmp-duration", b"idmp-maxsize", b"pids-tracked", b"iids-tracked", b"iids-added", b"iids-duplicates"),
+    b"nacked-count",
+}
+TEMPLATES_FOR_ANY_VERSION = ";".join(
     each for each in TEMPLATES.split(";") if not re.search("createconsumer|xinfo consumers|xsetid", each)
 )
 
 
 def timeless(reply, hidden=TIMES):
-    """Return a reply without times, sizes of trees, and the fields that came after Redis 7.0."""
+    """Return a reply of XINFO without its times, and without the fields that are `hidden`."""
     head, body = reply
     if not isinstance(body, list):
         return b":time" if head[:1] == b":" and int(head[1:]) > 10**12 else head, body
-    dropped = {
-        at + x
-        for at, each in enumerate(body)
-        for x in (0, 1)
-        if not isinstance(each[1], list) and each[1][:-2] in hidden
-    }
+    dropped = set()
+    for at, (_, text) in enumerate(body):
+        name = None if isinstance(text, list) else text[:-2]
+        if name in hidden or (name in TIMES_OF_ACTIVITY and body[at + 1][0] != b":-1\r\n"):
+            dropped |= {at, at + 1}
     return head[:1], [timeless(each, hidden) for at, each in enumerate(body) if at not in dropped]
 
 
@@ -60,14 +63,25 @@ def alike(args, reply):
 
 
 def alike_in_7_0(args, reply):
-    return timeless(reply, TIMES | CHANGED_SINCE_7_0) if args[0] == b"xinfo" else alike(args, reply)
+    return timeless(reply, TIMES | CHANGED_BETWEEN_VERSIONS | AFTER_7_4) if args[0] == b"xinfo" else alike(args, reply)
+
+
+def alike_in_any_version(args, reply):
+    return alike_in_7_0(args, in_substance(args, reply))
+
+
+COMPARISONS = {"7.0": (TEMPLATES_FOR_ANY_VERSION, alike_in_7_0), "7.4": (TEMPLATES, alike)}
+
+
+def differences_from(both):
+    """Return the differences from a server, apart from what its version does otherwise than 7.4."""
+    templates, compared = COMPARISONS.get(both.version(), (TEMPLATES_FOR_ANY_VERSION, alike_in_any_version))
+    return both.differences([templates], range(RUNS // 4), WORDS, compared)
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("protocol", [b"2", b"3"])
 def test_random_commands_of_groups_get_the_replies_of_redis(protocol):
     with pair(protocol) as both:
-        if b"redis_version:7.0." not in both(b"info", b"server")[1][1]:
-            pytest.skip("`make conformance` compares with other versions than Redis 7.0")
-        differences = both.differences([TEMPLATES_FOR_7_0], range(RUNS // 4), WORDS, alike_in_7_0)
+        differences = differences_from(both)
     assert not differences, differences

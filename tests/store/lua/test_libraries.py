@@ -149,6 +149,17 @@ def test_scripts_pass_numbers_and_block_as_in_redis_7_4():
     assert node("eval", relay, b"0", b"wait", b"1", b"0") == 0
 
 
+@pytest.mark.parametrize("script", [b"return redis.call('incr', KEYS[1])", b"return redis.call('lpop', KEYS[1], -1)"])
+def test_the_interpreter_does_not_grow_with_the_number_of_calls(script):
+    node = World().nodes[0]
+    sizes = []
+    for _ in range(3):
+        for _ in range(1000):
+            node("eval", script, b"1", b"k")
+        sizes.append(node.engine.scripts.memory())
+    assert sizes[2] <= sizes[0]
+
+
 def test_the_time_limit_ends_a_loop_of_long_writes():
     node = World().nodes[0]
     node("config set script-time-limit 20")

@@ -112,6 +112,8 @@ def _bitpos(client: Client, args: Arguments) -> Reply:
     bit = integer(args[2])
     if bit not in {0, 1}:
         raise ReplyError("ERR The bit argument must be 1 or 0.")
+    if len(args) == 6:  # unlike BITCOUNT, Redis reads the unit before the end
+        _check_range([args[3], b"0", args[5]])
     _check_range(args[3:])
     value = client.db.text(args[1])
     if value is None:
