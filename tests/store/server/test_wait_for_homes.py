@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from functools import partial
+
 import pytest
 
 from causalcast import Group
@@ -30,7 +33,7 @@ def mean_wait(cluster, site, key):
 
 
 @pytest.mark.parametrize("durability", ["every-message", "interval"])
-def test_a_write_at_another_site_waits_for_a_few_syncs_and_never_for_their_pace(durability):
+def test_a_write_at_another_site_waits_for_two_syncs_and_never_for_their_pace(durability):
     rules = "--home", f"voted={','.join(NAMES)}", "--home", "single=paris", "--place", "placed=paris,london"
     with Cluster(seed=1) as cluster:
         for name in NAMES:
@@ -39,7 +42,7 @@ def test_a_write_at_another_site_waits_for_a_few_syncs_and_never_for_their_pace(
         cluster.network.delay = lambda _sender, _receiver: LINK_S
         cases = ("paris", "voted"), ("tokyo", "voted"), ("tokyo", "single"), ("tokyo", "placed")
         syncs = {case: mean_wait(cluster, *case) / SYNC_S for case in cases}
-    assert max(syncs.values()) < 4, syncs
+    assert max(syncs.values()) < 2.6, syncs
 
 
 def test_a_request_waits_for_its_sites_disk_only_after_a_write_that_the_disk_may_lack(monkeypatch):
@@ -62,3 +65,21 @@ def test_a_request_waits_for_its_sites_disk_only_after_a_write_that_the_disk_may
         tokyo.pipeline(transaction=False).incr("ordinary").incr("voted").execute()
         tokyo.incr("voted")
     assert early == [True, True, False, True]
+
+
+@pytest.mark.parametrize("command", ["incr", "get"])
+def test_no_site_syncs_for_an_acknowledgement_that_the_next_write_would_carry(command):
+    syncs = []
+    with Cluster(seed=1) as cluster:
+        for name in NAMES:
+            cluster.site(name, "--exact", ",".join(NAMES)).disk.mean_sync_s = SYNC_S
+        cluster.settle()
+        cluster.network.delay = lambda _sender, _receiver: LINK_S
+        tokyo = cluster["tokyo"].client()
+        for name in NAMES:
+            cluster[name].disk.before_sync = partial(syncs.append, name)
+        for _ in range(WRITES):
+            tokyo.incr("voted")
+            getattr(tokyo, command)("voted")
+    writes = 2 * WRITES if command == "incr" else WRITES
+    assert all(0.8 * writes < count < 1.2 * writes for count in map(syncs.count, NAMES)), Counter(syncs)

@@ -106,6 +106,7 @@ class CallLines:
                 await rpc.read(_PART)
                 if rpc.peer != member or not self.is_linked(rpc):
                     raise LinkError(f"{rpc.peer} listens in its place")
+                rpc.acknowledges_at_once = False
                 line.rpc = rpc
                 line.tried.set()
                 while True:
@@ -154,6 +155,7 @@ class CallLines:
             running.pop(number, None)
 
         rpc.keep_open()
+        rpc.acknowledges_at_once = False
         rpc.send(_CallPart(0))
         try:
             while True:
