@@ -16,7 +16,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar, Final
 
-from causalcast.protocols.membership.overlay import Overlay
+from causalcast.protocols.membership.overlay import Overlay, SeekingSchedule
 from causalcast.protocols.port import WireMessage
 
 if TYPE_CHECKING:
@@ -33,8 +33,6 @@ JOIN_AGAIN_NS: Final = 500_000_000
 LOST: Final = 16
 RESCUERS: Final = 3
 """Arcs that a process takes after it has lost all; with one each, such processes would form islands."""
-LONGEST_WAIT: Final = 16
-"""At most so many rounds between two attempts to reach a lost peer; they double from one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,11 +102,11 @@ class Arcs(Overlay):
         "_heard",
         "_linger",
         "_lost",
-        "_lost_wait",
         "_mixed",
         "_offered",
         "_quiet",
         "_rescuers",
+        "_seeking",
         "_theirs",
         "of",
     )
@@ -126,7 +124,7 @@ class Arcs(Overlay):
         self._offered: tuple[ProcessId, tuple[ProcessId, ...]] | None = None
         """The exchange at hand: with whom, and which arcs were offered."""
         self._lost: dict[ProcessId, None] = {}
-        self._lost_wait = (1, 1)
+        self._seeking = SeekingSchedule()
         self._heard: dict[ProcessId, None] = {}
         """The latest names in joins and exchanges, the oldest first."""
         self._contact: ProcessId | None = None
@@ -227,7 +225,7 @@ class Arcs(Overlay):
             if len(self._lost) >= LOST:
                 del self._lost[next(iter(self._lost))]
             self._lost[peer] = None
-            self._lost_wait = (1, 1)
+            self._seeking.restart()
             self._gone(peer)
             # Should it be there, and have taken this process for a neighbour meanwhile: it is none.
             self._port.send((peer,), Arc(False))
@@ -446,16 +444,10 @@ class Arcs(Overlay):
             )
 
     def _seek_lost(self) -> None:
-        left, wait = self._lost_wait
         if not self._neighbours:
             self._call_all()
-            return
-        if left > 1 or not self._lost:
-            self._lost_wait = (max(left - 1, 1), wait)
-            return
-        wait = min(2 * wait, LONGEST_WAIT)
-        self._lost_wait = (wait, wait)
-        self._port.send((self._one_of(tuple(self._lost)),), Meet(False))
+        elif self._seeking.is_due(self._port, has_lost_peers=bool(self._lost)):
+            self._port.send((self._one_of(tuple(self._lost)),), Meet(False))
 
     def _stir(self) -> None:
         """Let rounds go on or begin again, because members came or went nearby."""

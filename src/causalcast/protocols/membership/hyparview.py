@@ -48,7 +48,7 @@ from causalcast.protocols.membership.hyparview_messages import (
     Shuffle,
     ShuffleReply,
 )
-from causalcast.protocols.membership.overlay import DEFAULT_SIZE, SEEKING_ROUNDS, Overlay
+from causalcast.protocols.membership.overlay import DEFAULT_SIZE, Overlay, SeekingSchedule
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -62,8 +62,8 @@ JOIN_TIMER: Final = "hyparview.join"
 JOIN_AGAIN_NS: Final = 500_000_000
 """How long a joiner waits before it asks again, after a refusal or a broken link."""
 
-LONGEST_WAIT: Final = 32
-"""At most so many rounds between two attempts to reach a lost peer; they double from one."""
+SEEKING_ROUNDS: Final = 30
+"""For so many rounds after a loss, lost peers are tried in every round; then as `SeekingSchedule` says."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,11 +103,11 @@ class HyParView(Overlay):
         "_contact",
         "_given_up",
         "_lost",
-        "_lost_wait",
         "_passive",
         "_quiet",
         "_refused",
         "_round",
+        "_seeking",
         "_sent",
         "of",
     )
@@ -156,8 +156,7 @@ class HyParView(Overlay):
         """Rounds since a member came or went nearby."""
         self._awake = True
         """Whether another round is due."""
-        self._lost_wait = (1, 1)
-        """Rounds until a lost peer is tried again, and the wait after that."""
+        self._seeking = SeekingSchedule()
 
     def start(self) -> None:
         """Rounds begin at random, so that those of a group are spread over time."""
@@ -351,7 +350,7 @@ class HyParView(Overlay):
                 del self._lost[next(iter(self._lost))]
             self._lost[peer] = None
             if self._quiet < SEEKING_ROUNDS:
-                self._lost_wait = (1, 1)
+                self._seeking.restart()
         if peer in self._neighbours:
             self._down(peer)
             # Should it be there, and have taken this process for a neighbour meanwhile: it is none.
@@ -418,14 +417,9 @@ class HyParView(Overlay):
         self._ask(peer, high=True, instead=self._given_up)
 
     def _seek_lost(self) -> None:
-        left, wait = self._lost_wait
         candidates = [peer for peer in self._lost if peer not in self._asked]
-        if left > 1 or not candidates:
-            self._lost_wait = (max(left - 1, 1), wait)
-            return
-        wait = min(2 * wait, LONGEST_WAIT)
-        self._lost_wait = (wait, wait)
-        self._swap(self._one_of(candidates))
+        if self._seeking.is_due(self._port, has_lost_peers=bool(candidates)):
+            self._swap(self._one_of(candidates))
 
     # ------------------------------------------------------------------ views
 

@@ -19,8 +19,40 @@ DEFAULT_SIZE = 10_000
 RESERVE: Final = 8
 """A contact names so many of its latest joiners to the next, which turns to them if it loses all its neighbours."""
 
-SEEKING_ROUNDS: Final = 30
-"""For so many rounds after a loss, lost peers are tried in every round; then ever more rarely."""
+LONGEST_WAIT: Final = 10
+"""At most so many rounds pass between two attempts of a process to reach a lost peer."""
+
+
+class SeekingSchedule:
+    """In which rounds a process tries to reach one of its lost peers, so that a partitioned overlay merges again.
+
+    The waits double up to `LONGEST_WAIT`. A partition makes many processes lose peers in the same round, and they
+    would all try in the same rounds too. So each shortens one wait at random, and they take turns from then on.
+    """
+
+    __slots__ = ("_is_shifted", "_rounds_left", "_wait")
+
+    def __init__(self) -> None:
+        self.restart()
+
+    def restart(self) -> None:
+        """A peer was lost: try in the next round."""
+        self._rounds_left = 1
+        self._wait = 1
+        self._is_shifted = False
+
+    def is_due(self, port: Port, *, has_lost_peers: bool) -> bool:
+        """Count one round, and return whether to make an attempt in it."""
+        if self._rounds_left > 1 or not has_lost_peers:
+            self._rounds_left = max(self._rounds_left - 1, 1)
+            return False
+        if self._wait == LONGEST_WAIT and not self._is_shifted:
+            self._is_shifted = True
+            self._rounds_left = 1 + int(port.random.random() * LONGEST_WAIT)
+        else:
+            self._wait = min(2 * self._wait, LONGEST_WAIT)
+            self._rounds_left = self._wait
+        return True
 
 
 class Overlay(Membership):
