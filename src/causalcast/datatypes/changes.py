@@ -27,9 +27,9 @@ class Change(msgspec.Struct, frozen=True):
     """A batch has been applied."""
 
     dot: Dot
-    """The member that wrote it, and its number there."""
+    """The member that wrote the batch, and the batch's number at that member."""
     local: bool
-    """Whether this member wrote it."""
+    """Whether this member wrote the batch."""
     paths: tuple[tuple[str, ...], ...]
     """The values written or removed, each as its names from the top. A write need not have altered its value."""
     edits: dict[tuple[str, ...], list[Edit]]

@@ -12,19 +12,22 @@ class WrongTypeError(CausalcastError, TypeError):
 
 
 class CopyError(CausalcastError, TypeError):
-    """A write to a plain copy that nobody keeps, as in `replica["cart"]["tea"] = 5`; nothing was changed."""
+    """A write went to a temporary copy and would be lost, as in `replica["cart"]["tea"] = 5`.
+
+    Nothing was changed. Write through a handle instead: `replica.map("cart")["tea"] = 5`.
+    """
 
 
 class DeletedItemError(CausalcastError, LookupError):
-    """A write to a map or text whose item is not in its sequence; nothing was changed."""
+    """A write went to a map or text whose item is not in its sequence, as after a deletion. Nothing was changed."""
 
 
 class BatchError(CausalcastError, RuntimeError):
-    """A batch that gave up control, in which an inner batch failed, or that mixed in a held name; it was undone."""
+    """A batch was rolled back: its block awaited, an inner batch failed, or it wrote a held name and another name."""
 
 
 class NotHeldError(CausalcastError, RuntimeError):
-    """A top-level name that only its holders keep, at a replica that does not hold it; nothing was changed."""
+    """A top-level name is kept only by its holders, and this replica is not a holder. Nothing was changed."""
 
 
 class TokenError(CausalcastError, ValueError):
@@ -32,7 +35,7 @@ class TokenError(CausalcastError, ValueError):
 
 
 class FormatError(CausalcastError, ValueError):
-    """A state or a batch that is damaged or of another version; none of it was applied."""
+    """A state or a batch is damaged, or has another format version. No part of the data was applied."""
 
 
 class VersionError(FormatError):
@@ -46,4 +49,4 @@ class VersionError(FormatError):
 
 
 class HistoryError(CausalcastError, LookupError):
-    """A clone, or a version of a text, that needs batches which this replica does not have."""
+    """A clone, or a version of a text, needs batches that this replica does not have."""

@@ -35,11 +35,11 @@ _ADVICE: Final = "set() the whole value"
 
 
 class ExpiringMap(Mapping[str, Any]):
-    """A map whose entries each have a deadline. `Replica.expiring` returns it.
+    """A map whose entries each have a time to live (TTL). `Replica.expiring` returns the map.
 
-    An entry cannot be read from its deadline on, by the wall clock of the member that reads. Replicas that have asked
-    for the map remove such entries in the background. Of concurrent writes to one name the later wins, with its
-    deadline.
+    The TTL is stored as a *deadline*. From its deadline on, by the wall clock of the reading member, an entry cannot be
+    read. Replicas that have asked for the map remove expired entries in the background. Of concurrent writes to one
+    name, the last writer wins, with its deadline.
     """
 
     __slots__ = ("_map", "_now")
@@ -98,7 +98,7 @@ class ExpiringMap(Mapping[str, Any]):
         return deadline if deadline is not None and deadline > self._now() else None
 
     def set(self, name: str, value: object, *, seconds: float) -> None:
-        """Assign a plain value that expires after so many seconds."""
+        """Assign a plain value with a TTL of `seconds`."""
         deadline = self._after(seconds)
         with self._map._document.batch():
             self._remove_value(name)
@@ -106,9 +106,9 @@ class ExpiringMap(Mapping[str, Any]):
             self._deadlines.add(name, deadline)
 
     def increment(self, name: str, amount: int = 1, *, seconds: float) -> int:
-        """Add to a counter and return its value here. Only a new counter gets a deadline from `seconds`.
+        """Add to a counter, and return its value at this replica. Only a new counter gets the TTL `seconds`.
 
-        All members' increments count, each until the deadline that its member knew at the latest. Raises
+        The increments of all members count. No increment outlasts the deadline that its own member knew. Raises
         `WrongTypeError` if the entry was made by `set`.
         """
         fresh = self._after(seconds)

@@ -48,13 +48,13 @@ class LostBatch(msgspec.Struct, frozen=True):
     """A batch that this replica had, and that its group does not have or may not have."""
 
     dot: Dot
-    """The member that wrote it, which may be another one, and its number there."""
+    """The member that wrote the batch, which may be another member, and the batch's number there."""
     id: str
     """A text that is the same at every member that lists this batch, and differs for every other batch."""
     certain: bool
     """If false, the group may have the batch: nobody could prove either."""
     time: float
-    """When it was written by the hybrid clock, in seconds since 1970."""
+    """When the batch was written by the hybrid clock, in seconds since 1970."""
     writes: tuple[LostWrite, ...]
 
 

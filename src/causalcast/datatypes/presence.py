@@ -270,10 +270,11 @@ class Announcer:
 
 
 class Presence(MutableMapping[str, Any]):
-    """A room of plain values that last only as long as the processes that set them. `Replica.presence` returns it.
+    """A map of plain values that last only as long as the processes that set them (awareness, in Yjs).
 
-    Reading shows the values of all processes that this one has a link to. Writing and deleting change only those of
-    this process, and are no part of a batch. If several processes set one name, the latest value shows.
+    `Replica.presence` returns the map. Reads show the values of all processes to which this process has a link. Writes
+    and deletions change only the values of this process, and are not part of a batch. If several processes set the same
+    name, the latest value is shown.
     """
 
     __slots__ = ("_room", "_table")

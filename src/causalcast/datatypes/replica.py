@@ -63,30 +63,31 @@ def open(  # noqa: PLR0913 - all but the first by name
     catch_up: float = 0,
     **options: Unpack[GroupOptions],
 ) -> Replica:
-    """Return the replica at the member `name`.
+    """Return the replica of the member `name`, to be entered with `async with`.
 
-    Use it with `async with`, which founds its group, joins it or comes back.
+    Entering bootstraps (founds) a new group, joins a running group, or restarts the replica from its journal.
 
     Args:
-        name: Unique among the running members.
-        listen: `host:port`.
-        join: The address of a member, or a list that all replicas share.
-        peers: Instead of `join`: the other founders, name to `host:port`.
-        advertise: The `host:port` at which others reach this member, if it is not `listen`.
-        journal: A file with which this replica comes back after a crash or a `close`.
-        timeout: Seconds that entering may take.
-        history: `Replica.clone` can go back at least so many batches.
+        name: The member's name, unique among the running members.
+        listen: The `host:port` to listen on.
+        join: The address of a member, or a list of seed nodes that all replicas share.
+        peers: Instead of `join`: the other founding members, as a mapping of name to `host:port`.
+        advertise: The `host:port` at which other members reach this member, if it differs from `listen`.
+        journal: The file of the write-ahead log, with which this replica restarts after a crash or a `close`.
+        timeout: The seconds that entering may take.
+        history: The number of batches that `Replica.clone` can at least go back.
         observe: A plain function, called with each event of the group that is about members, losses or held names.
-        compare_every: Seconds between two comparisons of the values with the other members'; 0 turns them off here.
+        compare_every: The seconds between two comparisons of this replica's values with those of the other members.
+            0 turns the comparisons off at this replica.
         holds: Top-level names for which entering calls `Replica.hold`.
-        catch_up: Seconds for which entering then waits until the replica has the writes of all members that it reaches.
-        **options: The others of `causalcast.open`, such as `durability`, `group` and `tls`.
+        catch_up: The most seconds that entering then waits for the writes of all reachable members.
+        **options: The other arguments of `causalcast.open`, such as `durability`, `group` and `tls`.
 
     Raises:
-        TimeoutError: On entering, after `timeout`. It says what the replica was waiting for.
-        GroupClosedError: On entering, if it still waits when the program catches SIGTERM or SIGINT.
-        FormatError: On entering, if the stored or received state is damaged, of another version, or no replica's.
-            All other errors are those of `causalcast.open`.
+        TimeoutError: On entering, after `timeout`. The message says what the replica was waiting for.
+        GroupClosedError: On entering, if the replica still waits when the program catches SIGTERM or SIGINT.
+        FormatError: On entering, if the stored or received state is damaged, has another version, or is not the state
+            of a replica. All other errors are those of `causalcast.open`.
     """
     check_options(history, observe, (compare_every, timeout, catch_up), options)
     endpoints = {"listen": listen, "join": join, "peers": peers or {}, "advertise": advertise, "journal": journal}
@@ -102,11 +103,14 @@ class NotEntered:
 
 
 class Replica(SharedMap):
-    """The top-level map at one member. Made by `open`; it belongs to the event loop that entered it.
+    """One member's copy of the replicated data: the top-level map of CRDTs, which `open` creates.
 
-    Reads and writes never wait. A write outside `batch` is a batch of its own. Writes raise `NoRoomError`,
-    `PayloadTooLargeError`, `JournalError` or `GroupClosedError` with nothing changed. After an eviction everything
-    but `clone` and `close` raises `EvictedError`: open the replica again to get the group's values.
+    A replica belongs to the event loop that entered it. Reads and writes never wait. A write outside `batch` is a batch
+    of its own. A write that raises has changed nothing: `NoRoomError` under backpressure, `PayloadTooLargeError`,
+    `JournalError` or `GroupClosedError`.
+
+    After an eviction, everything but `clone` and `close` raises `EvictedError`. Open the replica again to
+    resynchronize.
     """
 
     _document: Document
@@ -141,17 +145,18 @@ class Replica(SharedMap):
 
     @property
     def group(self) -> Group:
-        """The member beneath, such as for `address` and `members`. Do not send through it or iterate it."""
+        """The underlying member, for `address`, `members` and the like. Do not send through it or iterate it."""
         return self._host.group
 
     def status(self) -> Status:
-        """Return the status of the member beneath. So `GroupCollector(replica)` gives its metrics."""
+        """Return the status of the underlying member. `GroupCollector(replica)` exports it as metrics."""
         return self.group.status()
 
     def why_not_ready(self) -> str:
-        """Why this replica should get no requests now; empty if it is open and can write. It never waits or raises.
+        """Readiness check: return why this replica should get no requests, or "" if it is open and can write.
 
-        An absent member is no reason, or one failure would take every replica out of service.
+        The call never waits or raises. An unreachable member is no reason, because one failure would then take every
+        replica out of service.
         """
         if not self._is_entered:
             return f"not open: {self._waiting() or 'it is starting'}"
@@ -163,7 +168,7 @@ class Replica(SharedMap):
         return f"writes wait for {obstacle}" if obstacle else ""
 
     def machines(self) -> dict[str, dict[str, bool]]:
-        """By machine, the names of its members, each with whether this replica reaches it now."""
+        """For each machine, return the names of its members, each with whether the member is reachable now."""
         status = self.group.status()
         reached = {status.identity, *(link.peer for link in status.links if link.connected)} - status.silent.keys()
         found: dict[str, dict[str, bool]] = {}
@@ -173,7 +178,7 @@ class Replica(SharedMap):
         return found
 
     def evict(self, name: str) -> None:
-        """Give up a stopped member, or all members of a stopped machine, as `Group.evict` does.
+        """Remove a stopped member, or all members of a stopped machine, by force, as `Group.evict` does.
 
         Raises `NotAMemberError` if there is no other member or machine of that name.
         """
@@ -187,9 +192,10 @@ class Replica(SharedMap):
 
     @property
     def differences(self) -> dict[str, list[tuple[str, ...]]]:
-        """By other member, the paths of up to 32 values that differ there although both have had the same writes.
+        """For each other member, the paths of up to 32 values that differ although both have had the same writes.
 
-        It is empty unless memory was damaged or causalcast has a defect. A path has one name, or two within a map.
+        The result is empty unless memory was damaged or causalcast has a defect. A path has one name, or two names
+        within a map.
         """
         self._host.check_thread()
         document = self._document
@@ -205,25 +211,25 @@ class Replica(SharedMap):
         return frozenset(self._document.holdings.held)
 
     async def hold(self, name: str, *, anew: bool = False) -> None:
-        """Keep the value of a top-level name, which from then on reaches only the replicas that hold it.
+        """Replicate the top-level name `name` here, and from now on only at its holders (partial replication).
 
-        The first holder waits until every member knows. Later ones copy the value from a holder. With a journal the
-        name stays held after a restart. A batch that writes it can write no other name.
+        The first holder waits until every member knows of the change. Later holders copy the value from a holder. With
+        a journal, the name stays held after a restart. A batch that writes a held name can write no other name.
 
         Raises:
-            InvalidValueError: If the name has a value that every member keeps.
-            TopicError: If all its holders are gone, unless it is to begin `anew` without a value.
-            UnsupportedByStackError: While a member runs a release that cannot hold names.
+            InvalidValueError: The name has a value that every member keeps.
+            TopicError: All holders of the name are gone. `anew` then starts the name without a value instead.
+            UnsupportedByStackError: A member runs a release that cannot hold names.
         """
         self._require_no_batch("hold")
         self._host.check_open()
         await self._host.holder.hold(checked_name(name), anew=anew)
 
     async def drop(self, name: str, *, force: bool = False) -> None:
-        """Hold a name no longer, and forget its value here.
+        """Stop holding a name, and delete its value at this replica.
 
-        It waits until another holder has all that this one has, and raises `LastHolderError` if there is none. With
-        `force` it does neither.
+        The call waits until another holder has all data of this holder, and raises `LastHolderError` if there is no
+        other holder. With `force` the call neither waits nor raises.
         """
         self._require_no_batch("drop")
         self._host.check_open()
@@ -231,18 +237,20 @@ class Replica(SharedMap):
 
     @property
     def lost(self) -> list[LostBatch]:
-        """The batches that were given up in an eviction or a `resync`, oldest first. Remove those that are handled.
+        """The batches that were discarded in an eviction or a `resync`, oldest first.
 
-        With a journal they come once, shortly after the next `open` has entered; `observe` gets a `Lost` event then.
-        Without one they are in the replica that has ended, as unproven.
+        Remove the batches that you have handled. With a journal, the batches are listed once, shortly after the next
+        `open` has entered, and `observe` then gets a `Lost` event. Without a journal, the replica that has ended lists
+        them, as unproven.
         """
         return self._host.lost
 
     async def resync(self, name: str) -> None:
-        """Give way to the member `name`: this replica ends with `EvictedError`, and the next `open` copies from there.
+        """Resynchronize from the member `name`: discard this replica's values, and copy the values of `name`.
 
-        It settles `group.status().conflict` and mends `differences`. It may be called while entering waits because of a
-        conflict. Raises `NotAMemberError` if that member cannot be reached.
+        This replica ends with `EvictedError`, and the next `open` makes the copy. Use this method to resolve a split
+        brain that `group.status().conflict` reports, or to repair `differences`. You may call it while entering waits
+        because of a conflict. Raises `NotAMemberError` if `name` cannot be reached.
         """
         await self.group.resync(name)
 
@@ -250,8 +258,9 @@ class Replica(SharedMap):
     def batch(self) -> Iterator[None]:
         """Make the block atomic: every member sees all of its writes or none, and its reads see one state.
 
-        If the block raises or its message cannot be sent, its writes are undone. It must not `await`: that undoes it
-        too, with `BatchError`. Batches of different members are not isolated from each other; they merge.
+        If the block raises or its message cannot be sent, the writes are rolled back. The block must not `await`: an
+        `await` rolls the writes back too, and raises `BatchError`. Batches of different members are not isolated from
+        each other; they merge.
         """
         with self._document.batch():
             awaited = self._host.loop.call_soon(self._document.interrupt)
@@ -261,14 +270,15 @@ class Replica(SharedMap):
                 awaited.cancel()
 
     async def migrate(self, function: Callable[[], _T], timeout: float | None = None) -> _T:
-        """Run `function` as one batch that has seen every other migration, or is seen by it; return its result.
+        """Run `function` as one batch that is serialized with all other migrations, and return its result.
 
-        So a function that moves what it finds, or that looks at a version number first, takes effect once, however many
-        replicas call this at the same time. It also sees all that any member had written when that member was asked.
-        Other writes go on meanwhile, and merge with the batch as usual.
+        Each migration sees all earlier migrations. So a function that moves what it finds, or that checks a version
+        number first, takes effect once, however many replicas call this method at the same time. The function also sees
+        all that any member had written when that member was asked. Other writes continue meanwhile, and merge with the
+        batch as usual.
 
-        Every member has to answer. Raises `TimeoutError` after `timeout` seconds, without having run `function`; and
-        what `function` or its batch raises, with nothing changed.
+        Every member has to answer. Raises `TimeoutError` after `timeout` seconds, without having run `function`. If
+        `function` or its batch raises, nothing is changed.
         """
         require_plain(function)
         self._require_no_batch("migrate")
@@ -283,7 +293,7 @@ class Replica(SharedMap):
         raise TimeoutError(f"after {timeout} s {self.group.name} has not run the migration; {advice}")
 
     def submit(self, function: Callable[[], _T]) -> Future[_T]:
-        """From another thread: run `function` as one batch on the replica's loop, once there is room to send."""
+        """From another thread: run `function` as one batch on the replica's loop, once backpressure allows."""
         require_plain(function)
         self._host.check_process()
 
@@ -295,22 +305,26 @@ class Replica(SharedMap):
         return asyncio.run_coroutine_threadsafe(run(), self._host.loop)
 
     def presence(self, room: str = "") -> Presence:
-        """Return a room of values that last only as long as the processes that set them, such as cursors."""
+        """Return the presence (awareness) map named `room`.
+
+        Its values, such as cursors, last only as long as the processes that set them.
+        """
         self._document.read(())
         return Presence(self._host.presence, room)
 
     def expiring(self, name: str) -> ExpiringMap:
-        """Return a map whose entries have deadlines. From this call on, the replica removes those that have expired."""
+        """Return a map whose entries have a TTL. From this call on, the replica removes its expired entries."""
         entries = ExpiringMap(self.map(name), lambda: self._host.now_us() / 1e6)
         self._host.expiring[name] = entries
         self._host.sweep_later()
         return entries
 
     def token(self) -> str:
-        """Return a URL-safe text that stands for all that this replica has seen and written.
+        """Return a URL-safe session token that stands for all that this replica has seen and written.
 
-        It has at most 2,048 characters. To keep to that the replica may send an empty batch; only if it cannot, because
-        it is closed or has no room, can the token be longer.
+        Pass the token to `wait_for` at another replica for read-your-writes consistency. A token has at most 2,048
+        characters, and the replica may send an empty batch to keep it that short. The token can be longer only if that
+        batch cannot be sent, because the replica is closed or under backpressure.
         """
         self._require_no_batch("token")
         host = self._host
@@ -326,10 +340,10 @@ class Replica(SharedMap):
         return text
 
     async def wait_for(self, token: str, timeout: float | None = None) -> None:
-        """Wait until this replica has all that a token of any member, or a version of a text, stands for.
+        """Wait until this replica has all writes that a token of any member, or a version of a text, stands for.
 
-        Raises `TokenError`, `GroupClosedError`, and `TimeoutError` after `timeout` seconds. Set one: the last writes
-        of an evicted member may never come.
+        Raises `TokenError`, `GroupClosedError`, and `TimeoutError` after `timeout` seconds. Always set a timeout: the
+        last writes of an evicted member may never arrive.
         """
         self._require_no_batch("wait_for")
         cut = self._cut(token)
@@ -347,14 +361,15 @@ class Replica(SharedMap):
                 raise TimeoutError(f"after {timeout} s {self.group.name} lacks batches of {', '.join(late)}") from None
 
     async def replicated(self, members: int = 1, timeout: float | None = None, *, machines: int = 0) -> None:
-        """Wait until this member's writes are in its journal, if it has one, and applied at so many members.
+        """Wait until this member's writes are in its journal, if it has one, and applied at `members` members.
 
-        With `machines` they must also be in journals on so many machines, this one included. The workers of one folder
-        are one machine, so `machines=2` outlasts the loss of any folder, whatever the number of workers. A member's
-        machine is its name without a final `-NUMBER`.
+        With `machines`, the writes must also be in journals on that many machines, including this machine. The workers
+        of one folder are one machine, so with `machines=2` the writes survive the loss of any folder, whatever the
+        number of workers. A member's machine is its name without a final `-NUMBER`.
 
-        For a held name only holders count. An earlier write to one with fewer holders counts once all of them have it.
-        Raises `TimeoutError` after `timeout` seconds; the writes stay, and go on spreading.
+        For a held name only the holders count. An earlier write to a name with fewer holders counts once all its
+        holders have the write. Raises `TimeoutError` after `timeout` seconds; the writes stay, and are still being
+        replicated.
         """
         self._require_no_batch("replicated")
         if checked_integer(machines, "a number of machines") < 0:
@@ -368,7 +383,7 @@ class Replica(SharedMap):
             raise TimeoutError(problem + (self._reached_machines() if machines else "")) from None
 
     async def wait_for_room(self) -> None:
-        """Wait until the next batch can be sent. Await it between the batches of a bulk load."""
+        """Wait until backpressure has ended. Await this method between the batches of a bulk load."""
         self._require_no_batch("wait_for_room")
         await asyncio.sleep(0)  # such a loop would otherwise keep the member from sending and receiving
         await self._host.group.wait_for_room()
@@ -376,9 +391,10 @@ class Replica(SharedMap):
     def changes(
         self, path: str | Iterable[str] = (), *, utf16: bool = False, before: bool = False
     ) -> AsyncIterator[Change]:
-        """Return the batches applied from this call on, own ones too. Iteration ends at `close`.
+        """Iterate over the batches applied from this call on, including this replica's own, until `close`.
 
-        `path`, `utf16` and `before` are as for `subscribe`. It raises `NoRoomError` when it is 65,536 changes behind.
+        `path`, `utf16` and `before` are as for `subscribe`. An iterator that falls 65,536 changes behind raises
+        `NoRoomError`.
         """
         changes = Changes(ChangeSelection(path, utf16=utf16, before=before))
         self._listen("changes", utf16=utf16, before=before)
@@ -393,11 +409,12 @@ class Replica(SharedMap):
         utf16: bool = False,
         before: bool = False,
     ) -> Callable[[], None]:
-        """Call `callback` right after each batch; it may read and write, and whatever it raises is logged.
+        """Call `callback` right after each batch, and return the function that unsubscribes.
 
-        With `path`, a name or the names from the top, it hears only what changes that value or one within it. With
-        `utf16` the edits of texts count as JavaScript does. With `before` a change has the earlier values, for which
-        each write reads the value that it changes. Returns the function that unsubscribes.
+        The callback may read and write, and its exceptions are logged. With `path`, which is a name or the names from
+        the top, the callback gets only changes to that value or within that value. With `utf16`, the edits of texts
+        count UTF-16 code units, as JavaScript does. With `before`, a change includes the earlier values, which costs a
+        read for each write.
         """
         require_plain(callback)
         selection = ChangeSelection(path, utf16=utf16, before=before)
@@ -410,20 +427,19 @@ class Replica(SharedMap):
         return unsubscribe
 
     def clone(self, at: str | None = None, *, without: Iterable[str] = (), since: str | None = None) -> dict[str, Any]:
-        """Return all values as plain data, at a causal cut or without some members' operations (Younes 2023, figure
-        39).
+        """Return a snapshot of all values as plain data, at a causal cut or without some members' operations.
 
-        It costs O(values + history), and changes nothing.
+        The snapshot costs O(values + history), and changes nothing. The source is Younes 2023, figure 39.
 
         Args:
-            at: A token of any member; by default the present.
-            without: Names or identities of members whose operations are left out.
-            since: A token. Their operations that it stands for stay in.
+            at: A token of any member. The default is the present.
+            without: The names or identities of the members whose operations are left out.
+            since: A token. The operations of those members that the token stands for are not left out.
 
         Raises:
-            HistoryError: If that needs batches older than `history`, or ones that have not arrived.
-            TokenError: For a damaged token, or one of another group.
-            NotAMemberError: For a name that is no member's and has never written.
+            HistoryError: The snapshot needs batches that are older than `history`, or that have not arrived.
+            TokenError: A token is damaged, or belongs to another group.
+            NotAMemberError: A name belongs to no member, and has never written.
         """
         timeline = self._document.timeline
         storage = self._document.storage
@@ -475,9 +491,10 @@ class Replica(SharedMap):
         await self._host.stop(timeout, leave=False)
 
     async def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
-        """Leave the group for good, and close. Without `force` it first calls `drop` for each held name.
+        """Leave the group for good, and close. Without `force`, first call `drop` for each held name.
 
-        Raises `LastHolderError`, and stays, if no other holder takes one over within `timeout` seconds (default 5).
+        If no other holder takes a held name over within `timeout` seconds (default 5), the replica stays and raises
+        `LastHolderError`.
         """
         if not force:
             await self._host.holder.drop_all(timeout)

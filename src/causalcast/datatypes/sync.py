@@ -120,19 +120,19 @@ def _blocking(kind: type) -> Any:
 
 
 class SyncReplica(SharedMap):
-    """The blocking form of a replica that has not been entered: `SyncReplica(worker(...))` or `SyncReplica(open(...))`.
+    """A blocking wrapper for a replica that has not been entered: `SyncReplica(worker(...))`.
 
-    Any thread may use it and its handles. It opens at its first use, in a thread of its own, and closes at the
-    program's exit. Methods do and raise what those of `Replica` do, but a write waits for room. Subscribers run in the
-    replica's thread; they may read and write, and must not wait.
+    Any thread may use the wrapper and its handles. The replica opens at its first use, in a thread of its own, and
+    closes at the program's exit. Methods behave and raise as those of `Replica` do, but a write blocks under
+    backpressure. Subscribers run in the replica's thread; they may read and write, and must not block.
 
-    A fork closes a `worker` first. Parent and child each open it again at their next use. A replica of `open` has one
-    name and one port, so it raises `RuntimeError` in the child.
+    When the process forks, a `worker` is closed first. The parent and the child each open the worker again at their
+    next use. A replica of `open` has one name and one port, so it raises `RuntimeError` in the child.
 
     Args:
-        replica: What `worker` or `open` returns.
-        timeout: Seconds that a call waits for the replica to open, or for room. It then raises `TimeoutError` or
-            `NoRoomError`, with nothing changed. Opening goes on in the background.
+        replica: The result of `worker` or `open`.
+        timeout: The seconds that a call waits for the replica to open, or for backpressure to end. The call then raises
+            `TimeoutError` or `NoRoomError`, and has changed nothing. Opening continues in the background.
     """
 
     def __init__(self, replica: Replica, *, timeout: float = TIMEOUT_S) -> None:
@@ -165,7 +165,7 @@ class SyncReplica(SharedMap):
 
     @property
     def replica(self) -> Replica:
-        """The replica beneath. Use it only in subscribers and through `call`."""
+        """The underlying replica. Use it only in subscribers and through `call`."""
         return self._inner
 
     @contextmanager

@@ -17,11 +17,14 @@ class InvalidNameError(CausalcastError, ValueError):
 
 
 class NotAMemberError(CausalcastError, ValueError):
-    """A name that is not in the group's roster."""
+    """A name or an identity is not among the group's members."""
 
 
 class EvictedError(NotAMemberError):
-    """The group goes on without this member. Close it and open it again to join with the group's state."""
+    """This member was evicted, or must resynchronize.
+
+    Close the member and open it again. The member then rejoins with a copy of the group's state.
+    """
 
     def __init__(self, reason: str, unconfirmed: tuple[Lost, ...] = ()) -> None:
         super().__init__(reason)
@@ -30,11 +33,14 @@ class EvictedError(NotAMemberError):
 
 
 class NoRoomError(CausalcastError, RuntimeError):
-    """A bound is reached, and nothing was done; the text says which member or call would make room."""
+    """Backpressure: a buffer or another limit is full, so the call has done nothing.
+
+    The message says which member or which call would end the backpressure.
+    """
 
 
 class CallError(CausalcastError, ConnectionError):
-    """A call has no reply. Unless `delivered` is false, the handler may have run."""
+    """A `Group.call` got no reply. Unless `delivered` is false, the handler may have run."""
 
     def __init__(self, text: str, *, delivered: bool = True) -> None:
         super().__init__(text)
@@ -42,11 +48,14 @@ class CallError(CausalcastError, ConnectionError):
 
 
 class ApplyError(CausalcastError, RuntimeError):
-    """A callback of the application raised the `__cause__` of this. The member has stopped as if it was killed."""
+    """A callback of the application raised an exception, which is the `__cause__` of this error.
+
+    The member has stopped as if it had been killed.
+    """
 
 
 class PayloadTooLargeError(CausalcastError, ValueError):
-    """A payload that no frame of this group can carry; nothing was sent."""
+    """A payload exceeds `Group.payload_limit`. Nothing was sent."""
 
     def __init__(self, size: int, limit: int) -> None:
         super().__init__(
@@ -58,7 +67,7 @@ class PayloadTooLargeError(CausalcastError, ValueError):
 
 
 class GroupClosedError(CausalcastError, RuntimeError):
-    """The group was closed here; open it again to broadcast."""
+    """This member is closed. Open the group again to broadcast."""
 
 
 class ProtocolViolationError(CausalcastError):
@@ -66,7 +75,7 @@ class ProtocolViolationError(CausalcastError):
 
 
 class IncomparableTagsError(CausalcastError, TypeError):
-    """Two tags of groups with different members have no common happens-before to compare by."""
+    """Two tags cannot be compared: their groups have different members, and so share no happens-before order."""
 
 
 class UnknownStackError(CausalcastError, KeyError):
@@ -82,7 +91,7 @@ class UnknownStackError(CausalcastError, KeyError):
 
 
 class UnsupportedByStackError(CausalcastError, RuntimeError):
-    """The stack cannot do what was asked of it; `causalcast stacks` says which can."""
+    """The group's protocol stack lacks this feature. `causalcast stacks` shows which stacks have it."""
 
 
 class StateTransferError(CausalcastError, RuntimeError):
@@ -90,11 +99,11 @@ class StateTransferError(CausalcastError, RuntimeError):
 
 
 class TopicError(CausalcastError, ValueError):
-    """A topic that cannot be: its name, or one too many."""
+    """A topic has an invalid name, exceeds the limit on topics, or cannot be used this way. The message says why."""
 
 
 class LastHolderError(CausalcastError, RuntimeError):
-    """This member cannot drop a topic or leave, because no other member is known to have that data."""
+    """This member cannot drop a topic or leave, because it may have the last copy of the data."""
 
 
 class SnapshotError(CausalcastError, ValueError):

@@ -17,7 +17,7 @@ class Message(msgspec.Struct, frozen=True, gc=False):
     payload: bytes
     tag: Tag
     topic: str = ""
-    """Where it was published; empty: to the group, its one topic where nobody names any."""
+    """The topic in which the message was published. Empty for a message to the whole group."""
 
 
 class Delivered(msgspec.Struct, frozen=True, gc=False):
@@ -25,7 +25,7 @@ class Delivered(msgspec.Struct, frozen=True, gc=False):
 
     message: Message
     again: bool = False
-    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+    """With `redeliver`: whether this event was delivered before, and not acknowledged by `Group.done`."""
 
 
 class Stable(msgspec.Struct, frozen=True, gc=False):
@@ -34,7 +34,7 @@ class Stable(msgspec.Struct, frozen=True, gc=False):
     tag: Tag
     topic: str = ""
     again: bool = False
-    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+    """With `redeliver`: whether this event was delivered before, and not acknowledged by `Group.done`."""
 
 
 class Skipped(msgspec.Struct, frozen=True, gc=False):
@@ -43,7 +43,7 @@ class Skipped(msgspec.Struct, frozen=True, gc=False):
     tag: Tag
     topic: str = ""
     again: bool = False
-    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+    """With `redeliver`: whether this event was delivered before, and not acknowledged by `Group.done`."""
 
 
 class Voided(msgspec.Struct, frozen=True, gc=False):
@@ -52,7 +52,7 @@ class Voided(msgspec.Struct, frozen=True, gc=False):
     tag: Tag
     topic: str = ""
     again: bool = False
-    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+    """With `redeliver`: whether this event was delivered before, and not acknowledged by `Group.done`."""
 
 
 class Held(msgspec.Struct, frozen=True, gc=False):
@@ -76,18 +76,21 @@ class Gap(msgspec.Struct, frozen=True, gc=False):
 
 
 class MembershipChanged(msgspec.Struct, frozen=True, gc=False):
-    """Who came and who went, in order of name. A member's own join or leave is complete when it is told of itself."""
+    """The members that joined or left, in order of name.
+
+    A member's own join or leave is complete when this event names that member.
+    """
 
     joined: tuple[ProcessId, ...] = ()
     left: tuple[ProcessId, ...] = ()
     evicted: tuple[ProcessId, ...] = ()
-    """Who was taken for crashed and put out by the others."""
+    """Members that the other members have removed by force."""
     silent: tuple[ProcessId, ...] = ()
-    """Members that this one has not heard for ten seconds. They are still members."""
+    """Members from which this member has heard nothing for ten seconds. They are still members."""
     back: tuple[ProcessId, ...] = ()
     """Members that were silent and are heard again; in an overlay also those that no longer lag or are alone."""
     again: bool = False
-    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+    """With `redeliver`: whether this event was delivered before, and not acknowledged by `Group.done`."""
     lagging: tuple[ProcessId, ...] = ()
     """In an overlay: neighbours, or this member, that do not keep up and are not waited for."""
     alone: bool = False
@@ -109,18 +112,19 @@ class Unsubscribed(msgspec.Struct, frozen=True, gc=False):
 
 
 class Lost(msgspec.Struct, frozen=True, eq=False, gc=False):
-    """A message that this member had before it was evicted or gave way, and that the group did not get.
+    """A message that this member had before it was evicted or resynchronized, and that the group did not get.
 
-    It is nearly always its own. One of another origin may be listed by several members: `dot` and `stamp` identify it.
+    The origin is nearly always this member. A message of another origin may be listed by several members; `dot` and
+    `stamp` identify the message.
     """
 
     dot: Dot
     payload: bytes
     topic: str = ""
     certain: bool = True
-    """If false, the group may have got it: nobody could tell."""
+    """If false, the group may have the message after all: no member could tell."""
     again: bool = False
-    """With `redeliver`: it was handed over before, and `Group.done` was not called."""
+    """With `redeliver`: whether this event was delivered before, and not acknowledged by `Group.done`."""
     stamp: int = 0
     """The message's digest, which tells it from another with the same dot; 0 from a release without digests."""
     to: tuple[ProcessId, ...] | Literal["holders"] | None = None

@@ -22,7 +22,7 @@ class Counter(Cell):
 
 
 class SharedCounter(Shared[Counter]):
-    """An integer to which all members' increments count."""
+    """An integer that sums the increments and decrements of all members."""
 
     __slots__ = ()
 
@@ -63,9 +63,9 @@ class SharedCounter(Shared[Counter]):
         self._document.write(self._path, -checked_integer(amount, "an amount"))
 
     def seed(self, amount: int) -> bool:
-        """Begin at `amount`, if the counter has no value, and return whether it had none.
+        """Give the counter the initial value `amount` if it has no value, and return whether it had none.
 
-        Of concurrent seeds one counts, and all increments are added to it.
+        Of concurrent initial values only one counts, and all increments are added to that value.
         """
         amount = checked_integer(amount, "an amount")
         state = self._state()
@@ -75,7 +75,7 @@ class SharedCounter(Shared[Counter]):
         return True
 
     def reset(self) -> None:
-        """Return to 0. Concurrent increments stay."""
+        """Set the counter to 0. Increments that are concurrent with the reset survive it."""
         self._reset()
 
 

@@ -253,19 +253,19 @@ class SharedMap(Shared[Map]):
                 self[name] = value
 
     def pop(self, name: str, default: Any = ...) -> Any:
-        """Remove a value and return it. Without one it returns `default`, if given, or raises `KeyError`."""
+        """Remove a value and return it. For a missing name, return `default` if given, or raise `KeyError`."""
         value = self[name] if default is ... else self.get(name, default)
         self.discard(name)
         return value
 
     def discard(self, name: str) -> None:
-        """Remove a value of any type, if there is one. Concurrent operations on it stay."""
+        """Remove a value of any type, if the name has a value. Concurrent writes survive the removal."""
         name = checked_text(name, "a name")
         state = self._state()
         self._remove([code + name for code in TYPES if state.has_state(code + name)])
 
     def clear(self) -> None:
-        """Remove all values. Concurrent operations stay."""
+        """Remove all values. Concurrent writes survive the removal."""
         if self._path and not self._is_item:
             self._reset()
         else:
@@ -280,7 +280,7 @@ class SharedMap(Shared[Map]):
         return SharedCounter(self._document, self._field(Counter, name))
 
     def register(self, name: str) -> SharedRegister:
-        """Return the handle of a plain value; the last writer wins."""
+        """Return the handle of a last-writer-wins register, which holds a plain value."""
         return SharedRegister(self._document, self._field(Register, name))
 
     def multi_value_register(self, name: str) -> SharedMultiValueRegister:
@@ -300,7 +300,7 @@ class SharedMap(Shared[Map]):
         return SharedGrowOnlySet(self._document, self._field(GrowOnlySet, name))
 
     def sorted_set(self, name: str) -> SharedSortedSet:
-        """Strings ordered by their scores."""
+        """Return the handle of a set of strings that are ordered by their scores."""
         return SharedSortedSet(self._document, self._field(ScoredSet, name))
 
     def sequence(self, name: str) -> SharedSequence:

@@ -77,7 +77,10 @@ class MultiValueRegister(DataType):
 
 
 class SharedRegister(Shared[Register]):
-    """A plain value that is replaced as a whole. Of concurrent assignments the last by the hybrid clock counts."""
+    """A last-writer-wins register: a plain value that is replaced as a whole.
+
+    Of concurrent assignments, the latest by the hybrid clock wins.
+    """
 
     __slots__ = ()
 

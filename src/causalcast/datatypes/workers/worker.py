@@ -57,20 +57,23 @@ def worker(  # noqa: PLR0913 - all but the first by name
     """Return the replica of one worker of a web server. Use it with `async with`, or give it to `SyncReplica`.
 
     All workers of a machine make the same call. Entering takes a free slot N in `folder`: the name `MACHINE-N`, the
-    port of `listen` plus N, and a journal. Nothing is opened before, so the call may stand at the top of a module.
+    port of `listen` plus N, and a journal. Nothing is opened before entering, so the call may stand at the top of a
+    module.
 
     Args:
-        folder: Where this machine's workers keep their data. It is made if it is not there.
+        folder: The folder in which this machine's workers keep their data. A missing folder is created.
         listen: The `host:port` of slot 0.
-        join: That address of each other machine; this one's may be among them. The first start waits for all.
-        advertise: Where others reach slot 0, if not at `listen`. If that is every interface, the host name is taken.
-        machine: The first part of the members' names. By default it is the host name and the port at the first start.
-        timeout: Seconds that entering may take.
+        join: The address of slot 0 of each other machine. The list may include this machine. The very first start waits
+            for all listed machines.
+        advertise: The address at which other machines reach slot 0, if it differs from `listen`. If `listen` names
+            every interface, the default is the host name.
+        machine: The first part of the members' names. The default is the host name and the port at the first start.
+        timeout: The seconds that entering may take.
         history: As for `open`, and so are `observe`, `compare_every`, `holds`, `catch_up` and `options`.
 
     Raises:
-        GroupClosedError: On entering, if it still waits 5 s after the program has caught SIGTERM or SIGINT.
-        JournalError: On entering, if the folder is another machine's. All other errors are those of `open`.
+        GroupClosedError: On entering, if the worker still waits 5 s after the program has caught SIGTERM or SIGINT.
+        JournalError: On entering, if the folder belongs to another machine. All other errors are those of `open`.
     """
     check_options(history, observe, (compare_every, timeout, catch_up), options)
     if taken := sorted({"name", "journal", "peers"} & options.keys()):
@@ -98,11 +101,11 @@ class _CurrentDocument:
 
 
 class Worker(Replica):
-    """A replica in a slot of a folder. `worker` makes it, and it can be entered again after it was closed.
+    """A replica in a slot of a folder, which `worker` creates. A closed worker can be entered again.
 
-    After an eviction it opens again by itself. Handles, subscribers and presence stay. Meanwhile reads show the last
-    values, writes raise `NoRoomError`, and the methods that wait go on waiting. Subscribers then get one `Change`
-    without edits that names every top-level value.
+    After an eviction the worker resynchronizes by itself, and its handles, subscribers and presence stay valid.
+    Meanwhile reads show the last values, writes raise `NoRoomError`, and the methods that wait keep waiting.
+    Afterwards, subscribers get one `Change` without edits that names every top-level value.
     """
 
     _grace_s = GRACE_S

@@ -13,7 +13,7 @@ Phase: TypeAlias = Literal["joining", "member", "leaving", "evicted", "failed", 
 
 
 class Status(msgspec.Struct, frozen=True):
-    """How a member is doing at one moment. The counts begin with the start of its process."""
+    """A snapshot of a member's health. The counters begin at the start of the member's process."""
 
     name: ProcessId
     group: str
@@ -24,52 +24,52 @@ class Status(msgspec.Struct, frozen=True):
     """The members of the group, this one included. In an overlay, those to which it has links."""
     broadcasts: int
     deliveries: int
-    """Messages of others that its application has taken."""
+    """Messages of other members that the application has consumed."""
     stable: int
-    """Messages that its application knows to be stable."""
+    """Messages that the application knows to be stable."""
     untaken: int
-    """Events that wait for its application."""
+    """Events that the application has not consumed yet."""
     pending: int
     """Messages received that wait for a cause."""
     unstable: int
     """Own messages that are not known to be stable."""
     obstacle: str
-    """What a broadcast would wait for now; empty if it would not wait."""
+    """The cause of backpressure: what a broadcast would wait for now. Empty if a broadcast would not wait."""
     tables: dict[str, int]
     """The number of entries in each table of the stack, if the stack tells."""
     links: tuple[LinkState, ...]
     version: str = ""
     """The version of causalcast."""
     identity: ProcessId = ""
-    """The origin of its messages: its name, with a suffix if the group had seen that name before."""
+    """The origin of the member's messages: its name, with a suffix if the group had seen the name before."""
     phase: Phase = "member"
     waiting: str = ""
-    """What it waits for while it is joining, or for a multicast's payload, or for a topic to change hands."""
+    """What the member waits for: a step of its join, a multicast's payload, or the handover of a topic."""
     silent: dict[ProcessId, float] = {}
-    """Members that it has not heard for ten seconds, and for how many seconds."""
+    """For each member from which nothing was heard for ten seconds or more, the seconds of silence."""
     conflict: str = ""
-    """What only an operator can settle: another group of the same name, or a member with another history."""
+    """A split brain for an operator to resolve: another group of the same name, or a member with another history."""
     backlog_bytes: int = 0
     """Bytes on disk for absent members; `backlog_limit` bounds them."""
     lagging: tuple[ProcessId, ...] = ()
-    """In an overlay: the neighbours that do not keep up, and itself if it does not."""
+    """In an overlay: the neighbours that do not keep up, and this member if it does not keep up."""
     alone: bool = False
     """In an overlay: whether the member has lost all its neighbours."""
     given_up: tuple[Gap, ...] = ()
-    """Stable messages that it has given up in a `resync`; its journal `FILE.previous` has their effects."""
+    """Stable messages that the member discarded in a `resync`. The journal `FILE.previous` has their effects."""
     isolation: str = ""
     """Why the member keeps away from its group: its pinned journal is at a new address. Otherwise empty."""
     difference: str = ""
     """How the member's data is known to differ from another member's after the same messages. Otherwise empty."""
     unconfirmed: int = 0
-    """Messages that its last identity had, and that may still come as `Lost` events."""
+    """Messages of the member's previous identity that may still be reported as `Lost` events."""
     exposure: str = ""
     """A warning while the member listens beyond loopback with neither a secret nor TLS. Otherwise empty."""
     sent_bytes: int = 0
     """Bytes written to other members, after compression."""
     received_bytes: int = 0
     saved_bytes: int = 0
-    """Bytes that compression has spared it from sending."""
+    """Bytes that compression has saved in sending."""
     awaited_message: tuple[ProcessId, tuple[ProcessId, ...]] | None = None
     """The sender and the named recipients of the multicast whose payload its events wait for."""
 

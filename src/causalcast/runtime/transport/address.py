@@ -8,7 +8,7 @@ from causalcast.model import CausalcastError
 
 
 class InvalidAddressError(CausalcastError, ValueError):
-    """Text that is no `host:port`."""
+    """An address does not have the form `host:port`."""
 
 
 class Address(NamedTuple):

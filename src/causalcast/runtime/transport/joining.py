@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class JoinError(CausalcastError, ConnectionError):
-    """The group could not be joined: says through whom it was tried, and why it failed."""
+    """The group could not be joined. The message names the members that were tried, and why the join failed."""
 
 
 class ContactLostError(JoinError):
