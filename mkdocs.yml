@@ -49,6 +49,7 @@ nav:
       - Deploying: store/deploy.md
       - Running: store/store-operation.md
       - Monitoring: store/monitoring.md
+      - Settings, fields and metrics: store/reference.md
       - Backups: store/backup.md
       - Checking that sites are equal: store/comparison.md
       - Large keys and long scripts: store/large-keys.md

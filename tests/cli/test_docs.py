@@ -32,7 +32,9 @@ def page(name: str) -> str:
     return (ROOT / "docs" / name).read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("script", ["reference_tables.py", "listings.py", "choosing_charts.py", "api_reference.py"])
+@pytest.mark.parametrize(
+    "script", ["reference_tables.py", "operation_tables.py", "listings.py", "choosing_charts.py", "api_reference.py"]
+)
 def test_the_tables_that_scripts_write_are_current(script: str) -> None:
     done = subprocess.run(
         [sys.executable, str(ROOT / "scripts" / script), "--check"],

@@ -135,50 +135,71 @@ class Config:
     """The settings of one site. Each row gives a setting's name, type, default and parser.
 
     The name in CONFIG GET, CONFIG SET and `redis.conf` is the attribute's name with `-` in place of `_`.
+    Each row's docstring is the setting's text in the manual.
     """
 
     maxmemory: int = _setting(0, byte_count)
+    """The limit on the data's estimated memory, in bytes; 0 is no limit."""
     maxmemory_policy: str = _setting("noeviction", _one_of(*POLICIES))
+    """Which keys are evicted at `maxmemory`: one of Redis's eight policies."""
     maxmemory_samples: int = _setting(5, _number(1, 64))
+    """How many keys are sampled to choose one for eviction."""
     backlog: int = _setting(4 * 2**30, _backlog)
-    """Bytes on disk for what absent sites lack."""
+    """Bytes on disk for the writes that unreachable sites lack."""
     backlog_memory: int = _setting(0, byte_count)
-    """Bytes of memory for metadata that waits for absent sites; with 0 the site chooses."""
+    """Bytes of memory for the CRDT metadata of writes that unreachable sites lack. 0 means half of `maxmemory`, or
+    without `maxmemory` a quarter of the machine's memory."""
     save: str = _setting("", _schedule)
+    """The schedule of backups: pairs of seconds and changes, such as `3600 1`."""
     dir: str = _setting(".", _folder)
+    """The folder for backups. A site with a journal defaults to the journal's folder. Only `--set` changes it, not
+    CONFIG SET."""
     dbfilename: str = _setting("dump.rdb", _file_name)
+    """The name of the newest backup, which must end in `.rdb`. With a `redis.conf` it is `causalcast.rdb`."""
     backups_kept: int = _setting(3, _number(1, 10_000))
+    """How many backups are kept."""
     maxclients: int = _setting(10_000, _number(1))
+    """The most client connections. Further clients are refused."""
     timeout: int = _setting(0, _number(0))
+    """Seconds after which an idle client is disconnected; 0 is never."""
     tcp_keepalive: int = _setting(300, _number(0))
-    """Seconds of silence after which the system probes a client; 0 is never. A change holds for new clients."""
+    """Seconds of silence after which a client is probed; 0 is never. A client that does not answer for as long again is
+    disconnected. A change applies to new clients."""
     client_query_buffer_limit: int = _setting(256 * 2**20, _buffer_size)
+    """Bytes of unprocessed input beyond which a client is disconnected."""
     min_replicas_to_write: int = _setting(0, _number(0))
+    """Writes get `-NOREPLICAS` while fewer other sites than this are connected."""
     notify_keyspace_events: str = _setting("", _events)
+    """Which keyspace notifications are published, in Redis's letters. Give all sites the same value."""
     tracking_table_max_keys: int = _setting(1_000_000, _number(0, INT_MAX))
+    """The most keys that are tracked for client-side caches."""
     slowlog_log_slower_than: int = _setting(10_000, _number(-1, INT_MAX))
+    """Microseconds from which a command enters the slow log; -1 is never."""
     slowlog_max_len: int = _setting(128, _number(0))
+    """The most entries in the slow log."""
     latency_monitor_threshold: int = _setting(0, _number(0, INT_MAX))
+    """Milliseconds from which LATENCY records a delay; 0 is never."""
     catch_up_timeout: int = _setting(-1, _number(-1))
     """Milliseconds after which a starting site serves although it is behind; -1 is never."""
     script_time_limit: int = _setting(1000, _number(1))
-    """Milliseconds of processor time, after which a script is ended and rolled back."""
+    """Milliseconds of CPU time after which a script is stopped and rolled back."""
     busy_reply_threshold: int = _setting(5000, _number(0, INT_MAX))
-    """Milliseconds that Redis grants a script. Setting it raises a lower `script_time_limit` to the same."""
+    """Redis's time limit for scripts in milliseconds, also called `lua-time-limit`. Setting it raises a lower
+    `script-time-limit` to the same value."""
     stream_node_max_entries: int = _setting(100, _number(0, INT_MAX))
-    """Trimming with `~` removes a multiple of so many entries; with 0, any number."""
+    """Trimming a stream with `~` removes a multiple of this many entries; with 0, any number."""
     home_timeout: int = _setting(5000, _number(1))
-    """Milliseconds that a forwarded command waits for its home. redis-py waits 5 s for a reply."""
+    """Milliseconds that a forwarded command waits for its home or place. redis-py waits 5 s for a reply."""
     failover_timeout: int = _setting(1000, _number(100))
-    """Milliseconds that a site misses a home with several sites before it suspects that the home has failed."""
+    """Milliseconds without word from the leader of a home with several sites, after which a site suspects it."""
     home_errors: str = _setting("homedown", _one_of("homedown", "loading"))
-    """With `loading`, writes wait for an absent single home, and fail in the ways that libraries retry."""
+    """With `loading`, writes wait for an unreachable single-site home, and fail in the ways that libraries retry."""
     sentinel_masters: str = _setting("mymaster", str)
     """The names under which SENTINEL MASTERS lists this site, with spaces between them."""
     sentinel_announce: str = _setting("", _address)
     """Where clients reach this site, if not at the address of its socket."""
     compare_interval: int = _setting(15_000, _number(0))
-    """Milliseconds between two comparisons of the data with the other sites'; 0 is never."""
+    """Milliseconds between two comparisons of the data with the other sites; 0 turns them off."""
 
     def __post_init__(self) -> None:
         self.fixed: dict[str, str] = {

@@ -11,6 +11,7 @@ import pytest
 import redis
 
 from causalcast.store.resp import flat
+from causalcast.store.server.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
 from harness.store_sites import Cluster, connect, until
 
 MANUAL = Path(__file__).parents[3] / "docs/store/store.md"
@@ -49,7 +50,8 @@ def as_text(reply):
 @pytest.mark.parametrize("share", range(4))
 @pytest.mark.usefixtures("clients")
 def test_every_row_of_the_manuals_table(pair, share):
-    lines = MANUAL.read_text().partition("| Before |")[2].partition("\n\n")[0].splitlines()[2:]
+    tables = re.findall(r"(?m)^\| Before \|.*\n.*\n((?:\|.*\n)+)", MANUAL.read_text())
+    lines = "".join(tables).splitlines()
     rows = [[re.findall("`(.*?)`", cell) for cell in line.split("|")[1:-1]] for line in lines[share::4]]
     assert len(rows) >= 9
     paris, tokyo = pair.sites
@@ -66,6 +68,15 @@ def test_every_row_of_the_manuals_table(pair, share):
         assert [replies(site, database, row[3]) for database, row in enumerate(rows)] == [row[4] for row in rows]
     assert paris.client.info("causal")["conflicts"]["value"] > 0
     until(lambda: not any(site.client.info("causal")["unsettled_keys"] for site in pair.sites))
+
+
+@pytest.mark.usefixtures("clients")
+def test_info_has_exactly_the_fields_that_the_manual_explains(pair):
+    client = pair.sites[0].client
+    causal = client.info("causal")
+    assert list(causal) == [*CAUSAL_FIELDS, "link0"]
+    assert list(causal["link0"]) == list(LINK_FIELDS)
+    assert [name for name in client.info("persistence") if name.startswith("rdb_")] == list(BACKUP_FIELDS)
 
 
 def test_a_token_and_wait_tell_whether_a_write_has_arrived(pair, clients):

@@ -1,0 +1,105 @@
+"""Write the manual's tables of settings, INFO fields and metrics; `--check` only says whether they are current."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import re
+import sys
+from collections import defaultdict
+from itertools import pairwise
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, cast
+
+from causalcast.runtime.metrics import GroupCollector
+from causalcast.store.config import Config
+from causalcast.store.server.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
+from causalcast.store.server.metrics import metrics_of
+from marked import keep_current, table
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+
+    from prometheus_client import Metric
+
+    from causalcast import Status
+
+
+def settings() -> str:
+    """Each setting of CONFIG SET with its default and its docstring. Exits if a setting has no docstring."""
+    (definition,) = ast.parse(inspect.getsource(Config)).body
+    assert isinstance(definition, ast.ClassDef)
+    defaults = Config().texts()
+    rows = []
+    for pair in pairwise(definition.body):
+        match pair:
+            case ast.AnnAssign(target=ast.Name(attribute)), ast.Expr(ast.Constant(meaning)):
+                name = attribute.replace("_", "-")
+                rows.append((f"`{name}`", f"`{defaults[name]}`" if defaults[name] else "empty", meaning))
+            case ast.AnnAssign(target=ast.Name(attribute)), _:
+                raise SystemExit(f"give Config.{attribute} a docstring, which the manual shows")
+    return table(("Setting", "Default", "Meaning"), sorted(rows, key=lambda row: row[0].strip("`")))
+
+
+def with_code_names(text: str) -> str:
+    """Mark the names of fields in a plain text as code."""
+    return re.sub(r"\b[a-z]+(?:_[a-z]+)+\b", r"`\g<0>`", text)
+
+
+def fields(meanings: Mapping[str, str]) -> str:
+    """Each field of INFO with its meaning."""
+    return table(("Field", "Meaning"), ((f"`{name}`", with_code_names(text)) for name, text in meanings.items()))
+
+
+def metrics(families: Iterable[Metric], common_labels: set[str]) -> str:
+    """Each metric with its help text, and the labels of its first sample beyond those that all metrics have."""
+    rows = []
+    for family in families:
+        sample = family.samples[0]
+        labels = ", ".join(f"`{label}`" for label in sample.labels if label not in common_labels)
+        rows.append((f"`{sample.name}`", labels, with_code_names(family.documentation)))
+    return table(("Metric", "Labels", "Meaning"), sorted(rows, key=lambda row: row[0].strip("`")))
+
+
+def site_metrics() -> Iterator[Metric]:
+    """The metrics of a site whose figures give each metric a sample."""
+    figures: dict[str, Any] = defaultdict(lambda: 1)
+    figures["link0"] = dict.fromkeys(LINK_FIELDS, 1)
+    figures["missing_homes"] = "--home-for rq"
+    figures["lost_batches"] = defaultdict(int)
+    figures["conflicts"] = {"value": 1}
+    figures["db0"] = {"keys": 1}
+    return metrics_of(figures)
+
+
+class SampleMember:
+    """A member whose status gives each metric a sample."""
+
+    def __init__(self) -> None:
+        self.tables = {"graph": 1}
+        self.links = [SimpleNamespace(peer="tokyo", connected=True, lag=1)]
+        self.silent = {"tokyo": 1}
+        self.lagging = ["tokyo"]
+
+    def __getattr__(self, name: str) -> int:
+        """Every other field of the status is 1."""
+        return 1
+
+    def status(self) -> Status:
+        """The member stands in for its own status."""
+        return cast("Status", self)
+
+
+def sections() -> Iterator[tuple[str, str, str]]:
+    """The page, the source named in the mark, and the text of each generated part."""
+    yield "store/reference.md", "the settings", settings()
+    yield "store/reference.md", "the fields of INFO causal", fields(CAUSAL_FIELDS)
+    yield "store/reference.md", "the fields of a link", fields(LINK_FIELDS)
+    yield "store/reference.md", "the fields of backups", fields(BACKUP_FIELDS)
+    yield "store/reference.md", "the metrics of a site", metrics(site_metrics(), {"site"})
+    member_metrics = GroupCollector(SampleMember()).collect()
+    yield "operate/operations.md", "the metrics of a member", metrics(member_metrics, {"group", "member"})
+
+
+if __name__ == "__main__":
+    sys.exit(max(keep_current(page, source, "operation_tables.py", text) for page, source, text in sections()))

@@ -1,0 +1,82 @@
+"""The runbook's procedures and the opening examples of the store's pages, carried out on real sites."""
+
+import re
+import textwrap
+
+import pytest
+
+from tests.cli.reader import ROOT, carry_out
+
+RUNBOOK = (ROOT / "docs/operate/runbook.md").read_text(encoding="utf-8")
+PORTS = {"paris": (6379, 7401), "london": (6380, 7402), "tokyo": (6381, 7403)}
+
+
+def run(*lines):
+    return "\n".join(["```sh", *lines, "```\n"])
+
+
+def start(*sites):
+    shared = "--join 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --home 'lock*=paris,london,tokyo'"
+    line = "causalcast store {0} --port {1} --listen 127.0.0.1:{2} --journal {0}.journal --place 'eu:*=paris,london' "
+    return run(*(line.format(site, *PORTS[site]) + shared for site in sites))
+
+
+def steps(heading):
+    """The commands under a heading of the runbook with their output, less the lines that differ from run to run."""
+    section = re.search(rf"(?ms)^#+ {heading}$(.*?)(?=^#)", RUNBOOK)[1]
+    blocks = re.findall(r"(?ms)^ *```(?:sh|console)$.*?```\n", section)
+    assert blocks, heading
+    return re.sub(r"(?m)^(?:\.\.\.|.* UTC .*)\n", "", "".join(map(textwrap.dedent, blocks)))
+
+
+def test_the_runbook_recovers_from_a_restored_disk(tmp_path):
+    page = [
+        start("paris", "london", "tokyo"),
+        steps("Check the store"),
+        run("redis-cli -p 6381 set visits 10"),
+        "<!-- stop tokyo -->\n",
+        run("mkdir snapshot && cp tokyo.journal* snapshot"),
+        start("tokyo"),
+        run("redis-cli -p 6381 incrby visits 5"),
+        run("redis-cli -p 6379 get visits  # prints 15", "redis-cli -p 6380 get visits  # prints 15"),
+        "<!-- stop all -->\n",
+        run("rm tokyo.journal* && cp snapshot/* ."),
+        start("tokyo"),
+        run("redis-cli -p 6381 incr visits", "redis-cli -p 6381 set greeting hi", "redis-cli -p 6381 sadd cart tea"),
+        start("paris", "london"),
+        run("redis-cli -p 6379 set greeting bonjour", "redis-cli -p 6381 get greeting  # prints bonjour"),
+        steps("Check the store"),
+        steps("Replay lost writes"),
+        run("redis-cli -p 6380 get visits  # prints 16", "redis-cli -p 6380 smembers cart  # prints tea"),
+        run('redis-cli -p 6380 get greeting  # prints "hi"'),
+    ]
+    carry_out("\n".join(page), tmp_path)
+
+
+def test_the_runbook_replaces_a_dead_site_under_its_name_and_under_another(tmp_path):
+    page = [
+        start("paris", "london", "tokyo"),
+        steps("Check the store"),
+        run("redis-cli -p 6379 set eu:user:7 Ada", "redis-cli -p 6379 set lock:report alice"),
+        "<!-- kill london -->\n",
+        run("rm london.journal*"),
+        steps("Under the same name"),
+        run("redis-cli -p 6380 keys 'eu:*'  # prints eu:user:7"),
+        steps("Check the store"),
+        "<!-- kill london -->\n",
+        steps("Under a new name"),
+        steps("Check the store"),
+        run("redis-cli -p 6382 keys 'eu:*'  # prints eu:user:7"),
+        "<!-- kill paris -->\n",
+        run("redis-cli -p 6382 set lock:report bob nx  # prints (nil)"),  # berlin and tokyo are a quorum
+    ]
+    carry_out("\n".join(page), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("name", "last_heading"),
+    [("homes", "One site or several"), ("places", "A site that holds a part"), ("exact", "What it promises")],
+)
+def test_the_opening_example_of_a_page_of_the_store_does_what_it_says(name, last_heading, tmp_path):
+    page = (ROOT / f"docs/store/{name}.md").read_text(encoding="utf-8")
+    carry_out(page[: page.index(f"## {last_heading}")], tmp_path)
