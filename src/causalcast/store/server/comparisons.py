@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
 from causalcast import member_name
-from causalcast.datatypes.comparing.comparer import Comparer
+from causalcast.datatypes.comparing.comparer import IDLE_S, Comparer
 from causalcast.datatypes.comparing.comparison import Comparison
 from causalcast.store.data.exchange.digests import Digests
 from causalcast.store.data.operations import Name, database_of, key_of
@@ -28,6 +28,9 @@ _REMEDY: Final = "Run CAUSAL RESYNC at the site that is wrong, or write these ke
 _MARK: Final = b"\xc1"
 """No MessagePack begins so. With a checksum of the holders it precedes the notes about a place."""
 _LABEL_BYTES: Final = 5
+_LONG_INTERVAL_S: Final = 10.0
+_LONG_IDLE_S: Final = 0.5
+"""Between rounds that are `_LONG_INTERVAL_S` apart or more, a comparer looks for work only so often."""
 
 
 def _shown(name: Name) -> str:
@@ -114,6 +117,7 @@ class Comparisons:
         """Take over a changed `compare-interval`."""
         for comparer in self._comparers.values():
             comparer.interval = self._config.compare_interval / 1000
+            comparer.idle_s = _LONG_IDLE_S if comparer.interval >= _LONG_INTERVAL_S else IDLE_S
 
     def record(self, tag: Tag, payload: bytes) -> None:
         """Record a batch that has been sent or applied."""

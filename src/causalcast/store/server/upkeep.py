@@ -1,6 +1,6 @@
 """This module is a site's periodic work.
 
-A tick does a bounded share of each job, so that clients are served between.
+A tick does a bounded share of each job, so that clients are served between. An idle site leaves most ticks out.
 """
 
 from __future__ import annotations
@@ -47,6 +47,8 @@ logger = logging.getLogger("causalcast")
 
 TICK_S: Final = 0.1
 """The pause between two ticks, unless a job has more to do."""
+IDLE_TICKS: Final = 5
+"""While nothing happens and no job waits for a time, a site makes only one of so many ticks."""
 
 
 class Upkeep:
@@ -108,6 +110,8 @@ class Upkeep:
         self._next_review = 0.0
         self._homes_ticked = 0.0
         self._times_behind = 0
+        self._activity: tuple[object, ...] = ()
+        """Figures of which one changes with every request, client, batch and link, as they were last seen."""
 
     async def run(self, ready: Callable[[], None]) -> None:
         """Tick until cancelled. Calls `ready` once, when the site may serve clients."""
@@ -119,11 +123,31 @@ class Upkeep:
             if self._readiness.tick():
                 self._sentinel.begin_serving()
                 ready()
-            now = time.monotonic()
-            self._statistics.sample(self._engine.used_memory, now)
-            pause = 0 if is_busy else TICK_S
-            await asyncio.sleep(pause)
-            self._statistics.record_latency("event-loop", time.monotonic() - now - pause)
+            self._statistics.sample(self._engine.used_memory, time.monotonic())
+            await self._pause(0 if is_busy else TICK_S)
+            for _ in range(IDLE_TICKS - 1):
+                if is_busy or not self._is_idle():
+                    break
+                await self._pause(TICK_S)
+
+    async def _pause(self, seconds: float) -> None:
+        """Sleep, and record by how much the event loop is late."""
+        ends = time.monotonic() + seconds
+        await asyncio.sleep(seconds)
+        self._statistics.record_latency("event-loop", time.monotonic() - ends)
+
+    def _is_idle(self) -> bool:
+        """Return whether nothing has happened since the last call, and no job depends on the time of the next tick."""
+        before = self._activity
+        replica = self._replica
+        connected = self._membership.connected()
+        self._activity = self._statistics.reads, len(self._clients), replica.timeline.clock, connected
+        if self._activity != before or not self._group.has_room:
+            return False
+        is_starting = self._readiness.catch_up is not None or self._readiness.unmet
+        has_leftovers = replica.keyspace.unsettled or self._outbox.delayed or self._replies.unsaved()
+        has_timed_work = self._homes.are_used or self._expiry.has_due(time.time_ns() // 1_000_000)
+        return not (is_starting or has_leftovers or has_timed_work)
 
     def _tick(self) -> bool:
         """Do a share of each job, and return whether one has more to do at once."""

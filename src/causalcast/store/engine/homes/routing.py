@@ -196,14 +196,19 @@ class Homes:
         if self._witnesses.awaited or self._placement.votes_in_majority():
             self._witnesses.update()
 
+    @property
+    def are_used(self) -> bool:
+        """Whether the store has homes, or this site was started with some."""
+        return bool(self._placement.table or self._placement.flags)
+
     def tick(self, elapsed_ms: float) -> None:
         """Do the periodic work: follow `--home`, put a table into force, and suspect absent homes.
 
         There must be room.
         """
-        placement = self._placement
-        if not (placement.table or placement.flags):
+        if not self.are_used:
             return
+        placement = self._placement
         placement.follow_flags()
         placement.enforce()
         placement.warn()

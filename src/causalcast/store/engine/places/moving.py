@@ -55,6 +55,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("causalcast")
 
+UNUSED_TICK_S: Final = 0.5
+"""The pause between two looks for work in a store without places. `TICK_S` is that in other stores."""
 TICK_S: Final = 0.1
 RETRY_S: Final = 2.0
 """A change that no client has asked for is tried again about so long after it has failed."""
@@ -184,7 +186,8 @@ class Moving:
         retry = 0.0
         next_review = 0.0
         while True:
-            await asyncio.sleep(TICK_S)
+            has_places = places.active or places.changes or self._custody.has_copies
+            await asyncio.sleep(TICK_S if has_places else UNUSED_TICK_S)
             self._end_changes()
             if self._may_have_foreign_keys:
                 await self._remove_foreign_keys()
