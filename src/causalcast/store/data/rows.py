@@ -27,6 +27,7 @@ again.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from typing import Final
 
 from causalcast.datatypes.timeline import EPOCH_AT, HORIZON_LAG, ORIGIN_AT
@@ -71,6 +72,12 @@ def compact_deadline(row: bytes) -> int:
 def is_settled(timestamp: bytes, epoch: int) -> bool:
     """Return whether a timestamp lies before the horizon of an epoch. Every batch of that epoch has then seen it."""
     return number(timestamp, EPOCH_AT, ORIGIN_AT) + HORIZON_LAG < epoch
+
+
+def beginning_with(prefix: str, sorted_names: list[str]) -> list[str]:
+    """Return the names of rows that begin with `prefix`, in O(log n) and a step for each."""
+    beyond = prefix[:-1] + chr(ord(prefix[-1]) + 1)
+    return sorted_names[bisect_left(sorted_names, prefix) : bisect_left(sorted_names, beyond)]
 
 
 def field_row(name: Name, kind: str, field: bytes) -> str:

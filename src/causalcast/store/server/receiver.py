@@ -118,7 +118,7 @@ class BatchReceiver:
         self._arrived.clear()
 
     def _report_progress(self, catch_up: StartupCatchUp, origin: str, wall_ms: int, signals: list[Signal]) -> None:
-        remarks = [each for each in signals if isinstance(each, SiteProbe | Echo | bytes)]
+        remarks = [each for each in signals if isinstance(each, SiteProbe | Echo | bytes)] if signals else ()
         if not remarks:
             catch_up.applied(origin, (self._replica.now - wall_ms) / 1000, time.monotonic())
         for each in remarks:

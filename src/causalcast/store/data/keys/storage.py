@@ -35,6 +35,8 @@ PATCH_ROW_OVERHEAD: Final = 2048
 """A patch's row counts as so many bytes beside its content, since it takes about as long to read or delete."""
 MAX_UNSORTED_FIELDS: Final = 2000
 """The rows of more changed fields are made in the order of the fields."""
+LOADED_AT_ONCE: Final = 2048
+"""The rows of so many fields are decoded in one call."""
 _Field = tuple[Name, str, bytes]
 
 
@@ -95,27 +97,24 @@ class KeyStorage:
         """Read rows into the keys that `key` finds or makes. The names must be sorted."""
         names = {}
         row_names = self.disposal.load(self._trimmed.load(self._state, row_names))
-        for row_name in row_names:
-            if row_name[0] == rows.KEY_MARK:
-                key(row_name[1:]).restore(self._state[row_name])
-            elif row_name[0] == rows.OWNER_MARK:
-                kind = row_name[1]
-                name = row_name[2:]
-                owner = self._state[row_name].decode()
-                self.owners.setdefault(name, {})[kind] = owner
-                names[owner, kind] = name
-                self.disposal.taken.add((owner, kind))
-        for row_name in row_names:
-            if row_name[0] == rows.PATCH_MARK:
-                owner, kind, field = rows.parse_field_row(row_name.partition(":")[2])
-                at = names.get((owner, kind), owner), kind, field
-                self._patch_rows[at] += 1
-                self._patch_bytes[at] += len(self._state[row_name])
-            elif row_name[0] in KINDS:
-                owner, kind, field = rows.parse_field_row(row_name)
-                found = key(names.get((owner, kind), owner))
-                # Beside an adopted value, a field that lost its timestamp would pass for a part of it.
-                found.part(kind).restore(field, self._state[row_name], -1 if found.adopted else horizon)
+        for row_name in rows.beginning_with(rows.KEY_MARK, row_names):
+            key(row_name[1:]).restore(self._state[row_name])
+        for row_name in rows.beginning_with(rows.OWNER_MARK, row_names):
+            kind = row_name[1]
+            name = row_name[2:]
+            owner = self._state[row_name].decode()
+            self.owners.setdefault(name, {})[kind] = owner
+            names[owner, kind] = name
+            self.disposal.taken.add((owner, kind))
+        for row_name in rows.beginning_with(rows.PATCH_MARK, row_names):
+            owner, kind, field = rows.parse_field_row(row_name.partition(":")[2])
+            at = names.get((owner, kind), owner), kind, field
+            self._patch_rows[at] += 1
+            self._patch_bytes[at] += len(self._state[row_name])
+        for owner, kind, of_value in _by_value(row_names):
+            found = key(names.get((owner, kind), owner))
+            # Beside an adopted value, a field that lost its timestamp would pass for a part of it.
+            self._load_fields(found.part(kind), owner, of_value, -1 if found.adopted else horizon)
         for (name, kind, field), count in self._patch_rows.items():
             part = key(name).part(kind)
             owner = self._owner(name, kind)
@@ -125,6 +124,14 @@ class KeyStorage:
                 patch, label, *batch = msgspec.msgpack.decode(self._state[rows.patch_row(number, owner, kind, field)])
                 cell.patch(patch, context_of(*batch).labelled(label) if label else context_of(*batch))
             part.show(field, value_of(cell))
+
+    def _load_fields(self, part: Value, owner: str, row_names: list[str], horizon: int) -> None:
+        """Read the rows of all fields of one value. The names must be sorted."""
+        field_at = len(rows.field_row(owner, part.kind, b""))
+        for start in range(0, len(row_names), LOADED_AT_ONCE):
+            some = row_names[start : start + LOADED_AT_ONCE]
+            fields = [row_name[field_at:].encode("latin-1") for row_name in some]
+            part.restore_all(fields, list(map(self._state.__getitem__, some)), horizon)
 
     def change_all(self, name: Name, part: Value) -> None:
         """Have the rows of all fields of a key's value written again."""
@@ -339,6 +346,19 @@ class KeyStorage:
                 if self._patch_rows and (at := (name, *rows.parse_field_row(row_name)[1:])) in self._patch_rows:
                     self.changed_fields[at] = None  # this row includes its patches, so their own rows must go
                 yield row_name, row
+
+
+def _by_value(sorted_names: list[str]) -> Iterator[tuple[str, str, list[str]]]:
+    """Yield the owner and the kind of each value that has rows of fields, with the names of these rows."""
+    for kind in KINDS:
+        of_kind = rows.beginning_with(kind, sorted_names)
+        start = 0
+        while start < len(of_kind):
+            owner = rows.parse_field_row(of_kind[start])[0]
+            of_value = rows.beginning_with(rows.field_row(owner, kind, b""), of_kind)
+            assert of_value, "the name of a field's row is malformed"
+            yield owner, kind, of_value
+            start += len(of_value)
 
 
 def _rows_of(owner: str, part: Value) -> Iterator[tuple[str, bytes]]:

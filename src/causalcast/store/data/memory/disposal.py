@@ -168,8 +168,13 @@ class Disposal:
         return kept
 
     def load(self, row_names: list[str]) -> list[str]:
-        """Go on with the removals that stored rows tell of, and return the names of the rows that contain data."""
-        buried = {(name[2:], name[1]): list[str]() for name in row_names if name[0] == rows.TOMBSTONE_MARK}
+        """Go on with the removals that stored rows tell of, and return the names of the rows that contain data.
+
+        The names must be sorted.
+        """
+        buried = {(name[2:], name[1]): list[str]() for name in rows.beginning_with(rows.TOMBSTONE_MARK, row_names)}
+        if not (buried or rows.beginning_with(rows.WRITTEN_MARK, row_names)):
+            return row_names
         kept = []
         stale = []
         for row_name in row_names:

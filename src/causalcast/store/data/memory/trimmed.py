@@ -136,10 +136,9 @@ class TrimmedRows:
         The names must be sorted. Those of one value's rows then have the order of their fields.
         """
         covers: defaultdict[tuple[str, str], list[list[bytes]]] = defaultdict(list)
-        for row_name in row_names:
-            if row_name[0] == rows.TRIM_MARK:
-                covers[rows.parse_trim_row(row_name)].append(_decode(state[row_name]))
-                self._written[row_name] = None
+        for row_name in rows.beginning_with(rows.TRIM_MARK, row_names):
+            covers[rows.parse_trim_row(row_name)].append(_decode(state[row_name]))
+            self._written[row_name] = None
         if not covers:
             return row_names
         garbage = set[str]()

@@ -154,6 +154,8 @@ class SiteReplica:
         """How many operations the open batch has."""
         self._remarks = 0
         """How many operations of the open batch are not in `_WRITES`, such as probes."""
+        self._last_write = self.timeline.seen.get(identity, 0)
+        """No batch of this site after the one with this counter has a write."""
         self._timeline_changed = False
         self._trail = Trail(self.timeline.seen)
         self._payload = b""
@@ -245,6 +247,7 @@ class SiteReplica:
             payload = pack(context.clock, context.epoch, self.now, operations - count, content, number=self.format)
             self.timeline.record(context, everywhere=not audience)
             self._trail.add(context, payload)
+            self._last_write = context.counter + 1  # `_remarks` does not tell what the rest of the batch has
             messages.append((payload, audience))
             size = end
             count = operations
@@ -416,6 +419,8 @@ class SiteReplica:
         context = self.begin()
         self.timeline.record(context, everywhere=not self.audience)
         self._trail.add(context, self._payload)
+        if self._count > self._remarks:
+            self._last_write = context.counter
         self.batch.clear()
         self.note = b""
         self._remarks = 0
@@ -437,6 +442,10 @@ class SiteReplica:
         if payload[0] > self.format:
             self.raise_format(payload[0])
         context = self.timeline.context(tag, batch.clock, batch.epoch)
+        if context.missed and context.missed.get(self.identity, -1) >= self._last_write:
+            # It has missed only probes and the like, as all batches have with which a site catches up. Those are
+            # concurrent with no write, so the operations need not ask what they have seen.
+            context.missed = {origin: count for origin, count in context.missed.items() if origin != self.identity}
         keyspace.check_recording()
         signals: list[Signal] = [batch.note] if batch.note else []
         for operation in batch.operations:

@@ -53,6 +53,9 @@ class _FieldRow(NamedTuple):
 
 
 _decode_row: Final = msgspec.msgpack.Decoder(_FieldRow).decode
+_decode_plain_rows: Final = msgspec.msgpack.Decoder(list[tuple[bytes | float, bytes | None]]).decode
+"""Decodes an array of rows that have only a value and a timestamp."""
+_ARRAY_32: Final = b"\xdd"
 
 
 class Value:
@@ -299,6 +302,28 @@ class Value:
             self.unsettled[field] = found
         self.show(field, value)
 
+    def restore_all(self, fields: list[bytes], rows: list[bytes], horizon: int) -> None:
+        """Do what `restore` does for one field or more, which must ascend and lie above all that are here."""
+        try:
+            plain = _decode_plain_rows(b"".join([_ARRAY_32, len(rows).to_bytes(4), *rows]))
+        except msgspec.ValidationError:  # one has a cell or a deadline
+            for field, row in zip(fields, rows, strict=True):
+                self.restore(field, row, horizon)
+            return
+        timestamps = list(map(itemgetter(1), plain))
+        # The fields of a batch share one object for their timestamp, as they did before they were stored.
+        kept = {each: each for each in set(timestamps) if each and epoch_of(each) > horizon}
+        if kept:
+            self.unsettled.update(
+                {field: kept[each] for field, each in zip(fields, timestamps, strict=True) if each in kept}
+            )
+        self.show_all(fields, list(map(itemgetter(0), plain)))
+
+    def show_all(self, fields: list[bytes], values: list[Any]) -> None:
+        """`show` new fields, which must ascend and lie above all that are here."""
+        for field, value in zip(fields, values, strict=True):
+            self.show(field, value)
+
 
 class String(Value):
     """A string while it is edited or in conflict, or one that `is_large`; otherwise it is a compact row.
@@ -478,6 +503,11 @@ class List(Ordered):
 
     def plain(self) -> Any:
         return self.items.values_between(0, len(self.items))
+
+    def show_all(self, fields: list[bytes], values: list[Any]) -> None:
+        self.items.extend(fields, values)
+        self.size += sum(map(len, fields)) + sum(map(len, values))
+        self._pool = None
 
 
 class StreamValue(Ordered):
