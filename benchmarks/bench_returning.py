@@ -1,11 +1,12 @@
-"""What a site's absence and its idleness cost: the CPU of catching up, and of two sites that nobody writes to.
+"""What a site's absence and its idleness cost: the CPU of catching up, of a restart, and of two idle sites.
 
 * Catching up: one of two sites is stopped while a client sends a mix of six kinds of writes to the other. The figure is
   the CPU of its next start, without the imports, until it serves clients. A client that waits for each reply makes a
   batch of each command, which is the dearest case.
+* Restarting: the CPU of a start after a kill, without the imports, with one long list.
 * Idling: the share of a core that a site takes while a comparison of its keys is under way.
 
-`bench_store` measures restarts. `--scale 0.1` runs a tenth of the sizes.
+`--scale 0.1` runs a tenth of the sizes.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from causalcast.datatypes.comparing.comparer import COMPARE_S
 COMMANDS: Final = 480_000
 KEYS: Final = 10_000
 """Of each kind, among which the commands choose."""
+LIST_ELEMENTS: Final = 1_000_000
+PUSHED_AT_ONCE: Final = 10
 IDLE_KEYS: Final = 1_000_000
 IDLE_S: Final = 40.0
 
@@ -51,6 +54,24 @@ def catching_up(commands: int, at_once: int) -> Case:
     return Case(f"catching up {commands:,} commands, {at_once} in a batch", {"cpu_s": seconds})
 
 
+def restarting(elements: int) -> Case:
+    """Measure the start of a single site that was killed with one list of so many elements."""
+    with sites(1, "interval") as (site,):
+        fill(site, push, elements // PUSHED_AT_ONCE)
+        rest([site])
+        site.kill()
+        site.start()
+        seconds = cpu(site) - imports(site)
+        assert site.client.llen("long") == elements
+    return Case(f"restarting with a list of {elements:,}", {"cpu_s": seconds})
+
+
+def push(number: int) -> bytes:
+    """Return a request that adds `PUSHED_AT_ONCE` elements to the long list."""
+    first = number * PUSHED_AT_ONCE
+    return wire("RPUSH", "long", *(f"{each:010}" for each in range(first, first + PUSHED_AT_ONCE)))
+
+
 def idling(keys: int) -> Case:
     """Measure two sites with so many keys. The figure is that of the dearer one."""
     with sites(2, "interval") as group:
@@ -73,7 +94,7 @@ def main() -> None:
     parser.add_argument("--scale", type=float, default=1.0)
     scale = parser.parse_args().scale
     cases = [catching_up(round(COMMANDS * scale), at_once) for at_once in (20, 1)]
-    write("returning", [*cases, idling(round(IDLE_KEYS * scale))])
+    write("returning", [*cases, restarting(round(LIST_ELEMENTS * scale)), idling(round(IDLE_KEYS * scale))])
 
 
 if __name__ == "__main__":

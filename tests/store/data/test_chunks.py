@@ -9,6 +9,21 @@ import pytest
 from causalcast.store.data.types.chunks import ChunkedMap
 
 
+@pytest.mark.parametrize("at_once", [1, 3, 4, 30])
+def test_a_map_that_was_extended_is_like_any_other(limits, at_once):
+    limits(CHUNK_ELEMENTS=4, MAX_OPEN_CHUNKS=2, MAX_CLOSED_BYTES=12)
+    model = {bytes([2 * number]): b"x" * (number % 7) for number in range(30)}
+    chunks = ChunkedMap()
+    for start in range(0, len(model), at_once):
+        chunks.extend(list(model)[start : start + at_once], list(model.values())[start : start + at_once])
+    assert (list(chunks.items()), len(chunks)) == (list(model.items()), len(model))
+    for field in map(int.to_bytes, random.Random(1).sample(range(60), 60)):
+        value = None if field in model else b"new"
+        assert chunks.swap(field, value) == model.pop(field, None)
+        model |= {} if value is None else {field: value}
+        assert list(chunks.items()) == sorted(model.items())
+
+
 @pytest.mark.parametrize("elements", [1, 2, 7])
 @pytest.mark.parametrize("widths", [(0,), (2,), (0, 1, 200)])
 def test_runs_are_a_sorted_mapping(limits, elements, widths):

@@ -57,6 +57,9 @@ MAX_ROUNDS: Final = 30
 """After so many rounds over the keys that were written meanwhile, a forked copy finishes the snapshot."""
 COUNTED_CHANGES: Final = 100_000
 """Writes are counted up to this, or to the schedule's largest count, since counting takes time from each."""
+SMALL_BATCH_BYTES: Final = 1024
+COUNTED_AT_ONCE: Final = 100
+"""The writes of so many small batches are counted together, which is cheaper than between the requests of a client."""
 RETRY_S: Final = 60.0
 """The schedule waits so long after a backup that has failed."""
 TICK_S: Final = 1.0
@@ -111,6 +114,8 @@ class Backups:
         """When the backup that is under way began; `None` if none is."""
         self._changes = sum(len(db.values) for db in databases)
         """The writes since the last backup. Those before this incarnation are unknown, so each key counts as one."""
+        self._uncounted: list[bytes] = []
+        """The batches that `_changes` lacks."""
         self._counted = COUNTED_CHANGES
         self._saves = 0
         self._keys = 0
@@ -133,8 +138,19 @@ class Backups:
 
     def record(self, payload: bytes) -> None:
         """Count the writes of a batch that was sent or applied, and tell the snapshot of them."""
-        if self._changes < self._counted or self._turn.locked() or self._began is not None:
+        if self._turn.locked() or self._began is not None:
             self.record_keys(self._digests.written(payload))
+        elif self._changes < self._counted:
+            self._uncounted.append(payload)
+            if len(payload) > SMALL_BATCH_BYTES or len(self._uncounted) >= COUNTED_AT_ONCE:
+                self._count_changes()
+
+    def _count_changes(self) -> int:
+        """Bring the number of writes since the last backup up to date, and return it."""
+        for written in map(self._digests.written, self._uncounted):
+            self._changes += len(written.names) + len(written.owners)
+        self._uncounted.clear()
+        return self._changes
 
     def record_keys(self, written: Written) -> None:
         """Count writes, and tell the snapshot of them. Those of a home's entry come here later than their batch."""
@@ -145,7 +161,7 @@ class Backups:
     def report(self) -> dict[str, Any]:
         """Return the fields of INFO's section `persistence`."""
         return {
-            "rdb_changes_since_last_save": self._changes,
+            "rdb_changes_since_last_save": self._count_changes(),
             "rdb_bgsave_in_progress": int(self._began is not None or self._wanted.is_set()),
             "rdb_last_save_time": self.saved_s,
             "rdb_last_bgsave_status": "err" if self._error else "ok",
@@ -181,7 +197,8 @@ class Backups:
             now = time.monotonic()
             schedule = self._config.schedule
             self._counted = max([COUNTED_CHANGES, *(changes for _, changes in schedule)])
-            due = any(now - self._since >= seconds and self._changes >= changes for seconds, changes in schedule)
+            made = self._count_changes()
+            due = any(now - self._since >= seconds and made >= changes for seconds, changes in schedule)
             if self._wanted.is_set() or (due and now - self._failed_at >= RETRY_S):
                 requests = self._requests
                 self._requests = []
@@ -249,7 +266,7 @@ class Backups:
             spool = await asyncio.to_thread(lambda: tempfile.TemporaryFile(dir=folder, buffering=0))  # noqa: SIM115
             try:
                 snapshot, is_done = await self._encode_under_one_table(spool)
-                moment = _Moment(int(time.time()), self._changes, self._rules())
+                moment = _Moment(int(time.time()), self._count_changes(), self._rules())
                 if is_done and not snapshot.large:
                     await _in_thread(partial(_append, spool), list(snapshot.finish()))
                 else:
