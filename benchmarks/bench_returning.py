@@ -20,6 +20,7 @@ from benchmarks.store.servers import cpu, fill, imports, rest, sites, wire
 from causalcast.datatypes.comparing.comparer import COMPARE_S
 
 COMMANDS: Final = 480_000
+SINGLE_COMMANDS: Final = 48_000
 KEYS: Final = 10_000
 """Of each kind, among which the commands choose."""
 LIST_ELEMENTS: Final = 1_000_000
@@ -93,7 +94,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--scale", type=float, default=1.0)
     scale = parser.parse_args().scale
-    cases = [catching_up(round(COMMANDS * scale), at_once) for at_once in (20, 1)]
+    cases = [catching_up(round(COMMANDS * scale), 20), catching_up(round(SINGLE_COMMANDS * scale), 1)]
     write("returning", [*cases, restarting(round(LIST_ELEMENTS * scale)), idling(round(IDLE_KEYS * scale))])
 
 

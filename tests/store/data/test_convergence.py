@@ -8,6 +8,7 @@ from functools import partial
 
 import pytest
 
+from causalcast.store.data.operations import Echo
 from causalcast.store.data.forms import packed
 from causalcast.store.data.rows import parse_field_row
 from causalcast.store.data.types.cells import BytesCell
@@ -275,3 +276,20 @@ def test_a_late_removal_of_a_counter_spares_its_successor():
     first("incrby k 7")
     world.exchange()
     assert first("get k") == second("get k") == b"7"
+
+
+@pytest.mark.parametrize("own", ["", "w", "p", "pp", "wp", "pw", "pwp", "wpp"])
+def test_probes_around_a_write_hide_no_conflict_with_it(own):
+    world = World(2)
+    here, there = world.nodes
+    for letter in own:
+        if letter == "w":
+            here("sadd set mine")
+        else:
+            here.replica.emit(Echo("", 0))
+            here.flush()
+    there("sadd set theirs")
+    there("del set")
+    world.exchange()
+    assert here.content() == there.content()
+    assert here("scard set") == ("w" in own)

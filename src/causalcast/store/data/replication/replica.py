@@ -154,8 +154,8 @@ class SiteReplica:
         """How many operations the open batch has."""
         self._remarks = 0
         """How many operations of the open batch are not in `_WRITES`, such as probes."""
-        self._last_write = self.timeline.seen.get(identity, 0)
-        """No batch of this site after the one with this counter has a write."""
+        self._quiet_batches = 0
+        """So many of this site's last batches are known to have no write."""
         self._timeline_changed = False
         self._trail = Trail(self.timeline.seen)
         self._payload = b""
@@ -247,7 +247,7 @@ class SiteReplica:
             payload = pack(context.clock, context.epoch, self.now, operations - count, content, number=self.format)
             self.timeline.record(context, everywhere=not audience)
             self._trail.add(context, payload)
-            self._last_write = context.counter + 1  # `_remarks` does not tell what the rest of the batch has
+            self._quiet_batches = -1  # the rest of the batch must not count, since `_remarks` is of all parts
             messages.append((payload, audience))
             size = end
             count = operations
@@ -419,8 +419,7 @@ class SiteReplica:
         context = self.begin()
         self.timeline.record(context, everywhere=not self.audience)
         self._trail.add(context, self._payload)
-        if self._count > self._remarks:
-            self._last_write = context.counter
+        self._quiet_batches = 0 if self._count > self._remarks else self._quiet_batches + 1
         self.batch.clear()
         self.note = b""
         self._remarks = 0
@@ -442,10 +441,8 @@ class SiteReplica:
         if payload[0] > self.format:
             self.raise_format(payload[0])
         context = self.timeline.context(tag, batch.clock, batch.epoch)
-        if context.missed and context.missed.get(self.identity, -1) >= self._last_write:
-            # It has missed only probes and the like, as all batches have with which a site catches up. Those are
-            # concurrent with no write, so the operations need not ask what they have seen.
-            context.missed = {origin: count for origin, count in context.missed.items() if origin != self.identity}
+        if context.missed and self.identity in context.missed:
+            self._overlook_quiet_batches(context)
         keyspace.check_recording()
         signals: list[Signal] = [batch.note] if batch.note else []
         for operation in batch.operations:
@@ -470,6 +467,15 @@ class SiteReplica:
         self._timeline_changed = True
         self.keyspace.field_timers.leads[tag.origin] = self.now - batch.wall_ms
         return batch.wall_ms, signals
+
+    def _overlook_quiet_batches(self, context: Context) -> None:
+        """Take this site out of `context.missed` if the batch has missed no write of it, but only probes and the like.
+
+        That is so for all batches with which a site catches up. Their operations then need not ask what they have seen.
+        """
+        missed = dict(context.missed)
+        if self.timeline.seen[self.identity] - missed.pop(self.identity) <= self._quiet_batches:
+            context.missed = missed
 
     def skip(self, tag: Tag) -> None:
         """Count a batch that was sent only to other sites."""
