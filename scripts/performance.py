@@ -56,6 +56,7 @@ HEADINGS = {
     # The store
     "redis_us": "CPU at Redis (µs)",
     "store_us": "CPU at the site (µs)",
+    "cpu_over_redis": "CPU, Redis = 1",
     "speed_of_redis": "Speed, Redis = 1",
     "other_site_us": "CPU at another site (µs)",
     "valkey_speed_of_redis": "Valkey's speed, Redis = 1",

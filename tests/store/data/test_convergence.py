@@ -8,8 +8,8 @@ from functools import partial
 
 import pytest
 
-from causalcast.store.data.operations import Echo
 from causalcast.store.data.forms import packed
+from causalcast.store.data.operations import Echo
 from causalcast.store.data.rows import parse_field_row
 from causalcast.store.data.types.cells import BytesCell
 from causalcast.store.data.types.values import KINDS
