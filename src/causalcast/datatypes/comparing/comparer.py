@@ -25,7 +25,7 @@ COMPARE_S: Final = 15.0
 SLICE_S: Final = 0.002
 REST_FACTOR: Final = 9
 """A slice of work is followed by a rest so many times as long as the CPU time that it took."""
-SLOW_WORK_S: Final = 0.06
+SLOW_WORK_S: Final = 0.045
 """The CPU time that a member spends on a round for each `interval`, while nothing is written."""
 SLOW_REST_FACTOR: Final = COMPARE_S / SLOW_WORK_S
 """The most by which that may lengthen a rest."""
