@@ -1,7 +1,7 @@
 """The files of `deploy/`, as far as one machine without a container engine can try them.
 
-Their command lines and variables start three real sites. Only folders, hosts and ports are replaced. A check whose
-program is not on the PATH is skipped.
+Their command lines and variables start three real sites. Only folders, hosts and ports are replaced. The checks by
+`systemd-analyze` and `docker-compose` are skipped if these are not on the PATH.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from conformance.redis_suite import FOLDER
 from harness.ports import free_port
 from harness.processes import ROOT, SyncChild
 from harness.store_sites import PATIENCE_S, connect, until
@@ -148,11 +149,25 @@ def checked(program, *arguments, **options):
     return done
 
 
-def test_the_alert_rules_pass_their_tests():
-    checked("promtool", "test", "rules", DEPLOY / "alerts_test.yaml")
+@pytest.fixture(scope="module")
+def promtool():
+    """The one on the PATH, else that of Debian's package, which is only unpacked: installing it starts a server."""
+    if found := shutil.which("promtool"):
+        return found
+    folder = FOLDER / "prometheus"
+    program = folder / "usr/bin/promtool"
+    if not program.exists():
+        folder.mkdir(parents=True, exist_ok=True)
+        checked("apt-get", "-qq", "download", "prometheus", cwd=folder)
+        checked("dpkg-deb", "--extract", max(folder.glob("*.deb")), folder)
+    return program
 
 
-def test_a_new_deployment_raises_no_alert_until_a_pod_stops_answering(tmp_path):
+def test_the_alert_rules_pass_their_tests(promtool):
+    checked(promtool, "test", "rules", DEPLOY / "alerts_test.yaml")
+
+
+def test_a_new_deployment_raises_no_alert_until_a_pod_stops_answering(tmp_path, promtool):
     first, *_ = machines = machines_of(tmp_path, kubernetes)
     with contextlib.ExitStack() as exits:
         for machine in machines:
@@ -188,7 +203,7 @@ def test_a_new_deployment_raises_no_alert_until_a_pod_stops_answering(tmp_path):
     (file := tmp_path / "new.yaml").write_text(
         yaml.safe_dump({"rule_files": [str(DEPLOY / "alerts.yaml")], "evaluation_interval": "5m", "tests": [test]})
     )
-    checked("promtool", "test", "rules", file)
+    checked(promtool, "test", "rules", file)
 
 
 def test_systemd_accepts_the_unit(tmp_path):

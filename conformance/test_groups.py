@@ -6,6 +6,7 @@ import contextlib
 import itertools
 import signal
 import time
+from operator import itemgetter
 
 import pytest
 
@@ -61,7 +62,7 @@ def test_the_surviving_site_runs_the_jobs_of_a_killed_one(library, home, tmp_pat
             return not pending_for(abandoned)
 
         until(all_claimed)
-        until(lambda: (group()["pending"], group()["lag"]) == (0, 0))
+        until(lambda: itemgetter("pending", "lag")(group()) == (0, 0))  # of one reply: a read turns lag into pending
         assert {*ran, *survivor.jobs_run()} == set(range(next(numbers)))
         tokyo.start()
         cluster.converge()
