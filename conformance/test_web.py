@@ -2,8 +2,7 @@
 
 Clients increment all the time while workers are recycled, reloaded, scaled and killed. A request that gets no answer
 may count or not, so the total lies between the acknowledged and the sent ones. Few are unanswered, and the tests print
-how
-many.
+how many.
 """
 
 from __future__ import annotations
@@ -19,9 +18,11 @@ import pytest
 
 from conformance.web_servers import PATIENCE_S, Server, until
 from harness.ports import HOST, free_port
+from tests.effort import examples
 
-RECYCLED = 20
-RELOADS = 3
+RECYCLED = examples(gate=6, full=20)
+RELOADS = examples(gate=2, full=3)
+"""Each new worker imports its framework, which is most of the time that these tests take."""
 
 pytestmark = pytest.mark.timeout(1800)
 
