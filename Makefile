@@ -33,7 +33,7 @@ demo-store: $(VENV)/.has-clients compile ## Celery, a rate limiter, sessions and
 conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq compile ## The audit on RabbitMQ and Celery; the web examples on real servers; the store under real clients and the suites of Redis, redis-py and nine libraries (Debian 12, tclsh, npm, unshare, ip)
 	@$(BIN)/python scripts/sidekiq.py
 	@$(BIN)/python scripts/rabbitmq.py
-	$(BIN)/pytest conformance
+	$(BIN)/pytest -n 3 --dist loadfile conformance
 	$(BIN)/python -m conformance.redis_suite
 	$(BIN)/python -m conformance.redis_py
 	$(BIN)/python -m conformance.libraries

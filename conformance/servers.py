@@ -6,6 +6,7 @@ Redis 7.0 is the `redis-server` on the PATH. Each other is the program that its 
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shutil
 import subprocess
@@ -28,10 +29,15 @@ def program(name: str) -> str:
     if name not in PACKAGES:
         return "redis-server"
     variable = f"CAUSALCAST_{name.upper().replace('-', '_')}"
+    if variable in os.environ:
+        return os.environ[variable]
     path = FOLDER / name / "bin" / PACKAGES[name].partition("=")[0]
-    if variable not in os.environ and not path.exists():
-        if not shutil.which("micromamba"):
-            raise FileNotFoundError(f"install micromamba, or name the server's program in {variable}")
-        line = ["micromamba", "create", "-qy", "--override-channels", "-c", "conda-forge", "-p", str(FOLDER / name)]
-        subprocess.run([*line, PACKAGES[name]], check=True)
-    return os.environ.get(variable, str(path))
+    FOLDER.mkdir(parents=True, exist_ok=True)
+    with (FOLDER / "servers.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # pytest's workers may ask at the same time
+        if not path.exists():
+            if not shutil.which("micromamba"):
+                raise FileNotFoundError(f"install micromamba, or name the server's program in {variable}")
+            line = ["micromamba", "create", "-qy", "--override-channels", "-c", "conda-forge", "-p", str(FOLDER / name)]
+            subprocess.run([*line, PACKAGES[name]], check=True)
+    return str(path)

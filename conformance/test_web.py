@@ -115,7 +115,8 @@ def counted(*servers: Server):
 UVICORN = "uvicorn fastapi_app:app --host {host} --port {port} --no-access-log"
 GUNICORN = "gunicorn django_app --bind {host}:{port} --no-control-socket"
 RECYCLING = {
-    "uvicorn": UVICORN + " --workers 3 --limit-max-requests {life} --timeout-worker-healthcheck 60",
+    # uvicorn waits for the whole time of its health check when it asks a worker that is just ending.
+    "uvicorn": UVICORN + " --workers 3 --limit-max-requests {life} --timeout-worker-healthcheck 10",
     "gunicorn": GUNICORN + " --workers 3 --max-requests {life} --timeout 120",
     "gunicorn --preload": GUNICORN + " --workers 3 --threads 2 --max-requests {life} --timeout 120 --preload",
 }
