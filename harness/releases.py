@@ -35,7 +35,11 @@ def environment_of(release: str) -> dict[str, str]:
                 unpack(files, source := Path(scratch, "source"))
             pip = [sys.executable, "-m", "pip", "install", "--no-deps", "--no-index", "--no-build-isolation"]
             _output([*pip, "--no-compile", f"--target={scratch}/site", str(source)], f"{commit} cannot be installed")
-            Path(scratch, "site").rename(installed)
+            try:
+                Path(scratch, "site").rename(installed)
+            except OSError:
+                if not installed.is_dir():  # else another process has installed it meanwhile
+                    raise
     return os.environ | {"PYTHONPATH": str(installed)}
 
 
