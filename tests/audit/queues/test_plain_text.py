@@ -107,6 +107,23 @@ def test_workers_that_cannot_be_told_apart_or_dated_are_refused_with_advice(tmp_
         run_audit(tmp_path / "rq.log", mapping="rq")
 
 
+@pytest.mark.parametrize(("sorters_of_each", "event"), [(1, "acknowledged"), (3, "deliver")])
+def test_a_guess_for_unknown_words_lacks_only_the_word(tmp_path: Path, sorters_of_each: int, event: str) -> None:
+    """Neither the fields' names nor the word for handling are known. Parcel 25 is never sorted."""
+    lines = ["at=2026-03-02T09:00:10Z host=sorter-0 what=boot"]
+    for n in range(10, 40):
+        lines.append(f"at=2026-03-02T09:00:{n}Z host=gate what=enqueue parcel=P{n}")
+        sorters = [(n + each) % 3 for each in range(sorters_of_each) if n != 25]
+        lines += [f"at=2026-03-02T09:00:{n}.5Z host=sorter-{each} what=sorted parcel=P{n}" for each in sorters]
+    logs = write(tmp_path / "logs" / "depot.log", "\n".join(lines) + "\n").parent
+
+    guess = offered(logs, tmp_path).read_text()
+    mapping = write(tmp_path / "mapping.toml", guess.replace("WORD_FOR_HANDLING", "sorted"))
+
+    assert f'{event} = "WORD_FOR_HANDLING"' in guess
+    assert [each.message for each in run_audit(logs, mapping=mapping).lost] == ["P25"] * sorters_of_each
+
+
 def test_logs_that_allow_no_guess_get_a_form(tmp_path: Path) -> None:
     write(tmp_path / "logs" / "app.log", "2026-03-02 09:00:00 INFO Bestellung 17 verschickt\n")
 

@@ -81,7 +81,8 @@ _OPTIONS: Final = """
 members_throughout = true  # all ran and subscribed from start to end; else, with one clock: grace = SECONDS
 across_topics = true  # a message is handled after its causes in other topics too
 # window = true  # the logs are cut at both ends; needs grace
-# Every process is owed every message here. For a queue, name the events published and acknowledged instead.
+# This mapping expects every process to handle every message. If consumers share the work, as on a queue,
+# rename broadcast to published and deliver to acknowledged, and remove [options].
 """
 _PROMISE: Final = """
 [promise]  # say what your queue promises
@@ -106,7 +107,7 @@ def add_offer(error: InputUnusable, offer: str) -> None:
     """Add a mapping file, if there is one, to a refusal."""
     if offer:
         advice = "Logs in their own shape need a mapping. Check this guess, save it, and give it with --mapping FILE:"
-        reason = re.sub(r": no trace file in this folder .*", ": the files are logs, and no trace", str(error))
+        reason = re.sub(r": no trace file in this folder .*", ": the files are not causalcast traces", str(error))
         error.args = (f"{reason.rstrip('.')}. {advice}",)
         error.offer = offer
 
@@ -155,7 +156,7 @@ def offer_from(sample: Sequence[Flat], *, or_a_form: bool = False) -> str:
     patterns = tuple(compile_pattern(template, "") for template in templates_for(lines))
     matched = [record | fields_of(line, patterns) for record, line in zip(sample, lines, strict=True)]
     by_patterns = _guess([record for record in matched if EVENT in record], EVENT)
-    guess = by_patterns if by_patterns is not None and by_patterns.is_whole else by_fields
+    guess = by_patterns if by_patterns is not None and _says_more(by_patterns, by_fields) else by_fields
     if guess is not None:
         return _written(guess)
     return _FORM if or_a_form and any(lines) else ""
@@ -172,10 +173,21 @@ class _Guess:
     is_queue: bool
 
     @property
+    def has_id(self) -> bool:
+        """Whether the guess knows what identifies a message."""
+        return self.fields["id"] != [_NO_FIELD]
+
+    @property
     def is_whole(self) -> bool:
         """Whether the user has nothing to fill in."""
-        has_id = self.fields["id"] != [_NO_FIELD]
-        return has_id and bool(self.words.keys() & {"broadcast", "deliver", "acknowledged"})
+        return self.has_id and bool(self.words.keys() & {"broadcast", "deliver", "acknowledged"})
+
+
+def _says_more(by_patterns: _Guess, by_fields: _Guess | None) -> bool:
+    """Return whether patterns are the better guess. Fields that give the id win unless the patterns show handling."""
+    shows_handling = bool(by_patterns.words.keys() & {"deliver", "acknowledged"})
+    fields_give_id = by_fields is not None and by_fields.has_id
+    return by_patterns.is_whole and (shows_handling or not fields_give_id)
 
 
 def _guess(sample: Sequence[Flat], event: str | None = None) -> _Guess | None:
@@ -190,7 +202,10 @@ def _guess(sample: Sequence[Flat], event: str | None = None) -> _Guess | None:
     sent = [record for record in sample if record.get(event) in words.get("broadcast", ())]
     handling = words.get("deliver") or queue_words.get("acknowledged", [])
     got = [record for record in sample if record.get(event) in handling]
+    if sent and not got:
+        got = _with_unknown_words(sample, event, words, sent)
     known_words = {word for some in words.values() for word in some}.union(handling)
+    known_words.update(record[event] for record in got)
     events = [record for record in sample if record.get(event) in known_words] or sample
     others = [path for path, _ in paths.most_common() if path != event]
     times = [path for path in _ranked(others, "time") if time_of(next(iter(values[path]))) is not None][:1]
@@ -217,6 +232,28 @@ def _guess(sample: Sequence[Flat], event: str | None = None) -> _Guess | None:
     other_fields = [path for path in paths if not any(path in selectors for selectors in fields.values())]
     other_words = [word for word, _ in values[event].most_common() if not any(word in some for some in words.values())]
     return _Guess(fields, words, other_fields, other_words, is_queue)
+
+
+def _with_unknown_words(
+    sample: Sequence[Flat], event: str, words: Mapping[str, list[str]], sent: Sequence[Flat]
+) -> list[Flat]:
+    """Return the records that may show handling in a service's own words, such as `sorted` or `billed`.
+
+    Such a record has an event that is no known verb, and repeats a value that only one publication has.
+    """
+    known_words = {word for some in words.values() for word in some}
+    published = Counter(value for record in sent for value in _named_values(record))
+    return [
+        record
+        for record in sample
+        if event in record and record[event] not in known_words and queue_event_of(record[event]) is None
+        if any(published[value] == 1 for value in _named_values(record))
+    ]
+
+
+def _named_values(record: Flat) -> set[str]:
+    """Return the values of a record's own fields, without its file, its line and its times."""
+    return {value for path, value in record.items() if path not in (FILE, _LINE) and _rank(path, "time") is None}
 
 
 def _event_field(values: Mapping[str, Counter[str]]) -> str | None:
