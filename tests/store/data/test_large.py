@@ -208,7 +208,7 @@ def test_a_lost_rename_is_replayed_or_leaves_its_source(sites, line, there, left
     for tag, payload in world.logs[0][known:]:
         lost.add(SimpleNamespace(payload=payload, dot=("x", tag.counter), certain=True))
     there and other(there)
-    assert lost.count == 2
+    assert lost.count == 1
     Request(other, *lost.path.read_text().splitlines())
     assert (sorted(other("keys *")), other("scard", left[0])) == (left, 1200)
 

@@ -43,7 +43,7 @@ class LostWrites:
         self.path = path
         self.withheld_path = Path(f"{path}.withheld")
         self.count = 0
-        """How many commands this process has listed."""
+        """How many commands this process has listed, apart from SELECT."""
         self.synced = 0
         """How many of these commands are known to be on the disk."""
         self._synced_bytes: int | None = None
@@ -79,7 +79,7 @@ class LostWrites:
         # The payload tells batches of one dot apart also where an earlier release has left no digest.
         header = LostHeader(lost.certain, (*lost.dot, zlib.crc32(lost.payload)), batch.clock)
         self._append([[b"MULTI"], header.words(), *lines, [b"EXEC"]])
-        self.count += len(lines)
+        self.count += sum(line[0] != b"SELECT" for line in lines)
         for counts in (self.batches, self._unreported):
             counts["certain" if lost.certain else "unproven"] += 1
 
