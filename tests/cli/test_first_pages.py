@@ -18,7 +18,14 @@ FIRST = {page.partition("/")[0]: page for page in reversed(NAVIGATION)}
 ELSEWHERE = {
     "research/tutorial.md",  # tests/examples/test_tutorial.py runs it
 }
-GUIDES = {"audit/audit.md", "audit/histories.md", "audit/queues.md", "library/migrations.md"}
+GUIDES = {
+    "audit/audit.md",
+    "audit/histories.md",
+    "audit/importers.md",
+    "audit/inputs.md",
+    "audit/queues.md",
+    "library/migrations.md",
+}
 PAGES = ["README.md", *(f"docs/{page}" for page in sorted({*FIRST.values(), *GUIDES} - ELSEWHERE))]
 
 
