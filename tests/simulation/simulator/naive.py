@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from causalcast.model import Delivered, Event, Message, Roster, Tag
+from causalcast.model import Delivered, Event, MembershipChanged, Message, Roster, Tag
 from causalcast.model import Stable as StableEvent
 from causalcast.protocols import stack
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
@@ -112,6 +112,10 @@ class NaiveHost:
         self.process.receive(sender, message)
         self.drain()
 
+    def suspect(self, peer: str) -> None:
+        self.process.suspect(peer)
+        self.drain()
+
     def drain(self) -> None:
         if self.busy or not self.events:
             return
@@ -136,6 +140,10 @@ class NaiveHost:
             self.log("deliver", event.message.tag, payload_bytes=len(event.message.payload))
         elif isinstance(event, StableEvent):
             self.log("stable", event.tag)
+        elif isinstance(event, MembershipChanged):
+            for peer in event.evicted:
+                self.rows += 1
+                self.naive.trace.append(TraceEvent(self.name, self.rows, "evict", peer=peer, time_ns=self.naive.now))
         self.application.receive(self, event)
 
     def log(self, event: str, tag: Tag, **fields: Any) -> None:
@@ -176,17 +184,16 @@ class Naive:
         """Every copy sent over a link that has not been given to its receiver, in order."""
         self.held: dict[tuple[str, str], list[dict[str, Any]]] = {}
         self.active: list[Fault] = []
-        self.detected: set[str] = set()
         self.hosts = {name: NaiveHost(self, name) for name in self.roster}
         for host in self.hosts.values():
             host.process = self.stack.process(host, self.roster)
 
-    def run(self) -> list[TraceEvent]:
+    def run(self, until_ns: int) -> list[TraceEvent]:
         for fault in self.faults:
             self.plan(fault)
         for host in self.hosts.values():
             host.start(self.workload)
-        while self.heap:
+        while self.heap and self.heap[0][0] <= until_ns:
             self.now, _, call = heapq.heappop(self.heap)
             call()
         return self.trace
@@ -284,14 +291,11 @@ class Naive:
     def hold(self, copy: dict[str, Any]) -> None:
         if not self.hosts[copy["link"][0]].crashed:
             self.held.setdefault(copy["link"], []).append(copy)
-        else:
-            self.detect(copy["link"][0])
 
     def detect(self, name: str) -> None:
-        if self.stack.relays and name not in self.detected:
-            self.detected.add(name)
+        if self.stack.relies_on_detection:
             for host in self.hosts.values():
-                self.at(self.tick_after(10**9), partial(host.now_or_later, partial(host.process.suspect, name)))
+                self.at(self.tick_after(10**9), partial(host.now_or_later, partial(host.suspect, name)))
 
     def is_cut(self, link: tuple[str, str]) -> bool:
         for fault in self.active:
@@ -342,4 +346,4 @@ class Naive:
             self.trace.append(TraceEvent(name, host.rows, "crash", time_ns=self.now))
             for link in [link for link in self.held if link[0] == name]:
                 del self.held[link]
-                self.detect(name)
+            self.detect(name)

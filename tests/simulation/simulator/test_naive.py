@@ -42,6 +42,9 @@ DELAYS: st.SearchStrategy[Delay] = st.one_of(
     st.builds(Exponential, MS),
 )
 
+UNTIL_NS = 120_000 * NS_PER_MS
+"""Some stacks retry for ever after a loss, and only the real simulator knows when to stop such a run."""
+
 DURABLE = [name for name, entry in STACKS.items() if not entry.session_links]
 
 
@@ -106,6 +109,7 @@ def test_both_simulators_write_the_same_trace(stack_name, conditions, workload, 
         thinking=thinking,
         faults=plan,
         trace=sink,
+        until_ns=UNTIL_NS,
     )
     naive = Naive(stack_name, nodes, workload, network=network, seed=seed, thinking=thinking, faults=plan)
-    assert naive.run() == sink.rows
+    assert naive.run(UNTIL_NS) == sink.rows
