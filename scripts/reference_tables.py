@@ -23,6 +23,7 @@ from causalcast.lab.claims import claims
 from causalcast.lab.compare import OUTCOMES, compare
 from causalcast.lab.experiment import current_names, load
 from causalcast.lab.metrics import PROBES
+from causalcast.lab.references import FORMULA, MEASUREMENT
 from causalcast.lab.works import WORKS
 from causalcast.protocols import PROPERTIES
 from causalcast.runtime import limits
@@ -128,13 +129,23 @@ def account() -> Iterator[tuple[str, str]]:
     summaries = {name: found for name in experiments if (found := summary.read(RESULTS[-1], name))}
     compared = compare(experiments, summaries, everything=True)
     judged = [
-        (each.work.cited_as, each.says, each.where, each.verdict, f"{each.agreeing} of {len(each.rows)}")
+        (
+            each.work.cited_as,
+            each.says,
+            each.where,
+            each.verdict,
+            f"{each.agreeing} of {len(each.rows)}",
+            each.measurements,
+        )
         for each in claims(compared)
     ]
-    yield "the claims", table(("Work", "Claim", "Where", "Verdict", "Values that agree"), judged)
-    counts = Counter((row.document, row.outcome) for row in compared.rows)
-    rows = [(work.systems, *(counts[work.number, outcome] for outcome in OUTCOMES)) for work in WORKS]
-    text = table(("Systems", *map(str.capitalize, OUTCOMES)), [*rows, ("All", *compared.outcomes.values())])
+    yield "the claims", table(("Work", "Claim", "Where", "Verdict", "Values that agree", "Measured values"), judged)
+    text = f"{compared.agreement}\n"
+    for kind, heading in ((MEASUREMENT, "Measurements"), (FORMULA, "Formulas and worked examples")):
+        counts = Counter((row.document, row.outcome) for row in compared.rows if row.kind == kind)
+        rows = [(work.systems, *(counts[work.number, outcome] for outcome in OUTCOMES)) for work in WORKS]
+        total = ("All", *(sum(counts[work.number, outcome] for work in WORKS) for outcome in OUTCOMES))
+        text += "\n" + table((heading, *map(str.capitalize, OUTCOMES)), [*rows, total])
     text += f"\nFor {sum(row.guess for row in compared.rows)} of the values that differ, our reason is a guess.\n"
     older = "".join(f"- `{name}`: {each.older}\n" for name, each in summaries.items() if each.older)
     yield "the comparison", text + (older and f"\nThese results were made by an older model:\n\n{older}")

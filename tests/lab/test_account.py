@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 from importlib.resources import files
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -15,20 +16,54 @@ from causalcast.lab.claims import claims
 from causalcast.lab.compare import compare
 from causalcast.lab.experiment import CellSelection, ExperimentAnswer, Plot, current_names, load
 from causalcast.lab.grid import runs
+from causalcast.lab.references import FORMULA, MEASUREMENT
 from tests.lab.made_results import experiment, results, size
 from tests.lab.miniatures import BUNDLED
 from tests.lab.tiny import write_tiny
 
-if TYPE_CHECKING:
-    from pathlib import Path
-
 PLOT = Plot("1", "t", "size", "nodes", "mean", series=("stack",), log_y=True)
 
 
-def test_the_bundled_results_decide_every_claim_and_every_difference_has_a_reason() -> None:
+@pytest.fixture(scope="module")
+def compared():
     experiments = {name: load(name) for name in current_names()}
     kept = {name: found for name in experiments if (found := summary.read(BUNDLED, name))}
-    compared = compare(experiments, kept, everything=True)
+    return compare(experiments, kept, everything=True)
+
+
+def test_no_measurement_agrees_that_is_off_by_more_than_a_fifth(compared) -> None:
+    """The range of our runs may still cover a value that was published from one run."""
+    assert {row.kind for row in compared.rows} == {MEASUREMENT, FORMULA}
+    assert [
+        row.id
+        for row in compared.rows
+        for check in row.checks
+        if (row.kind, row.outcome, check.spread) == (MEASUREMENT, "agree", None)
+        and isinstance(check.expected, int | float)
+        and abs(check.measured - check.expected) > abs(check.expected) / 5
+    ] == []
+
+
+def test_formulas_are_counted_apart_from_measurements() -> None:
+    limits = {"TCB-00": "<2", "TCB-07": "<2", "TCB-11": "<1"}
+    answers = [ExperimentAnswer(name, (size(tolerance=limit),)) for name, limit in limits.items()]
+    found = compare({"made": experiment(*answers)}, {"made": results(a_4=[1.0])}, everything=True)
+    assert found.agreement == (
+        "Measurements that agree: 1 of 2, 1 from a single run. Formulas and worked examples: 1 of 1."
+    )
+
+
+def test_the_readme_has_the_counts_of_the_account(compared) -> None:
+    readme = " ".join((Path(__file__).parents[2] / "README.md").read_text(encoding="utf-8").split())
+    measurements = [row.outcome for row in compared.rows if row.checks and row.kind == MEASUREMENT]
+    verdicts = [claim.verdict for claim in claims(compared)]
+    assert f"{measurements.count('agree')} of the {len(measurements)} published measurements" in readme
+    assert (
+        f"{len(verdicts)} claims, {verdicts.count('holds')} hold and {verdicts.count('holds in part')} hold" in readme
+    )
+
+
+def test_the_bundled_results_decide_every_claim_and_every_difference_has_a_reason(compared) -> None:
     listed = files("causalcast.lab").joinpath("data/claims.toml").read_text(encoding="utf-8")
     assert len(claims(compared)) == listed.count("\n[[")
     assert [row.id for row in compared.rows if row.verdict in {"missed", "unanswered"}] == []

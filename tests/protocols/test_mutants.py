@@ -54,6 +54,8 @@ STEPS = {
     ("vv-stable", "phantom-forgotten"): 13,
     ("vv-stable", "stable-in-order-of-slot"): 7,
     ("tcb-delivery", "vectors-dropped-at-delivery"): 13,
+    ("tcb-printed", "stable-without-its-past"): 10,
+    ("tcb-printed", "phantom-applied-early"): 9,
 }
 """Steps of the smallest schedule found for each."""
 

@@ -549,5 +549,7 @@ def _show_comparison(comparison: PaperComparison, out: Path | None) -> None:
         if row.verdict in {"missed", "explained"}:
             line(f"{row.id} ({row.outcome}): {row.account}")
     line(", ".join(f"{number} {outcome}" for outcome, number in comparison.outcomes.items()))
+    if any(row.document for row in comparison.rows):
+        line(comparison.agreement)
     if out is not None:
         line(f"Page: {out / 'compare.html'}, table: {out / 'compare.csv'}")

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from causalcast.lab.references import MEASUREMENT
 from causalcast.lab.works import WORKS, Work
 
 if TYPE_CHECKING:
@@ -27,6 +28,11 @@ class PublishedClaim(NamedTuple):
     def agreeing(self) -> int:
         """The number of this claim's rows that agree."""
         return sum(all(check.holds for check in row.checks) for row in self.rows)
+
+    @property
+    def measurements(self) -> int:
+        """The number of this claim's rows that are measurements, and not formulas or worked examples."""
+        return sum(row.kind == MEASUREMENT for row in self.rows)
 
     @property
     def verdict(self) -> str:

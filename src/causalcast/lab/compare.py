@@ -11,13 +11,14 @@ People read the `outcome`, which tells a difference from a mistake of the public
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 import msgspec
 
 from causalcast.lab.estimate import Estimate, NotMeasuredError, estimate
 from causalcast.lab.experiment import Check, Experiment, ExperimentAnswer, expected_of, tolerance_of
-from causalcast.lab.references import Reference, references
+from causalcast.lab.references import FORMULA, MEASUREMENT, Reference, references
 from causalcast.lab.tolerance import accepts, needs_expected
 
 if TYPE_CHECKING:
@@ -78,6 +79,8 @@ class ComparedRow(msgspec.Struct, frozen=True):
     """What has tested it."""
     older: str = ""
     """See `Summary.older`."""
+    kind: str = MEASUREMENT
+    """See `Reference.kind`."""
 
     @property
     def decides(self) -> Checked | None:
@@ -102,6 +105,18 @@ class PaperComparison(msgspec.Struct, frozen=True):
     def outcomes(self) -> dict[str, int]:
         """The number of rows with each outcome."""
         return {outcome: sum(row.outcome == outcome for row in self.rows) for outcome in OUTCOMES}
+
+    @property
+    def agreement(self) -> str:
+        """A line that counts measurements apart from formulas, whose agreement says much less."""
+        checked = Counter(row.kind for row in self.rows if row.checks)
+        agreeing = [row for row in self.rows if row.outcome == "agree"]
+        measurements = [row for row in agreeing if row.kind == MEASUREMENT]
+        of_one_run = sum(row.repetitions == 1 for row in measurements)
+        return (
+            f"Measurements that agree: {len(measurements)} of {checked[MEASUREMENT]}, {of_one_run} from a single run. "
+            f"Formulas and worked examples: {len(agreeing) - len(measurements)} of {checked[FORMULA]}."
+        )
 
 
 def compare(
@@ -173,6 +188,7 @@ def _row(
         decides.tolerance if decides is not None else reference.tolerance,
         tuple(checks),
         repetitions,
+        kind=reference.kind,
     )
 
 

@@ -53,7 +53,7 @@ class ObservedSimulator(Simulator):
         if not isinstance(stack, _ObservedStack):
             return super()._sharing(stack)
         # A probe of CPU time must see each process do all of its work.
-        timed = any(is_timed(type(probe)) for probe in stack.probes)
+        timed = any(is_timed(type(probe)) and probe.times_the_run for probe in stack.probes)
         return stack if timed else replace(stack, chosen=super()._sharing(stack.chosen))
 
     def observe(self, probes: Sequence[Probe]) -> None:

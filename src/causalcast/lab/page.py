@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 CSV_COLUMNS: Final = (
     "id", "document", "where", "system", "metric", "expected", "measured", "low", "high", "tolerance", "verdict",
-    "reason", "experiment", "outcome", "guess", "tested", "older",
+    "reason", "experiment", "outcome", "guess", "tested", "older", "kind",
 )  # fmt: skip
 _NUMBER: Final = re.compile(
     r"((?:[A-Z]{3}-|[-+~]|[<>]=? ?)?\d+(?:(?:[.,-]|e[-+]|\.\.)\d+)*(?: ?(?:%|u\.t\.|(?:[mu]?s|[kKM]?B|x)\b))?)"
@@ -119,7 +119,7 @@ def to_csv(comparison: PaperComparison) -> str:
                 row.id, row.document, row.where, row.system, row.metric, row.expected,
                 "" if row.measured is None else row.measured,
                 low, high, row.tolerance, row.verdict, row.reason, row.experiment or "",
-                row.outcome, row.guess, row.tested, row.older,
+                row.outcome, row.guess, row.tested, row.older, row.kind,
             ]
         )  # fmt: skip
     return text.getvalue()

@@ -8,9 +8,13 @@ from __future__ import annotations
 import csv
 import functools
 from importlib.resources import files
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from causalcast.lab.works import WORKS
+
+MEASUREMENT: Final = "measurement"
+FORMULA: Final = "formula"
+"""The kind of formulas, definitions, worked examples, proved properties, and values that we calculate from a model."""
 
 
 class Reference(NamedTuple):
@@ -27,6 +31,8 @@ class Reference(NamedTuple):
     expected: str
     tolerance: str
     notes: str
+    kind: str = MEASUREMENT
+    """`MEASUREMENT` if both the work and we measure it, or else `FORMULA`."""
 
 
 @functools.cache
@@ -46,6 +52,7 @@ def references() -> dict[str, Reference]:
             row["expected"],
             row["tolerance_suggestion"],
             row["notes"],
+            row["kind"],
         )
         for row in rows
     }

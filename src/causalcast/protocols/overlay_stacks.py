@@ -62,7 +62,7 @@ OVERLAY_STACKS: Final = (
         dynamic=False,
         fifo_links=False,
         message_cost="1 dot + 1 per immediate predecessor; n-1 sends in all, 1 dot on every other link",
-        process_cost="1 node per unstable message, O(n) vector, the latest 8,192 messages",
+        process_cost="1 node and 1 vector per unstable message, O(n^2) counts, the latest 8,192 messages",
         source="Younes 2023, algorithms 8 to 11; Dias 2020, section 3.4.2",
     ),
     Stack(

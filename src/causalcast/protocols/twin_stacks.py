@@ -1,4 +1,4 @@
-"""The stacks that Younes 2023 measures `tcb` against, and `tcb` without stability (chapter 8)."""
+"""The stacks that Younes 2023 measures `tcb` against, and `tcb` as printed and without stability (chapter 8)."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Final
 from causalcast.protocols.dissemination.relay import Relay
 from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering import VV, ClassicalVV, StableClassicalVV, StableVV, TCBDelivery
+from causalcast.protocols.ordering.tcb_printed import PrintedTCB, PrintedTCBDelivery
 from causalcast.protocols.stack import Stack
 
 _DELIVERY: Final = frozenset({"P1", "P2", "P3", "P4"})
@@ -24,6 +25,26 @@ TWIN_STACKS: Final = (
         promises=_DELIVERY,
         message_cost="1 dot + 1 per immediate predecessor; n-1 sends",
         process_cost="1 node per message that waits, 1 vector per message that not all were heard to have",
+        source="Younes 2023, algorithms 4 and 5",
+    ),
+    _static(
+        name="tcb-printed",
+        summary="tcb as its thesis prints it: stability by bits along the graph's edges, tags without vectors",
+        ordering=PrintedTCB,
+        wire_types=(*PrintedTCB.wire_types, *Relay.wire_types),
+        promises=_STABILITY - {"P4"},
+        message_cost="1 dot + 1 per immediate predecessor; n-1 sends",
+        process_cost="1 node with its edges per unstable message, O(n) vector",
+        source="Younes 2023, algorithms 8 to 11",
+    ),
+    _static(
+        name="tcb-printed-delivery",
+        summary="tcb-printed without stability",
+        ordering=PrintedTCBDelivery,
+        wire_types=(*PrintedTCBDelivery.wire_types, *Relay.wire_types),
+        promises=_DELIVERY - {"P4"},
+        message_cost="1 dot + 1 per immediate predecessor; n-1 sends",
+        process_cost="1 node with its edges per message that waits, O(n) vector",
         source="Younes 2023, algorithms 4 and 5",
     ),
     _static(

@@ -23,6 +23,7 @@ ORDERINGS = {
     "tcb": ("tcb", "TCB"),
     "cbcast": ("cbcast", "CBCAST"),
     "tcb-delivery": ("tcb_delivery", "TCBDelivery"),
+    "tcb-printed": ("tcb_printed", "PrintedTCB"),
     "vv": ("vv", "VV"),
     "vv-stable": ("vv_stable", "StableVV"),
     "vv-classical": ("vv", "ClassicalVV"),

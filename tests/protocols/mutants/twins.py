@@ -138,4 +138,21 @@ TWINS = (
         frozenset({"P4"}),
         broadcasts=(1, 1, 1),
     ),
+    Mutant(
+        "stable-without-its-past",
+        "tcb-printed",
+        (("            if unstable is not None:\n", "            if False:\n"),),
+        frozenset({"P5", "P6", "error"}),
+        nodes=2,
+        broadcasts=(2, 0),
+    ),
+    Mutant(
+        "phantom-applied-early",
+        "tcb-printed",
+        (("if all(map(self._is_delivered, phantom.context)):", "if True:"),),
+        frozenset({"P5", "P6", "error"}),
+        nodes=2,
+        broadcasts=(1, 1),
+        case={"fifo": False},
+    ),
 )

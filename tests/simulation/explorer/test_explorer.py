@@ -278,6 +278,10 @@ EXHAUSTED: list[tuple[str, int, int, dict[str, Any]]] = [
     ("cbcast", 3, 4, {"fifo": False}),
     ("cbcast", 3, 3, {"fifo": False, "duplicates": 1, "anyone": True}),
     ("cbcast", 3, 3, {"fifo": True, "duplicates": 1, "crashes": 1}),
+    ("tcb-printed", 3, 1, {"fifo": True}),
+    ("tcb-printed", 2, 3, {"fifo": False}),
+    ("tcb-printed", 2, 2, {"fifo": False, "duplicates": 1}),
+    ("tcb-printed-delivery", 3, 3, {"fifo": False}),
     ("unordered", 3, 4, {"fifo": True}),
     ("unordered", 3, 3, {"fifo": False, "duplicates": 1}),
 ]

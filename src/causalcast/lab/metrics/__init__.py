@@ -20,6 +20,7 @@ from causalcast.lab.metrics.overlay import Comings, Links, Openings, Pings, Redu
 from causalcast.lab.metrics.overlay_cases import OVERLAY_CALCULATIONS
 from causalcast.lab.metrics.packets import Dependencies, Packets, Waits
 from causalcast.lab.metrics.reach import Reach
+from causalcast.lab.metrics.replay import MemberReplay
 from causalcast.lab.metrics.topics import TOPIC_CALCULATIONS, Brokers, PublicationProbe, Queues, Reception, Trees, Ways
 from causalcast.lab.metrics.tree_cases import TREE_CALCULATIONS
 from causalcast.lab.metrics.work import Cpu, Operations
@@ -61,6 +62,7 @@ PROBES: Final[dict[str, type[Probe]]] = {
     "reach": Reach,
     "reception": Reception,
     "redundancy": Redundancy,
+    "replay": MemberReplay,
     "tables": Tables,
     "traffic": Traffic,
     "trees": Trees,

@@ -80,6 +80,9 @@ class Probe(Hooks, ABC):
     at: frozenset[int] | None = None
     """The numbers of the processes whose `received`, `handled`, `delivered` and `stable` it wants; `None`: all."""
 
+    times_the_run: ClassVar[bool] = True
+    """Whether its metrics of time, if it has any, are of the simulated processes, which then must share no work."""
+
     tallies: ClassVar[tuple[str, ...] | None] = None
     """The attributes in which it adds up its results: numbers, lists, sets and dicts. See `reset`."""
 

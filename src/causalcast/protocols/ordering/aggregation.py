@@ -256,6 +256,10 @@ class ChangedVector(Listed):
         self._changed.clear()
         return past
 
+    def words(self) -> int:
+        """With the entries that the next broadcast will carry."""
+        return super().words() + 2 * len(self._changed)
+
 
 class DirectBarrier(Listed):
     """Causal barriers: a message carries its direct dependencies."""
@@ -278,3 +282,7 @@ class DirectBarrier(Listed):
         past = tuple(number for origin, counter in self._barrier.items() for number in (slots[origin], counter))
         self._barrier.clear()
         return past
+
+    def words(self) -> int:
+        """With the barrier that the next broadcast will carry."""
+        return super().words() + 2 * len(self._barrier)

@@ -2,8 +2,8 @@
 
 Source: Younes 2023, algorithms 8 (client) and 9 (middleware), with the phantoms of 10 and 11; sections 4.4, 4.5,
 5.3, 5.4. Keeps P1 to P6, and P7 in its own terms: the graph has what is not stable yet. Per message on the wire:
-one dot and the dots of its immediate predecessors (at most one per member). Per process: a node per unstable
-message, a vector.
+one dot and the dots of its immediate predecessors (at most one per member). Per process: a node with a
+vector per unstable message, and a vector per member. `tcb_printed` has the algorithm as printed.
 
 Theory of operation. A message's dot enters the graph when it arrives (stage *received*) or, before that, when a
 message that depends on it arrives (stage *slot*). While a node waits, its bits name the origins of its undelivered
@@ -68,8 +68,9 @@ from causalcast.protocols.ordering.tcb_graph import (
     encode_state,
     graph_of,
     graph_state,
+    kept_words_of,
     lines_of,
-    words_of,
+    printed_words_of,
 )
 
 if TYPE_CHECKING:
@@ -498,8 +499,17 @@ class TCB:
         return len(self._nodes())
 
     def words(self) -> int:
-        """See `words_of`."""
-        return words_of(self._nodes())
+        """The graph with the vectors of its nodes, a vector for each member, their tournament, and waiting phantoms."""
+        members = len(self._roster)
+        packed_words = self._lanes.words
+        own_vectors = 3 * members  # taken, delivered and stable
+        tournament = 2 * (1 << (members - 1).bit_length()) * packed_words
+        phantoms = sum(2 + 2 * len(phantom.context) for phantom in self._phantoms.values())
+        return kept_words_of(self._nodes(), packed_words) + own_vectors + members * members + tournament + phantoms
+
+    def printed_words(self) -> int:
+        """What algorithm 9 would keep in this state; see `printed_words_of`."""
+        return printed_words_of(self._nodes())
 
     def entries(self, message: BroadcastMessage) -> int:
         """The dots of its context."""

@@ -48,11 +48,8 @@ class TCBDelivery(TCB):
         """No stability here."""
         return 0
 
-    def words(self) -> int:
-        """The graph of algorithm 5, which a dot leaves when it is delivered: 4 per node and 4 per edge between nodes.
-
-        The vectors kept for tags are not in the thesis and are not counted.
-        """
+    def printed_words(self) -> int:
+        """What algorithm 5, whose graph a dot leaves when it is delivered, would keep: 4 per node and per edge."""
         here = {dot: node for dot, node in self._graph.items() if node.stage < DELIVERED}
         contexts = [node.message.context for node in here.values() if node.message is not None]
         return 4 * len(here) + 4 * sum(dot in here for context in contexts for dot in context)

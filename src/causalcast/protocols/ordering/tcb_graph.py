@@ -58,8 +58,25 @@ class GraphNode(msgspec.Struct, eq=False, gc=False):
     """Until it is delivered: who waits for it."""
 
 
-def words_of(graph: Mapping[RawDot, GraphNode]) -> int:
-    """Words of a graph, counted as in Younes 2023, section 8.3.1.1: 4 per node (dot 2, stage 1, bits 1) and 4 per edge.
+def kept_words_of(graph: Mapping[RawDot, GraphNode], packed_words: int) -> int:
+    """Words that the nodes of a graph hold, where a packed vector has `packed_words`.
+
+    A node has its dot, stage, bits and position, 2 words for each dot of its context and for each dot that waits for
+    it, and once delivered its vector twice: in the tag, and packed.
+    """
+    words = 0
+    for node in graph.values():
+        carrier = node.tag or node.message
+        words += 5 + 2 * len(node.succ or ())
+        if carrier is not None:
+            words += 2 * len(carrier.context)
+        if node.tag is not None:
+            words += len(node.tag.counts) + packed_words
+    return words
+
+
+def printed_words_of(graph: Mapping[RawDot, GraphNode]) -> int:
+    """Words that the printed algorithm would need for a graph (Younes 2023, section 8.3.1.1): 4 per node and per edge.
 
     An edge of the thesis is 2 words where its later dot names its predecessor and 2 where its earlier one names
     its successor, until the earlier one is deleted. Edges are not kept here once their later dot is delivered: they

@@ -98,6 +98,11 @@ class VV(CBCAST):
         """A message of the member of `slot` was just delivered; nothing becomes stable here."""
 
     def words(self) -> int:
+        """The taken and the delivered vector, and the vectors and origin of each message that waits."""
+        size = len(self._roster)
+        return 2 * size + (self._vectors * size + 1) * len(self._queue)
+
+    def printed_words(self) -> int:
         """Younes 2023, section 8.3.1.2: the received and delivered vectors, and vector and origin of each that waits.
 
         With two vectors a message, the application's vector is counted too. (The client's of algorithm 2 is not.)

@@ -152,9 +152,15 @@ class StableVV(VV):
         return self._taken[self._my_slot] - self._stable[self._my_slot]
 
     def words(self) -> int:
+        """With the matrix, its minima and their rows, waiting phantoms, and each unstable message's number and tag."""
+        size = len(self._roster)
+        stable_map = sum(3 + size + 2 * len(tag.context) for _, tag in self._unstable.values())
+        return super().words() + size * size + 2 * size + size * len(self._phantoms) + stable_map
+
+    def printed_words(self) -> int:
         """With the matrix, and K(2 + N) for the stable map: a dot and the vectors of each message not stable."""
         size = len(self._roster)
-        return super().words() + size * size + len(self._unstable) * (2 + self._vectors * size)
+        return super().printed_words() + size * size + len(self._unstable) * (2 + self._vectors * size)
 
     def entries(self, message: BroadcastMessage) -> int:
         """The counts of its vectors; a phantom has one."""

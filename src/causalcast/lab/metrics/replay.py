@@ -1,0 +1,158 @@
+"""One member's run, repeated on another ordering: the graph against vectors on equal input (Younes 2023, chapter 8).
+
+What a member keeps and computes depends only on the messages that reach it, and on their order. So the group is
+simulated with `tcb`, whose simulation is the cheapest, and only the watched members run the ordering under study. Every
+ordering gets the same messages in the same order, and none gets phantoms, as in the thesis's experiments.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, defaultdict
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, cast
+
+from causalcast.lab.errors import MeasurementError
+from causalcast.lab.histogram import Histogram
+from causalcast.lab.metrics.base import Measured, Metric, Probe, numbers
+from causalcast.lab.metrics.metadata import Entries, Memory
+from causalcast.lab.metrics.work import Cpu, Operations
+from causalcast.model import Delivered, Stable
+from causalcast.protocols import STACKS
+from causalcast.protocols.ordering.cbcast import VectorMessage
+from causalcast.protocols.ordering.tcb_graph import TaggedMessage
+from causalcast.protocols.ordering.vv import TwoVectorMessage
+from causalcast.protocols.twin_stacks import TWIN_STACKS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from causalcast.model import Event, Message, ProcessId, RawDot, Tag
+    from causalcast.protocols import Port, Timer, WireMessage
+    from causalcast.protocols.port import BroadcastMessage
+    from causalcast.simulation import Simulator
+
+SIMULATED_STACK: Final = "tcb"
+REPLAYED_STACKS: Final = (SIMULATED_STACK, *(twin.name for twin in TWIN_STACKS))
+
+_MESSAGE_OF_TAG: Final[dict[type[BroadcastMessage], Callable[[Tag], BroadcastMessage]]] = {
+    TaggedMessage: lambda tag: TaggedMessage(tag.origin, tag.counter, tag.context, b""),
+    VectorMessage: lambda tag: VectorMessage(tag.origin, tag.counts, b""),
+    # Applications take each message at once, so the middleware's vector equals the application's.
+    TwoVectorMessage: lambda tag: TwoVectorMessage(tag.origin, tag.counts, b"", tag.counts),
+}
+"""For each ordering's type of message, what the origin of a tag would have sent."""
+
+
+class MemberReplay(Probe):
+    """The metadata and the work of `stack` at the members `at`, given the messages of a run of `tcb`."""
+
+    metrics: ClassVar = (
+        *Entries.metrics,
+        *Memory.metrics,
+        Metric(
+            "printed_words", "words", "the same memory, as Younes 2023 counts it (section 8.3.1)", distribution=True
+        ),
+        *Operations.metrics,
+        *Cpu.metrics,
+    )
+    times_the_run = False
+
+    def __init__(self, stack: str = SIMULATED_STACK, at: Sequence[int] = (0,)) -> None:
+        if stack not in REPLAYED_STACKS:
+            raise ValueError(f"stack: {stack!r} is none of {', '.join(REPLAYED_STACKS)}")
+        self.at = numbers(at)
+        self._stack = stack
+        self._tags: dict[RawDot, Tag] = {}
+        self.histories: dict[ProcessId, list[Tag]] = {}
+        """For each watched member, the tags of its broadcasts and of the messages that arrived, in their order."""
+
+    def begin(self, simulator: Simulator) -> None:
+        if simulator.stack.name != SIMULATED_STACK or simulator.thinking is not None:
+            raise MeasurementError(f"the probe replay needs a run of the stack {SIMULATED_STACK!r} without `thinking`")
+        watched = (name for number, name in enumerate(simulator.roster) if number in (self.at or ()))
+        self.histories = {name: [] for name in watched}
+
+    def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
+        if topic:
+            raise MeasurementError(f"the probe replay needs broadcasts to the group, not to the topic {topic!r}")
+        self._tags[tag.origin, tag.counter] = tag
+        if process in self.histories:
+            self.histories[process].append(tag)
+
+    def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
+        if isinstance(message, TaggedMessage):
+            self.histories[process].append(self._tags[message.origin, message.counter])
+
+    def result(self) -> Mapping[str, Measured]:
+        samples: defaultdict[str, Counter[float]] = defaultdict(Counter)
+        for name, history in self.histories.items():
+            if history:
+                _ReplayedMember(name, self._stack, history, samples).run()
+        return {metric.name: Histogram(samples[metric.name]) for metric in self.metrics}
+
+
+class _MeteredEvent(NamedTuple):
+    """An event for the application, with the ordering's count of operations and the CPU clock when it was queued."""
+
+    event: Event
+    operations: int
+    cpu_ns: int
+
+
+class _ReplayedMember:
+    """The port and the application of one member. What it sends goes nowhere, and its timers never fire."""
+
+    def __init__(
+        self, name: ProcessId, stack: str, history: Sequence[Tag], samples: Mapping[str, Counter[float]]
+    ) -> None:
+        self.name = name
+        self._history = history
+        self._samples = samples
+        self._queue: list[_MeteredEvent] = []
+        self._ordering: Any = STACKS[stack].process(cast("Port", self), history[0].roster).ordering
+
+    def run(self) -> None:
+        """Repeat the history, and add to the samples. Memory is sampled at each broadcast of this member."""
+        ordering = self._ordering
+        message_of = _MESSAGE_OF_TAG[ordering.wire_types[0]]
+        for tag in self._history:
+            message = message_of(tag)
+            self._samples["entries"][ordering.entries(message)] += 1
+            if tag.origin == self.name:
+                ordering.broadcast(b"")
+                self._samples["words"][ordering.words()] += 1
+                self._samples["printed_words"][ordering.printed_words()] += 1
+            else:
+                self._receive(message)
+            for queued in self._queue:
+                ordering.take(queued.event)
+            self._queue.clear()
+
+    def _receive(self, message: BroadcastMessage) -> None:
+        operations = self._ordering.operations
+        cpu_ns = time.process_time_ns()
+        self._ordering.receive(message)
+        # The first delivery is of the message itself; the later ones had waited for it.
+        delivery_kinds: tuple[str, ...] = ("delivery",)
+        for queued in self._queue:
+            is_delivery = isinstance(queued.event, Delivered)
+            for kind in delivery_kinds if is_delivery else ("stability",):
+                self._samples[f"{kind}_operations"][queued.operations - operations] += 1
+                self._samples[f"{kind}_cpu_ns"][queued.cpu_ns - cpu_ns] += 1
+            if is_delivery:
+                delivery_kinds = ("delivery", "released")
+
+    def deliver(self, message: Message) -> None:
+        self._queue.append(_MeteredEvent(Delivered(message), self._ordering.operations, time.process_time_ns()))
+
+    def stable(self, tag: Tag, topic: str = "") -> None:
+        self._queue.append(_MeteredEvent(Stable(tag, topic), self._ordering.operations, time.process_time_ns()))
+
+    def send(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
+        """The history already has what the others did with this member's messages."""
+
+    def set_timer(self, delay_ns: int, timer: Timer) -> None:
+        """The only timer is that of phantoms."""
+
+    def cancel_timer(self, timer: Timer) -> None:
+        """See `set_timer`."""
