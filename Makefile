@@ -7,7 +7,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=4 PARALLEL=1
-.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos simulate simulate-planted simulate-unreached fuzz test test-all test-thorough test-quick test-beside test-oldest test-spark pins lint bench bench-audit docs java browser clean
+.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos simulate simulate-planted simulate-unreached fuzz test test-all test-thorough test-quick test-beside test-oldest test-spark pins lint bench bench-audit docs dist java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -119,6 +119,9 @@ docs: $(VENV)/.has-docs ## Build the documentation site in site/
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
 	@echo "site/index.html"
 
+dist: $(VENV)/.has-dev $(VENV)/.has-redis ## Build the sdist and the wheel in dist/, and try the README's three ways in on each and on a git URL
+	@$(BIN)/python -m tests.compat.distribution
+
 java: $(VENV)/.has-audit ## Find or install a Java for Spark
 	@$(BIN)/python scripts/java.py
 
@@ -126,7 +129,7 @@ browser: $(VENV)/.has-dev ## Find or install a browser for the tests of the repo
 	@$(BIN)/python scripts/browser.py
 
 clean: ## Remove what the targets made, except .venv
-	rm -rf build site .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
+	rm -rf build dist site .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
 
 $(VENV)/.has-python:
 	@python=$$(scripts/find_python $(PYTHON)) && echo "Making $(VENV) with $$python ..." && "$$python" -m venv --clear $(VENV)

@@ -22,6 +22,7 @@ import causalcast
 from causalcast.store import compiled
 from harness.releases import unpack
 from scripts.package_metadata import REPOSITORY_VARIABLE, repository, version
+from tests.compat.distribution import PLAIN, install_command, ways_in
 
 ROOT = Path(__file__).resolve().parents[2]
 NO_COMPILER = {"CC": "no-such-compiler", "CAUSALCAST_PURE": ""}
@@ -134,6 +135,11 @@ def test_a_wheel_has_the_compiled_core_where_there_is_a_compiler(clone, tmp_path
 def test_the_command_and_the_package_name_one_version(tmp_path):
     said = call(tmp_path, sys.executable, "-m", "causalcast", "--version")
     assert said == f"causalcast {causalcast.__version__} (store core: {compiled.core()})\n"
+
+
+def test_each_way_in_has_its_own_install_and_only_the_store_is_compiled():
+    installs = list(map(install_command, ways_in((ROOT / "README.md").read_text(encoding="utf-8")).values()))
+    assert installs == [({}, "[store]"), (PLAIN, ""), (PLAIN, "[audit-local]")]
 
 
 def test_pytest_finds_the_plug_in():

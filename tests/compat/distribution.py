@@ -1,0 +1,158 @@
+"""Build the sdist and the wheel of the last commit in `dist`, and try the README's three ways in on them: `make dist`.
+
+Each way in gets a new environment outside the clone, from each source: the wheel, the sdist and a git URL. Its install
+command and its example are read from the README.
+
+The store's core is compiled once, when pip builds the wheel from the sdist. The other installs skip the compilation.
+Each must have the wheel's files byte for byte, so compiling it would give the same core.
+"""
+
+import argparse
+import os
+import re
+import resource
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+import zipfile
+from pathlib import Path
+
+from causalcast.store import compiled
+from scripts.package_metadata import REPOSITORY_VARIABLE, repository, version
+from tests.cli.reader import INSTALL, ROOT, carry_out
+
+SOURCES = ("wheel", "sdist", "git")
+PLAIN = {compiled.PURE_VARIABLE: "1"}
+# pip would take an earlier build of the same sdist from its cache, compiled or not.
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("CAUSALCAST_", "PYTHON"))}
+ENVIRONMENT |= {"PIP_NO_CACHE_DIR": "1", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
+
+
+def ways_in(readme):
+    """The sections under "Three ways in", by their titles."""
+    chapter = readme.partition("\n## Three ways in\n")[2].partition("\n## ")[0]
+    sections = dict(re.findall(r"(?ms)^### (.*?)\n(.*?)(?=^### |\Z)", chapter))
+    assert len(sections) == 3, f"the README has these ways in: {list(sections)}"
+    return sections
+
+
+def install_command(section):
+    """The variables and the extras, such as `[store]`, of the one command in a section that installs the clone."""
+    (line,) = filter(INSTALL.match, section.splitlines())
+    *assignments, _, _, target = shlex.split(line, comments=True)
+    assert target.startswith("."), line
+    return dict(each.split("=") for each in assignments), target.removeprefix(".")
+
+
+def call(*command, folder, variables=None):
+    environment = ENVIRONMENT | (variables or {})
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, f"{shlex.join(map(str, command))} failed:\n{done.stdout[-2000:]}{done.stderr[-2000:]}"
+    return done.stdout
+
+
+def timed(*command, folder, variables):
+    """Run a command, and return the words for its wall time and its CPU time."""
+    began = time.monotonic()
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    call(*command, folder=folder, variables=variables)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    cpu_seconds = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+    return f"{time.monotonic() - began:.0f} s, {cpu_seconds:.0f} CPU s"
+
+
+def megabytes(folder):
+    return sum(path.lstat().st_size for path in folder.rglob("*")) / 10**6
+
+
+def is_source(name):
+    return not {"__pycache__", compiled.FOLDER} & set(Path(name).parts)
+
+
+def sources_in_wheel(wheel):
+    with zipfile.ZipFile(wheel) as files:
+        return {
+            name: files.read(name) for name in files.namelist() if name.startswith("causalcast/") and is_source(name)
+        }
+
+
+def sources_installed(environment):
+    (package,) = environment.glob("lib/*/site-packages/causalcast")
+    files = {str(path.relative_to(package.parent)): path for path in package.rglob("*") if path.is_file()}
+    return {name: path.read_bytes() for name, path in files.items() if is_source(name)}
+
+
+class Distribution:
+    """The files of the last commit's release, built in a scratch folder from a clone that has no tags."""
+
+    def __init__(self, scratch, *, compiles):
+        self.scratch = scratch
+        self.compiles = compiles
+        self.clone = scratch / "clone"
+        call("git", "clone", "--no-tags", "--depth=1", ROOT.as_uri(), self.clone, folder=scratch)
+        self.version = version(self.clone)
+
+        built = scratch / "dist"
+        links = {REPOSITORY_VARIABLE: repository(ROOT) or ""}
+        call(sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", built, folder=self.clone, variables=links)
+        self.sdist = built / f"causalcast-{self.version}.tar.gz"
+        print(f"{self.sdist.name}: {self.sdist.stat().st_size / 10**6:.1f} MB", flush=True)
+
+        build_wheel = (sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", built, self.sdist)
+        took = timed(*build_wheel, folder=scratch, variables={} if compiles else PLAIN)
+        (self.wheel,) = built.glob("*.whl")
+        print(f"{self.wheel.name}: {self.wheel.stat().st_size / 10**6:.1f} MB, built in {took}", flush=True)
+        is_plain = self.wheel.name.endswith("-none-any.whl")
+        assert is_plain != compiles, "the store's core was not compiled; `make compile` says why"
+
+    def try_way_in(self, source, section):
+        """Install as a section of the README says, but from `source`, and run its example. Return what that took."""
+        urls = {"wheel": self.wheel.as_uri(), "sdist": self.sdist.as_uri(), "git": f"git+{self.clone.as_uri()}"}
+        variables, extras = install_command(section)
+        if "store" in extras:
+            variables |= PLAIN  # the wheel stands for this compilation
+        with tempfile.TemporaryDirectory(dir=self.scratch) as name:
+            folder = Path(name)
+            environment = folder / "venv"
+            programs = environment / "bin"
+            call(sys.executable, "-m", "venv", environment, folder=folder)
+            empty = megabytes(environment / "lib")
+            requirement = f"causalcast{extras} @ {urls[source]}"
+            took = timed(programs / "pip", "install", requirement, folder=folder, variables=variables)
+            size = megabytes(environment / "lib") - empty
+
+            core = "compiled" if self.compiles and source == "wheel" else "python"
+            said = call(programs / "causalcast", "--version", folder=folder)
+            assert said == f"causalcast {self.version} (store core: {core})\n", said
+            differing = sources_installed(environment).items() ^ sources_in_wheel(self.wheel).items()
+            assert not differing, f"not as in the wheel: {sorted({name for name, _ in differing})}"
+            carry_out(section, folder, programs)
+        return f"{size:.0f} MB, {took}"
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--plain", action="store_true", help="compile nothing, and keep no files")
+    parser.add_argument("--source", choices=SOURCES, help="try only this source, and keep no files")
+    options = parser.parse_args()
+    if call("git", "status", "--porcelain", "--untracked-files=no", folder=ROOT):
+        sys.exit("dist: the last commit is built, so commit your changes first")
+    with tempfile.TemporaryDirectory(prefix="causalcast-dist-") as scratch:
+        distribution = Distribution(Path(scratch), compiles=not options.plain)
+        sections = ways_in((distribution.clone / "README.md").read_text(encoding="utf-8"))
+        for source in [options.source] if options.source else SOURCES:
+            for title, section in sections.items():
+                print(f"{source}: {title}: ", end="", flush=True)
+                print(f"works; installed {distribution.try_way_in(source, section)}", flush=True)
+        if not (options.plain or options.source):
+            (ROOT / "dist").mkdir(exist_ok=True)
+            for file in (distribution.sdist, distribution.wheel):
+                shutil.copy(file, ROOT / "dist")
+                print(f"dist/{file.name}")
+
+
+if __name__ == "__main__":
+    main()
