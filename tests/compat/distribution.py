@@ -110,7 +110,8 @@ class Distribution:
 
     def try_way_in(self, source, section):
         """Install as a section of the README says, but from `source`, and run its example. Return what that took."""
-        urls = {"wheel": self.wheel.as_uri(), "sdist": self.sdist.as_uri(), "git": f"git+{self.clone.as_uri()}"}
+        git_url = self.clone.as_uri().replace("file://", "git+file://localhost")  # older pips want a host
+        urls = {"wheel": self.wheel.as_uri(), "sdist": self.sdist.as_uri(), "git": git_url}
         variables, extras = install_command(section)
         if "store" in extras:
             variables |= PLAIN  # the wheel stands for this compilation
