@@ -5,6 +5,7 @@ from __future__ import annotations
 import email
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -20,8 +21,8 @@ from packaging.version import Version
 
 import causalcast
 from causalcast.store import compiled
-from harness.releases import unpack
-from scripts.package_metadata import REPOSITORY_VARIABLE, repository, version
+from harness.releases import COMMITS, unpack
+from scripts.package_metadata import REPOSITORY_VARIABLE, VERSION, repository, version
 from tests.compat.distribution import PLAIN, install_command, ways_in
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -140,6 +141,19 @@ def test_the_command_and_the_package_name_one_version(tmp_path):
 def test_each_way_in_has_its_own_install_and_only_the_store_is_compiled():
     installs = list(map(install_command, ways_in((ROOT / "README.md").read_text(encoding="utf-8")).values()))
     assert installs == [({}, "[store]"), (PLAIN, ""), (PLAIN, "[audit-local]")]
+
+
+def test_the_changelog_begins_with_the_version_that_is_built():
+    first_title = re.search(r"(?m)^## (\S+)", (ROOT / "CHANGELOG.md").read_text(encoding="utf-8"))[1]
+    assert first_title == VERSION.removesuffix(".dev")
+
+
+@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="git lists the project's files")
+def test_the_commit_of_an_earlier_release_stands_only_in_the_table_of_releases_and_in_the_harness():
+    for release, commit in COMMITS.items():
+        found = call(ROOT, "git", "grep", commit, "--", ":!tests/compat/stored", ":!*.json").splitlines()
+        assert [line.partition(":")[0] for line in found] == ["docs/operate/upgrading.md", "harness/releases.py"]
+        assert f"| {release} | {commit} |" in found[0]
 
 
 def test_pytest_finds_the_plug_in():
