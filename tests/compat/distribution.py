@@ -92,7 +92,7 @@ class Distribution:
         self.scratch = scratch
         self.compiles = compiles
         self.clone = scratch / "clone"
-        call("git", "clone", "--no-tags", "--depth=1", ROOT.as_uri(), self.clone, folder=scratch)
+        call("git", "clone", "--no-tags", "--single-branch", ROOT, self.clone, folder=scratch)
         self.version = version(self.clone)
 
         built = scratch / "dist"
@@ -141,6 +141,9 @@ def main():
     options = parser.parse_args()
     if call("git", "status", "--porcelain", "--untracked-files=no", folder=ROOT):
         sys.exit("dist: the last commit is built, so commit your changes first")
+    # pip makes a partial clone of a git URL. From a shallow repository, git 2.39 then starts fetches without end.
+    if call("git", "rev-parse", "--is-shallow-repository", folder=ROOT).strip() == "true":
+        sys.exit("dist: pip cannot install from a shallow clone; run git fetch --unshallow")
     with tempfile.TemporaryDirectory(prefix="causalcast-dist-") as scratch:
         distribution = Distribution(Path(scratch), compiles=not options.plain)
         sections = ways_in((distribution.clone / "README.md").read_text(encoding="utf-8"))
