@@ -123,6 +123,7 @@ def operations(rng: random.Random) -> None:
         *(("short_integer", b"%d" % value), ("add_bytes", data), ("add_bulk", data), ("add_line", 58, value)),
         *(("span", data, start, stop), ("counted", data * 20), ("Buffer.number", value, size)),
         *(("with_digits", data, value), ("big_endian", value, size), ("murmur", data, size)),
+        ("bitwise", size % 3, data, other),
         ("increased", b"x%d" % (value % 10**17 * rng.choice((1, -1))), 1, 2**62, value >> 8),
     ):
         found = [_outcome(module, str(name), arguments) for module in (vars(primitives), PLAIN)]

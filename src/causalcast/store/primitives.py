@@ -94,6 +94,13 @@ def murmur(data: bytes, seed: int) -> int:
     return state ^ state >> 47
 
 
+def bitwise(operation: int, first: bytes, second: bytes) -> bytes:
+    """Return the AND (`operation` 0), OR (1) or XOR (2) of two strings. The shorter counts as filled with zeros."""
+    combine = {0: operator.and_, 1: operator.or_}.get(operation, operator.xor)
+    result: int = combine(int.from_bytes(first, "little"), int.from_bytes(second, "little"))
+    return result.to_bytes(max(len(first), len(second)), "little")
+
+
 def short_integer(text: bytes) -> int:
     """Return the value of an integer in canonical form and of at most 18 digits, else `NO_INTEGER`."""
     return int(text) if _SHORT_INTEGER(text) else NO_INTEGER

@@ -10,7 +10,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.long cimport PyLong_AsLongLongAndOverflow
 from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from libc.limits cimport LLONG_MIN
-from libc.string cimport memcmp, memcpy
+from libc.string cimport memcmp, memcpy, memset
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 cdef extern from "Python.h":
@@ -194,6 +194,29 @@ cpdef u64 murmur(bytes data, u64 seed) except? 1:
         state = (state ^ word) * factor
     state = (state ^ state >> 47) * factor
     return state ^ state >> 47
+
+
+def bitwise(int operation, bytes first, bytes second):
+    if len(first) < len(second):
+        first, second = second, first
+    cdef Py_ssize_t size = len(first), shared = len(second), at
+    cdef bytes result = PyBytes_FromStringAndSize(NULL, size)
+    cdef unsigned char* target = <unsigned char*>PyBytes_AS_STRING(result)
+    cdef const unsigned char* longer = _start(first)
+    cdef const unsigned char* shorter = _start(second)
+    if operation == 0:
+        for at in range(shared):
+            target[at] = longer[at] & shorter[at]
+        memset(target + shared, 0, size - shared)
+        return result
+    if operation == 1:
+        for at in range(shared):
+            target[at] = longer[at] | shorter[at]
+    else:
+        for at in range(shared):
+            target[at] = longer[at] ^ shorter[at]
+    memcpy(target + shared, longer + shared, size - shared)
+    return result
 
 
 cdef inline long long _short_integer(const unsigned char* digits, Py_ssize_t size) noexcept:

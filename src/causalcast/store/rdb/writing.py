@@ -8,7 +8,7 @@ then any sequence of `select`, `record` and `library`, then `trailer`.
 from __future__ import annotations
 
 import struct
-from itertools import chain
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.rdb import model
@@ -30,6 +30,8 @@ NODE_BYTES: Final = 4096
 _TYPES: Final = {STRING: b"\0", LIST: b"\1", SET: b"\2", HASH: b"\4", ZSET: b"\5", STREAM: b"\x0f"}
 _EXPIRING_HASH: Final = b"\x18"
 _SHORT: Final = [size.to_bytes() for size in range(64)]
+_JOINED_AT_ONCE: Final = 1000
+"""`bytes.join` takes 80 bytes for each piece, which for a large value would not stay in the processor's cache."""
 _double: Final = struct.Struct("<d").pack
 
 
@@ -82,7 +84,10 @@ def _content(value: RdbValue) -> bytes:
     pieces = _strings(list(chain.from_iterable(content.items()) if kind == HASH else content))
     if kind == ZSET:
         pieces = chain.from_iterable(zip(pieces, pieces, map(_double, content.values()), strict=True))
-    return _length(len(content)) + b"".join(pieces)
+    parts = [_length(len(content))]
+    while part := b"".join(islice(pieces, _JOINED_AT_ONCE)):
+        parts.append(part)
+    return b"".join(parts)
 
 
 def _group(group: model.RdbGroup) -> Iterator[bytes]:

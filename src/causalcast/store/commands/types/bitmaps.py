@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import functools
-import operator
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast.store.commands.common import Options, atomic, choice, store
@@ -11,6 +9,7 @@ from causalcast.store.data.types.cells import SET_BITS, read_bits
 from causalcast.store.data.types.values import WHOLE, String
 from causalcast.store.errors import SYNTAX, ReplyError
 from causalcast.store.numbers import integer, span
+from causalcast.store.primitives import bitwise
 from causalcast.store.table import command
 
 if TYPE_CHECKING:
@@ -24,6 +23,9 @@ if TYPE_CHECKING:
 _BAD_OFFSET: Final = "ERR bit offset is not an integer or out of range"
 _MAX_OFFSET: Final = 2**32 - 1
 _WRAP, _SATURATE, _FAIL = range(3)
+_NOT: Final = 3
+"""The operation of BITOP that follows those of `bitwise`."""
+_INVERTED: Final = bytes(reversed(range(256)))
 _PIECE_BYTES: Final = 16 * 1024
 """A long range of bits is read in such pieces, so that a search ends early and the work stays in the cache."""
 _PIECES_WITHOUT: Final = b"\xff" * _PIECE_BYTES, bytes(_PIECE_BYTES)
@@ -130,17 +132,17 @@ def _bitpos(client: Client, args: Arguments) -> Reply:
 
 @command("bitop", -4, "write denyoom @bitmap", (2, -1, 1))
 def _bitop(client: Client, args: Arguments) -> Reply:
-    combine = (operator.and_, operator.or_, operator.xor, None)[choice(args[1], b"and", b"or", b"xor", b"not")]
-    if combine is None and len(args) != 4:
+    operation = choice(args[1], b"and", b"or", b"xor", b"not")
+    if operation == _NOT and len(args) != 4:
         raise ReplyError("ERR BITOP NOT must be called with a single source key.")
     sources = [client.db.text(key) or b"" for key in args[3:]]
     size = max(map(len, sources))
     pieces = []
     for at in range(0, size, _PIECE_BYTES):
-        length = min(_PIECE_BYTES, size - at)
-        numbers = (int.from_bytes(each[at : at + length], "little") for each in sources)
-        result = next(numbers) ^ (1 << 8 * length) - 1 if combine is None else functools.reduce(combine, numbers)
-        pieces.append(result.to_bytes(length, "little"))
+        piece, *others = (bytes(each[at : at + _PIECE_BYTES]) for each in sources)
+        for other in others:
+            piece = bitwise(operation, piece, other)
+        pieces.append(piece.translate(_INVERTED) if operation == _NOT else piece)
     return store(client, args[2], String, b"".join(pieces), "$", "set")
 
 
