@@ -5,7 +5,7 @@ local type, select = type, select
 local WORD, SIGN = 2 ^ 32, 2 ^ 31
 local ROUNDING = 2 ^ 52 + 2 ^ 51 -- a sum with this has no room for a fraction
 local POWERS = {}
-for exponent = 0, 32 do POWERS[exponent] = 2 ^ exponent end
+for exponent = 0, 31 do POWERS[exponent] = 2 ^ exponent end
 
 local function unsigned(value, position, name)
   if type(value) ~= "number" then value = arguments.number(value, position, name) end
@@ -34,13 +34,15 @@ local function both(a, b)
     ands = all_byte_ands()
     byte_ands = ands
   end
-  local result, weight = 0, 1
-  while a > 0 and b > 0 do
-    local low_a, low_b = a % 256, b % 256
-    result = result + weight * ands[256 * low_a + low_b + 1]
-    a, b, weight = (a - low_a) / 256, (b - low_b) / 256, weight * 256
-  end
-  return result
+  local a8, b8 = a % 256, b % 256
+  local result = ands[256 * a8 + b8 + 1]
+  if a == a8 or b == b8 then return result end
+  local a16, b16 = a % 65536, b % 65536
+  result = result + 256 * ands[a16 - a8 + (b16 - b8) / 256 + 1]
+  if a == a16 or b == b16 then return result end
+  local a24, b24 = a % 16777216, b % 16777216
+  result = result + 65536 * ands[(a24 - a16) / 256 + (b24 - b16) / 65536 + 1]
+  return result + 16777216 * ands[(a - a24) / 65536 + (b - b24) / 16777216 + 1]
 end
 
 local bit = {}
@@ -71,7 +73,7 @@ define_logical("bxor", 1, -2)
 -- `shift` gets an unsigned number and 2 to the power of the count.
 local function define_shift(name, shift)
   bit[name] = function(value, count)
-    local result = shift(unsigned(value, 1, name), POWERS[unsigned(count, 2, name) % 32])
+    local result = shift(unsigned(value, 1, name), POWERS[count] or POWERS[unsigned(count, 2, name) % 32])
     return result >= SIGN and result - WORD or result
   end
 end

@@ -55,12 +55,14 @@ local function checked(ok, ...)
   return ...
 end
 
+local MAX_PASSED_SINGLY = 100 -- arguments; the host takes more of them faster from a table
+
 local function wrapped(functions)
   local library = {}
   for name, call in pairs(functions) do
     library[name] = function(...)
-      -- A C function has 8000 slots for its arguments and its own work.
-      if select("#", ...) > 4000 then return checked(host.spread(call, {...})) end
+      local count = select("#", ...)
+      if count > MAX_PASSED_SINGLY then return checked(host.call_with_table(call, {...}, count, unpack)) end
       return checked(call(...))
     end
   end
