@@ -14,7 +14,7 @@ import msgspec
 from causalcast.store.data import rows
 from causalcast.store.data.forms import counters, packed
 from causalcast.store.data.keys.shards import SHARDS
-from causalcast.store.data.operations import NEVER, Flush, Name, Trim, Write, name_of
+from causalcast.store.data.operations import NEVER, Flush, ListPush, Name, Trim, Write, name_of
 from causalcast.store.data.row_header import HAS_DEADLINE, IS_COMPACT, VALUE_AT
 from causalcast.store.data.types.field_deadlines import EXPIRED, FORMAT, parts_of, unexpired
 from causalcast.store.data.types.pages import MAX_UNPAGED_BYTES, unpaged
@@ -390,6 +390,21 @@ class Database:
         name = self.name(key)
         lease = self._keyspace.lease(name) if name in self.deadlines else b""
         self.replica.write(Write(name, kind.kind, named, patch=patch, lease=lease, trim=trim))
+
+    def push(self, key: bytes, left: bytes | None, right: bytes | None, elements: list[bytes]) -> None:
+        """Put at least two elements between two positions of a list, by a `ListPush`. It needs format 3.
+
+        `None` stands for an end of the list. The key's deadline and lease are treated as by `update`.
+        """
+        name = self.name(key)
+        is_new = not self.live(name)
+        if is_new:
+            self.remove_expired(key)
+        lease = self._keyspace.lease(name) if name in self.deadlines and not is_new else b""
+        first = self.replica.new_positions(left, right, len(elements)).first
+        self.replica.push(ListPush(name, List.kind, first, elements, lease, NEVER if is_new else None))
+        if is_new:
+            self.notify("n", "new", key)
 
     def add(self, key: bytes, kind: type[Value], field: bytes, amount: int) -> None:
         """Add to a field so that concurrent additions count too."""

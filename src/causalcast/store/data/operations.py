@@ -6,11 +6,17 @@ else needs a new format, which may be written only after `Formats.adopt`.
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Final, NamedTuple, TypeAlias, final
+import struct
+from dataclasses import dataclass
+from itertools import repeat
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, TypeAlias, final
 
 import msgspec
 
 from causalcast.store.errors import StoreError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 FORMAT: Final = 1
 """The format in which a store writes its messages until a feature needs a newer one."""
@@ -50,6 +56,37 @@ def database_of(name: Name) -> int:
 def key_of(name: Name) -> bytes:
     """Return the key within a name."""
     return name[1:].encode("latin-1")
+
+
+@dataclass(frozen=True, slots=True)
+class PushedPositions:
+    """The positions of the elements of one push to a list, which are made only when they are asked for."""
+
+    first: bytes
+    """Its last `SERIAL_BYTES` are a number, which rises by one for each other position."""
+    count: int
+
+    def __len__(self) -> int:
+        return self.count
+
+    def __iter__(self) -> Iterator[bytes]:
+        stem = self.first[:-SERIAL_BYTES]
+        return map(struct.Struct(f">{len(stem)}sI").pack, repeat(stem), self._serials())
+
+    def __getitem__(self, index: int) -> bytes:
+        return self.first[:-SERIAL_BYTES] + self._serials()[index].to_bytes(SERIAL_BYTES)
+
+    def after_first(self) -> PushedPositions:
+        """Return all positions but the first."""
+        return PushedPositions(self[1], self.count - 1)
+
+    def serial_table(self) -> bytes:
+        """Return the serial numbers of all positions, one after the other."""
+        return struct.Struct(f">{self.count}I").pack(*self._serials())
+
+    def _serials(self) -> range:
+        start = int.from_bytes(self.first[-SERIAL_BYTES:])
+        return range(start, start + self.count)
 
 
 class Trim(msgspec.Struct, array_like=True, gc=False):
@@ -136,22 +173,21 @@ class Write(_Operation, tag=1):
 class ListPush(_Operation, tag=45):
     """Of format 3: the short form of a `Write` that assigns consecutive positions of a list.
 
-    It exists only in messages: `condensing` makes it, and `unpack` and `unpack_operations` give the `Write`.
+    A long push and `condensing` make it. `unpack` and `unpack_operations` give the `Write` instead.
     """
 
     name: Name
     kind: str
     first: bytes
-    """The position of the first element. Its last `SERIAL_BYTES` are a number, which rises by one for each other."""
+    """The position of the first element: see `PushedPositions`."""
     elements: list[bytes]
     lease: bytes = b""
     deadline: int | None = None
 
     def write(self) -> Write:
         """Return the write that this stands for."""
-        stem = self.first[:-SERIAL_BYTES]
-        numbered = enumerate(self.elements, int.from_bytes(self.first[-SERIAL_BYTES:]))
-        assign: dict[bytes, Any] = {stem + serial.to_bytes(SERIAL_BYTES): element for serial, element in numbered}
+        positions = PushedPositions(self.first, len(self.elements))
+        assign: dict[bytes, Any] = dict(zip(positions, self.elements, strict=True))
         return Write(self.name, self.kind, assign, lease=self.lease, deadline=self.deadline)
 
 

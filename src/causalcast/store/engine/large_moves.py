@@ -175,7 +175,7 @@ class LargeMoves:
         large = next((each for each in self._running if each.source == name and each.done and each.valid), None)
         is_seen_elsewhere = self._sites.others() or name in keyspace.storage.followed
         may_wait = self.caller is not None and self._attempts.get(self.caller, Counter())[name] < MAX_ATTEMPTS
-        is_made_by_request = len(value) <= len(keyspace.storage.changed_fields)  # probably, and a rollback would end it
+        is_made_by_request = len(value) <= keyspace.storage.unsaved_fields()  # probably, and a rollback would end it
         if large is not None:
             moved = large.finish()
         elif target is source and not (keeps or is_seen_elsewhere):

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.store.commands.common import Options, atomic, choice, multi_pop, timeout_seconds
 from causalcast.store.commands.ranges import remove_ranks
+from causalcast.store.data.operations import FORMAT_3
 from causalcast.store.data.types.values import List
 from causalcast.store.engine.client import Block, Client
 from causalcast.store.errors import ReplyError, shown, wrong_arity
@@ -19,24 +20,31 @@ if TYPE_CHECKING:
 
     from causalcast.store.data.database import Database
 
+MAX_POSITIONED_ELEMENTS: Final = 1000
+"""A push of more elements sends only the position of the first, which takes the store to format 3."""
 _READ: Final = "readonly @list"
 _PUSH: Final = "write denyoom fast @list"
 _WRITE: Final = "write denyoom @list"
 _ENDS: Final = (b"left", b"right")
 
 
-def _insert(db: Database, key: bytes, size: Integer, index: Integer, elements: Arguments) -> int:
+def _insert(client: Client, key: bytes, size: Integer, index: Integer, elements: Arguments) -> int:
+    db = client.db
     left = db.element(key, index - 1)[0] if index else None
     right = db.element(key, index)[0] if index < size else None
-    db.update(key, List, db.replica.positioned(left, right, elements))
+    if len(elements) > MAX_POSITIONED_ELEMENTS and client.engine.formats.adopt(FORMAT_3):
+        db.push(key, left, right, elements)
+    else:
+        db.update(key, List, db.replica.positioned(left, right, elements))
     return size + len(elements)
 
 
-def _push(db: Database, key: bytes, elements: Arguments, right: bool) -> int:
+def _push(client: Client, key: bytes, elements: Arguments, right: bool) -> int:
+    db = client.db
     size = db.length(key, List)
     if not right:
         elements.reverse()
-    size = _insert(db, key, size, size if right else 0, elements)
+    size = _insert(client, key, size, size if right else 0, elements)
     db.notify("l", "rpush" if right else "lpush", key)
     return size
 
@@ -70,18 +78,18 @@ def _pop(client: Client, key: bytes, count: int, right: bool) -> Arguments:
 
 @command("lpush", -3, _PUSH)
 def _lpush(client: Client, args: Arguments) -> Reply:
-    return _push(client.db, args[1], args[2:], False)
+    return _push(client, args[1], args[2:], False)
 
 
 @command("rpush", -3, _PUSH)
 def _rpush(client: Client, args: Arguments) -> Reply:
-    return _push(client.db, args[1], args[2:], True)
+    return _push(client, args[1], args[2:], True)
 
 
 @command("lpushx", -3, _PUSH, right=False)
 @command("rpushx", -3, _PUSH, right=True)
 def _lpushx(client: Client, args: Arguments, right: bool) -> Reply:
-    return _llen(client, args) and _push(client.db, args[1], args[2:], right)
+    return _llen(client, args) and _push(client, args[1], args[2:], right)
 
 
 @command("lpop", -2, "write fast @list")
@@ -130,7 +138,7 @@ def _lmove(client: Client, args: Arguments, blocking: bool) -> Reply:
     if not (size := db.length(source, List)):
         return otherwise
     position, element = db.element(source, size - 1 if from_right else 0)
-    _push(db, args[2], [element], bool(to_right))
+    _push(client, args[2], [element], bool(to_right))
     _remove(db, source, {position: None}, "rpop" if from_right else "lpop")
     return element
 
@@ -193,7 +201,7 @@ def _linsert(client: Client, args: Arguments) -> Reply:
     index, position = next(_occurrences(found, args[3], backward=False), (0, None))
     if position is None:
         return -1 if found else 0
-    size = _insert(client.db, args[1], len(found), index + after, args[4:])
+    size = _insert(client, args[1], len(found), index + after, args[4:])
     client.db.notify("l", "linsert", args[1])
     return size
 

@@ -141,7 +141,7 @@ def _sintercard(client: Client, args: Arguments) -> Reply:
     for option in (options := Options(args[2 + count :])):
         choice(option, b"limit")
         limit = integer(options.value(), "ERR LIMIT can't be negative", 0)
-    return count_shared([client.db.items(key, Set) for key in args[2 : 2 + count]], limit)
+    return count_shared([client.db.read(key, Set) for key in args[2 : 2 + count]], limit)
 
 
 @command("sscan", -3, _SLOW_READ)

@@ -21,7 +21,7 @@ from causalcast.store.commands.common import (
     timeout_seconds,
 )
 from causalcast.store.commands.ranges import remove_ranks
-from causalcast.store.data.types.values import Set, SortedSet
+from causalcast.store.data.types.values import Set, SortedSet, Value
 from causalcast.store.engine.client import Block, Client
 from causalcast.store.errors import SYNTAX, ReplyError, wrong_arity
 from causalcast.store.numbers import Integer, double, double_text, integer, natural, span
@@ -299,14 +299,14 @@ def _zmpop(client: Client, args: Arguments, blocking: bool) -> Reply:
     return otherwise
 
 
-def _sources(db: Database, name: str, arguments: Arguments) -> list[dict[bytes, Any]]:
-    """Return the members of each sorted set or set that a command combines, with values for `_score`."""
+def _sources(db: Database, name: str, arguments: Arguments) -> list[Value]:
+    """Return each sorted set or set that a command combines."""
     count = integer(arguments[0])
     if count < 1:
         raise ReplyError(f"ERR at least 1 input key is needed for '{name}' command")
     if count >= len(arguments):
         raise ReplyError(SYNTAX)
-    return [db.items(key, Set if db.kind(key) is Set else SortedSet) for key in arguments[1 : 1 + count]]
+    return [db.read(key, Set if db.kind(key) is Set else SortedSet) for key in arguments[1 : 1 + count]]
 
 
 def _score(value: object) -> float:
@@ -367,7 +367,7 @@ def _combine(client: Client, args: Arguments, allowed: bytes) -> Reply:
             scores = True
     if name == "zintercard":
         return count_shared(sources, limit)
-    result = _combined(name, sources, weights, aggregates[aggregate])
+    result = _combined(name, [source.items for source in sources], weights, aggregates[aggregate])
     if stores:
         return store(client, args[1], SortedSet, result, "z", name)
     entries = Pairs(sorted(result.items(), key=operator.itemgetter(1, 0)))

@@ -25,7 +25,7 @@ from causalcast.store.data.memory.disposal import STEP_ELEMENTS, cells_of
 from causalcast.store.data.operations import NEVER, Name
 from causalcast.store.data.types.field_deadlines import value_of
 from causalcast.store.data.types.groups import GROUPS
-from causalcast.store.data.types.values import KINDS, StreamValue, String, Value
+from causalcast.store.data.types.values import KINDS, List, StreamValue, String, Value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from causalcast.store.data.operations import Observed, Write
 
     Changing = Callable[..., None]  # `Keyspace.changing`
+    AddAll = Callable[..., bool]  # `Keyspace.add_all`
 
 
 class Deadline(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -127,8 +128,8 @@ class Key:
 
         Its author sends them along, so that concurrent additions stay.
         """
-        if len(self.parts) == 1 and StreamValue.kind in self.parts:
-            return None  # a stream has no sums
+        if len(self.parts) == 1 and (StreamValue.kind in self.parts or List.kind in self.parts):
+            return None  # streams and lists have no sums
         observed: Observed = {}
         for kind, part in self.parts.items():
             clears = write.ends or kind != write.kind
@@ -139,8 +140,11 @@ class Key:
                     observed.setdefault(kind, {})[field] = sums
         return observed or None
 
-    def apply(self, write: Write, context: Context, changing: Changing) -> None:
-        """Apply a write by the rules of this module. `changing` is called for each field before the field changes."""
+    def apply(self, write: Write, context: Context, changing: Changing, add_all: AddAll) -> None:
+        """Apply a write by the rules of this module.
+
+        `changing` is called for each field before the field changes, unless `add_all` takes all assignments at once.
+        """
         kind = write.kind
         saw = context.saw
         observed = write.observed or _NOTHING
@@ -172,7 +176,9 @@ class Key:
             # Half the clock is before every real reading, and keeps the order among repairs.
             context = context_of(context.origin, context.counter, context.clock // 2, context.epoch, context.missed)
         self.heads += ((context.timestamp, kind),)
-        self._edit(write, void, observed.get(kind, _NOTHING), context, changing)
+        only_assigns = bool(write.assign) and not (void or write.stated)
+        if not (only_assigns and add_all(self, self.part(kind), write.assign, context)):
+            self._edit(write, void, observed.get(kind, _NOTHING), context, changing)
 
     def follow(self, kind: str, context: Context) -> bool:
         """Try to make a write the only head, and return whether that was possible.

@@ -25,8 +25,9 @@ from causalcast.store.data.forms.counters import Adder
 from causalcast.store.data.forms.key import Deadline, Key
 from causalcast.store.data.forms.packed import Packer
 from causalcast.store.data.keys.large import MAX_REMOVED_AT_ONCE, LargeKeys
+from causalcast.store.data.keys.pushes import LongPushes
 from causalcast.store.data.keys.shards import SHARDS, Shards
-from causalcast.store.data.keys.storage import KeyStorage
+from causalcast.store.data.keys.storage import AddedFields, KeyStorage
 from causalcast.store.data.keys.trims import Trims
 from causalcast.store.data.memory.collector import hide
 from causalcast.store.data.memory.disposal import drained
@@ -57,6 +58,8 @@ _STRING_OVERHEAD = STRING_OVERHEAD  # as an integer of C
 MAX_COMPACT_BYTES: Final = 2**20
 """A SET of a longer string makes a `Key`. Otherwise its first edit or EXPIRE would copy it and store it again."""
 _MAX_COMPACT_BYTES = MAX_COMPACT_BYTES  # as an integer of C
+MAX_ADDED_SINGLY: Final = 64
+"""More new fields than this are added to a `Key` together, which costs a fraction for each."""
 _LIBRARIES_LETTER = name_of(LIBRARIES, b"")  # as a character of C
 _LAST_SHARD: Final = SHARDS - 1
 _SPARE_TIMERS: Final = 1024
@@ -149,6 +152,7 @@ class Keyspace:
         """Whether changed rows must be passed to `storage`: see `check_recording`."""
         self._changed_fields = self.storage.changed_fields
         self.large = LargeKeys(self, self._key, self._show)
+        self.pushes = LongPushes(self, self._show)
         self._trims = Trims(self)
         self._packer = Packer()
         self._adder = Adder(self.conflicts)
@@ -273,6 +277,8 @@ class Keyspace:
             return
         if self.undo is not None:
             self.undo.append(partial(self._restore, name, key.row()))
+            if self.storage.unstamped:
+                self.storage.stamp()
         if context.missed:
             self._count_conflict(key, write, context)
         values = self.shard(name)
@@ -282,7 +288,7 @@ class Keyspace:
             self.large.prepare(key, write, context)
         if write.trim is not None:
             self._trims.apply(key, write.kind, write.trim, context)
-        key.apply(write, context, self.changing)
+        key.apply(write, context, self.changing, self.add_all)
         self.unsettled.add(name)
         self._show(key)
         # WATCH finds out by itself that a key has expired; its removal may come after the WATCH.
@@ -507,12 +513,12 @@ class Keyspace:
             self.storage.changed_keys.add(name)
         key.covered = key.covered and bool(lease)
         size = part.size
-        if changes:
+        if patch and not changes:
+            self._patch(name, part, patch[1], context)
+        elif changes and (len(changes) <= MAX_ADDED_SINGLY or not self.add_all(key, part, changes, context)):
             for field, value in changes.items():
                 self._changed_fields[name, kind, field] = None
                 part.assign(field, value, None, context)
-        elif patch:
-            self._patch(name, part, patch[1], context)
         has_field_timers = part.expiring is not None or name in self.expiring
         if part.items and not has_field_timers:
             growth = part.size - size
@@ -709,6 +715,24 @@ class Keyspace:
         # Remembering a cell with patches would copy them all.
         before = (part.cell(field).value, _LAST_PATCH) if part.patches(field) else part.remember(field)
         undo.append(partial(self._retract, (name, part.kind, field), row_name, *before))
+
+    def add_all(self, key: Key, part: Value, changes: dict[bytes, Any], context: Context) -> bool:
+        """Try `Value.add_all`, with one record for the storage and one for a rollback. Returns whether it applied."""
+        is_long = len(changes) > MAX_ADDED_SINGLY and self.short_forms
+        if not (is_long and part.add_all(changes, context.timestamp)):
+            return False
+        self.record_added(AddedFields(key.name, part, list(changes), list(changes.values()), context.timestamp))
+        return True
+
+    def record_added(self, added: AddedFields) -> None:
+        """Record that a `Key` has got many new fields, for the storage and for a rollback."""
+        self.storage.add(added)
+        if self.undo is not None:
+            self.undo.append(partial(self._remove_added, added))
+
+    def _remove_added(self, added: AddedFields) -> None:
+        self._key(added.name).part(added.part.kind).remove_added(added.fields)
+        self.storage.retract(added)
 
     def _retract(self, at: tuple[Name, str, bytes], row_name: str | None, value: Any, found: Any) -> None:
         """Undo a patch of the field `at`, and its row if it has got one.

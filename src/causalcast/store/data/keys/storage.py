@@ -5,7 +5,9 @@ them.
 from __future__ import annotations
 
 import collections
-from itertools import chain
+import contextlib
+from dataclasses import dataclass
+from itertools import chain, repeat
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,9 +17,9 @@ from causalcast.datatypes.timeline import Context, context_of, label_of
 from causalcast.store.data import rows
 from causalcast.store.data.memory.disposal import Disposal, cells_of, groups_of
 from causalcast.store.data.memory.trimmed import TrimmedRows
-from causalcast.store.data.operations import Name
+from causalcast.store.data.operations import Name, PushedPositions
 from causalcast.store.data.types.field_deadlines import value_of
-from causalcast.store.data.types.values import KINDS, WHOLE, String, Value
+from causalcast.store.data.types.values import KINDS, WHOLE, String, Value, plain_rows
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -38,6 +40,17 @@ MAX_UNSORTED_FIELDS: Final = 2000
 LOADED_AT_ONCE: Final = 2048
 """The rows of so many fields are decoded in one call."""
 _Field = tuple[Name, str, bytes]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class AddedFields:
+    """The new fields that one write has given a value through `Value.add_all` or `List.add_pushed`."""
+
+    name: Name
+    part: Value
+    fields: list[bytes] | PushedPositions
+    values: list[Any]
+    timestamp: bytes
 
 
 class _JoinerCopy:
@@ -77,6 +90,14 @@ class KeyStorage:
         """The name, kind and field of each field whose row must be written again.
 
         They keep the order of the writes, in which the chunks of a list are unpacked once each.
+        """
+        self._added: dict[AddedFields, None] = {}
+        """Further fields whose rows must be written. One that has changed again is also in `changed_fields`."""
+        self.unstamped: dict[AddedFields, None] = {}
+        """The pushes of the running atomic block whose elements are not yet in `Value.unsettled`.
+
+        That table is the dearest part of a push, and one that is rolled back never needs it. `stamp` is called before
+        any other write to a `Key`, before rows are made, and when the block ends.
         """
         self.taken_ranges: dict[Ordered | SortedSet, Name] = {}
         """What trims have taken since the last `collect`, each with the name of its key."""
@@ -136,6 +157,36 @@ class KeyStorage:
     def change_all(self, name: Name, part: Value) -> None:
         """Have the rows of all fields of a key's value written again."""
         self.changed_fields.update({(name, part.kind, field): None for field in part.fields()})
+
+    def add(self, added: AddedFields) -> None:
+        """Have the rows of new fields written."""
+        self._added[added] = None
+        self.changed_keys.add(added.name)
+
+    def retract(self, added: AddedFields) -> None:
+        """Take back `add`, before its rows are saved."""
+        self._added.pop(added, None)
+        self.unstamped.pop(added, None)
+
+    def stamp(self) -> None:
+        """Give the elements of the pushes in `unstamped` their timestamps."""
+        for added in self.unstamped:
+            added.part.unsettled.update(zip(added.fields, repeat(added.timestamp)))
+        self.unstamped.clear()
+
+    @contextlib.contextmanager
+    def without_stamping(self) -> Iterator[None]:
+        """Return a block in which `stamp` leaves the earlier pushes as they are."""
+        earlier = self.unstamped
+        self.unstamped = {}
+        try:
+            yield
+        finally:
+            self.unstamped = earlier
+
+    def unsaved_fields(self) -> int:
+        """Return about how many fields have changed since the last `collect`."""
+        return len(self.changed_fields) + sum(len(added.fields) for added in self._added)
 
     def patched(self, name: Name, part: Value, field: bytes, patch: Any, context: Context) -> str | None:
         """Record a patch of a field in a row of its own, and return the name of that row.
@@ -198,6 +249,8 @@ class KeyStorage:
         written = self.written
         plain = not self.disposal.taken
         self.tell_followers()
+        if self._added:
+            self._collect_added()
         if self.taken_ranges or self._trimmed.pending:
             self._collect_trims()
         for at in self.changed_fields if self._patch_rows else ():
@@ -225,6 +278,25 @@ class KeyStorage:
         self.changed_keys.clear()
         self.changed_fields.clear()
 
+    def _collect_added(self) -> None:
+        """Make the rows of added fields from what was assigned, unless their value has since been trimmed or replaced.
+
+        The rows of `changed_fields` must be made afterwards, since these are newer.
+        """
+        self.stamp()
+        trimmed_names = set(self.taken_ranges.values())
+        for added in self._added:
+            name = added.name
+            kind = added.part.kind
+            is_replaced = name not in self._keys or self._keys[name].parts.get(kind) is not added.part
+            if is_replaced or name in trimmed_names or (self._owner(name, kind), kind) in self._trimmed.pending:
+                self.changed_fields.update({(name, kind, field): None for field in added.fields})
+            elif self._needs_rows():
+                prefix = rows.field_row(self._owner(name, kind), kind, b"")
+                row_names = [prefix + field.decode("latin-1") for field in added.fields]
+                self.written.update(zip(row_names, plain_rows(added.values, added.timestamp), strict=True))
+        self._added.clear()
+
     def _collect_trims(self) -> None:
         """Give the taken ranges their tombstones, and delete those that cover a changed field with state."""
         for taken, name in self.taken_ranges.items():
@@ -249,6 +321,9 @@ class KeyStorage:
         for name, _, field in self.changed_fields if self.followed else ():
             for follower in self.followed.get(name, {}).values():
                 follower.add(field)
+        for added in self._added if self.followed else ():
+            for follower in self.followed.get(added.name, {}).values():
+                follower.update(added.fields)
 
     def _owner(self, name: Name, kind: str) -> str:
         """Return the owner that names the rows of a key's value. If the key's name is taken, a spare owner is bound."""
@@ -303,7 +378,7 @@ class KeyStorage:
 
         It is needed before `collect` within a transaction, and costs O(unsaved changes + owners + patched fields).
         """
-        tables: list[Any] = [self.written, self.changed_keys, self.changed_fields]
+        tables: list[Any] = [self.written, self.changed_keys, self.changed_fields, self._added]
         tables += self.owners, self.disposal.taken, self.disposal.flushes
         tables += self.taken_ranges, self._trimmed.pending, self._trimmed.tombstones
         tables += (table for copy in self._copies for table in (copy.moved, copy.released))

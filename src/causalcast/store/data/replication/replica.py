@@ -17,7 +17,7 @@ import msgspec
 
 from causalcast.datatypes.timeline import Timeline, context_of
 from causalcast.store.data import rows
-from causalcast.store.data.keys.keyspace import Keyspace
+from causalcast.store.data.keys.keyspace import MAX_ADDED_SINGLY, Keyspace
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS
 from causalcast.store.data.operations import (
     FORMAT,
@@ -26,6 +26,7 @@ from causalcast.store.data.operations import (
     Flush,
     ForwardAnswer,
     HomeEntry,
+    ListPush,
     Move,
     Publish,
     Put,
@@ -47,7 +48,7 @@ if TYPE_CHECKING:
 
     from causalcast import State, Tag
     from causalcast.datatypes.timeline import Context, Token
-    from causalcast.store.data.operations import LostId, Name, Operation, Signal
+    from causalcast.store.data.operations import LostId, Name, Operation, PushedPositions, Signal
 
 BATCH_BYTES: Final = 256 * 1024
 """A batch of this size is sent before the next command."""
@@ -363,6 +364,10 @@ class SiteReplica:
                 write.observed = key.observed(write)
         self.keyspace.write(write, self.emit(write))
 
+    def push(self, push: ListPush) -> None:
+        """Apply an own `ListPush` and add it to the batch. Raises `TooLargeError` before anything changes."""
+        self.keyspace.pushes.apply(push, self._append(push))
+
     def move(self, move: Move) -> None:
         """Apply an own `Move` and add it to the batch. Raises `TooLargeError` before anything changes."""
         if key := self.keyspace.find(move.name):
@@ -392,6 +397,8 @@ class SiteReplica:
 
         `None` stands for an end of the list.
         """
+        if len(elements) > MAX_ADDED_SINGLY:
+            return dict(zip(self.new_positions(left, right, len(elements)), elements, strict=True))
         found = {}
         position = b""
         for element in elements:
@@ -402,6 +409,10 @@ class SiteReplica:
             )
             found[position] = element
         return found
+
+    def new_positions(self, left: bytes | None, right: bytes | None, count: int) -> PushedPositions:
+        """Return the positions that `positioned` gives to so many elements."""
+        return self.list_positions.run_from(self.list_positions.between(left, right, self.begin().clock), count)
 
     def atomic(self) -> Atomic:
         """Return a context manager that takes the block's writes back if the block raises. Blocks may nest."""
@@ -578,6 +589,8 @@ class Atomic:
                 del replica.batch[self._size :]
                 replica._count = self._count
                 replica._remarks = self._remarks
+            elif self._outer is None and self._undo and replica.keyspace.storage.unstamped:
+                replica.keyspace.storage.stamp()
         finally:
             replica.keyspace.undo = self._outer
             if self._stretches:

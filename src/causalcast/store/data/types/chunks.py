@@ -5,10 +5,12 @@ from __future__ import annotations
 import functools
 import zlib
 from bisect import bisect_left, bisect_right
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import msgspec
 
+from causalcast.store.data.operations import SERIAL_BYTES, PushedPositions
 from causalcast.store.primitives import compare, number
 
 if TYPE_CHECKING:
@@ -76,9 +78,31 @@ def _closed(fields: list[bytes], values: list[bytes]) -> Any:
     value_bytes = sum(map(len, values))
     if value_bytes > MAX_CLOSED_BYTES:
         return fields, values
-    size = value_bytes + sum(map(len, fields))
-    content = _encode((_packed_fields(fields), values))
-    return b"".join((len(fields[0]).to_bytes(_LENGTH_BYTES), fields[0], size.to_bytes(_LENGTH_BYTES), content))
+    return _assembled(fields[0], value_bytes + sum(map(len, fields)), _packed_fields(fields), values)
+
+
+def _closed_push(first: bytes, serial_table: bytes, values: list[bytes]) -> Any:
+    """Return what `_closed` does for pushed elements, given the first position and the serial numbers of all."""
+    value_bytes = sum(map(len, values))
+    if value_bytes > MAX_CLOSED_BYTES:
+        return list(PushedPositions(first, len(values))), values
+    columns = {}
+    for offset in range(SERIAL_BYTES):
+        column = serial_table[offset::SERIAL_BYTES]
+        if column[0] != column[-1]:  # consecutive numbers are too few to come round in a byte
+            columns[len(first) - SERIAL_BYTES + offset] = column
+    return _assembled(first, value_bytes + len(first) * len(values), columns, values)
+
+
+def _assembled(first: bytes, size: int, packed: Any, values: list[bytes]) -> bytes:
+    content = _encode((packed, values))
+    return b"".join((len(first).to_bytes(_LENGTH_BYTES), first, size.to_bytes(_LENGTH_BYTES), content))
+
+
+def _chunk_spans(count: int) -> list[tuple[int, int]]:
+    """Return the start and stop of each of the fewest chunks that share so many elements evenly."""
+    chunks = -(-count // CHUNK_ELEMENTS)
+    return list(pairwise([count * chunk // chunks for chunk in range(chunks + 1)]))
 
 
 def _content(data: bytes) -> Any:
@@ -311,6 +335,29 @@ class ChunkedMap:
         if taken._length:
             index = self._divide(_first_field(taken._chunks[0])) if self._length else 0
             self._replace(index, index, taken._chunks, taken._counts)
+
+    def has_any_between(self, low: bytes, high: bytes) -> bool:
+        """Return whether some field lies from `low` to `high`."""
+        return self.rank(low) < self.rank(high + b"\0")
+
+    def insert_run(self, fields: list[bytes], values: list[bytes]) -> None:
+        """Add ascending fields, between which the map has none, as chunks of their own."""
+        spans = _chunk_spans(len(fields))
+        self._insert_chunks([_closed(fields[start:stop], values[start:stop]) for start, stop in spans], spans)
+
+    def insert_pushed(self, positions: PushedPositions, values: list[bytes]) -> None:
+        """Do what `insert_run` does, without making each position."""
+        table = positions.serial_table()
+        spans = _chunk_spans(len(values))
+        chunks = [
+            _closed_push(positions[start], table[start * SERIAL_BYTES : stop * SERIAL_BYTES], values[start:stop])
+            for start, stop in spans
+        ]
+        self._insert_chunks(chunks, spans)
+
+    def _insert_chunks(self, chunks: list[_Chunk], spans: list[tuple[int, int]]) -> None:
+        index = self._divide(_first_field(chunks[0])) if self._length else 0
+        self._replace(index, index, chunks, [stop - start for start, stop in spans])
 
     def _divide(self, field: bytes) -> int:
         """Close all chunks, divide the one that has fields below and from `field`, and return how many lie below."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from causalcast.store.data.operations import SERIAL_BYTES
+from causalcast.store.data.operations import SERIAL_BYTES, PushedPositions
 from causalcast.store.primitives import Buffer, number
 
 _STEP: Final = 23
@@ -53,6 +53,11 @@ class ListPositions:
         """Return the next position of the push to which the last one that was given, `position`, belongs."""
         self._work.span(position, 0, len(position) - _SERIAL)
         return self._numbered()
+
+    def run_from(self, position: bytes, count: int) -> PushedPositions:
+        """Return `count` positions: the last one that was given, `position`, and what `after` would give next."""
+        self._serial += count - 1
+        return PushedPositions(position, count)
 
     def _numbered(self) -> bytes:
         self._work.number(self._serial, _SERIAL)

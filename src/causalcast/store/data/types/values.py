@@ -5,7 +5,7 @@ A new type is a subclass of `Value` with a letter of its own in `KINDS`; replica
 
 from __future__ import annotations
 
-from itertools import filterfalse
+from itertools import filterfalse, repeat
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple
 
@@ -13,7 +13,7 @@ import msgspec
 from sortedcontainers import SortedList
 
 from causalcast.datatypes.timeline import Timestamp, dot_of, epoch_of
-from causalcast.store.data.operations import NEVER
+from causalcast.store.data.operations import NEVER, PushedPositions
 from causalcast.store.data.types import groups
 from causalcast.store.data.types.cells import BytesCell, ScoreCell
 from causalcast.store.data.types.chunks import ChunkedMap
@@ -58,6 +58,11 @@ _decode_plain_rows: Final = msgspec.msgpack.Decoder(list[tuple[bytes | float, by
 _ARRAY_32: Final = b"\xdd"
 
 
+def plain_rows(values: list[Any], timestamp: Timestamp) -> Iterator[bytes]:
+    """Return what `Value.row` does for fields that have these values, one timestamp, and no cell."""
+    return map(msgspec.msgpack.encode, zip(values, repeat(timestamp)))
+
+
 class Value:
     """A value maps fields to their values. Commands read `items`, and only the key space writes.
 
@@ -90,7 +95,7 @@ class Value:
         self.size = size
         """The estimated bytes of memory of `items`."""
         self._pool: list[bytes] | None = None
-        """The fields from which `pick` draws. It may include removed ones."""
+        """The fields from which `pick` and `scattered` draw. It may include removed ones."""
         self.expiring: SortedList[tuple[int, bytes]] | None = None
         """Deadline and field for each of `items` that is a pair, if there is one. Only a hash has such."""
 
@@ -160,6 +165,37 @@ class Value:
         else:
             cell.assign(value, observed, context)
         self.show_rest(field, cell)
+
+    def add_all(self, changes: dict[bytes, Any], timestamp: Timestamp) -> bool:
+        """Try to do `assign` for many fields at once, and return whether that was possible.
+
+        No field may have a value or metadata yet, and `changes` may have no removal and no deadline.
+        """
+        value_types = set(map(type, changes.values()))
+        is_plain = value_types in ({bytes}, {float})
+        if not (is_plain and self.unsettled.keys().isdisjoint(changes) and self._insert_all(changes)):
+            return False
+        self.unsettled.update(dict.fromkeys(changes, timestamp))
+        self.size += self.overhead * len(changes) + sum(map(len, changes))
+        if bytes in value_types:
+            self.size += sum(map(len, changes.values()))
+        if self._pool is not None:
+            self._pool.extend(changes)
+            if len(self._pool) > 2 * len(self.items):
+                self._pool = None
+        return True
+
+    def _insert_all(self, changes: dict[bytes, Any]) -> bool:
+        """Try to add new fields to `items` and to any index, and return whether that was possible."""
+        if not self.items.keys().isdisjoint(changes):
+            return False
+        self.items.update(changes)
+        return True
+
+    def remove_added(self, fields: list[bytes] | PushedPositions) -> None:
+        """Undo `add_all`, or `List.add_pushed`."""
+        for field in fields:
+            self.revert(field, None, None)
 
     def show_rest(self, field: bytes, cell: Cell) -> None:
         """Show what a removal has left of a cell. An empty one goes now: settling waits for absent sites."""
@@ -243,15 +279,27 @@ class Value:
 
     def pick(self, below: Callable[[int], int]) -> bytes:
         """Return a field chosen by the random numbers of `below`, in amortized constant time."""
-        if self._pool is None:
-            self._pool = list(self.items)
-        pool = self._pool
+        pool = self._filled_pool()
         at = below(len(pool))
         while pool[at] not in self.items:
             pool[at] = pool[-1]
             pool.pop()
             at = below(len(pool))
         return pool[at]
+
+    def scattered(self, count: int) -> Iterator[list[bytes]]:
+        """Yield all fields in groups of about `count`, each of which is spread evenly over old and new fields.
+
+        Removed fields may be among them, and a field may come twice. Nothing may be written meanwhile.
+        """
+        pool = self._filled_pool()
+        stride = len(pool) // count + 1
+        return (pool[offset::stride] for offset in range(stride))
+
+    def _filled_pool(self) -> list[bytes]:
+        if self._pool is None:
+            self._pool = list(self.items)
+        return self._pool
 
     def settle(self, horizon: int) -> list[bytes]:
         """Drop stable metadata, and return the fields whose rows have become shorter."""
@@ -425,6 +473,12 @@ class SortedSet(Value):
         self.size += taken.size
         self._pool = None
 
+    def _insert_all(self, changes: dict[bytes, Any]) -> bool:
+        if not Value._insert_all(self, changes):
+            return False
+        self.order.update(zip(changes.values(), changes, strict=True))
+        return True
+
     def _swap(self, field: bytes, value: Any) -> Any:
         old = Value._swap(self, field, value)
         if old != value:
@@ -471,10 +525,11 @@ class Ordered(Value):
         """
         taken = type(self)()
         taken.items = self.items.take(low, high)
-        taken.size = taken.items.size()
+        takes_most = len(taken.items) > len(self.items)
+        taken.size = self.size - self.items.size() if takes_most else taken.items.size()
         self.size -= taken.size
         unsettled = self.unsettled
-        if len(taken.items) > len(self.items):  # copying the smaller part leaves the freeing of the other to the taker
+        if takes_most:  # copying the smaller part leaves the freeing of the other to the taker
             self.unsettled = {field: found for field, found in unsettled.items() if not low <= field <= high}
             taken.unsettled = unsettled
         else:
@@ -508,6 +563,24 @@ class List(Ordered):
         self.items.extend(fields, values)
         self.size += sum(map(len, fields)) + sum(map(len, values))
         self._pool = None
+
+    def _insert_all(self, changes: dict[bytes, Any]) -> bool:
+        positions = list(changes)
+        if positions != sorted(positions) or self.items.has_any_between(positions[0], positions[-1]):
+            return False
+        self.items.insert_run(positions, list(changes.values()))
+        return True
+
+    def add_pushed(self, positions: PushedPositions, elements: list[bytes]) -> None:
+        """Add the elements of a push. The caller must give them their timestamp."""
+        self.items.insert_pushed(positions, elements)
+        self.size += len(positions.first) * len(elements) + sum(map(len, elements))
+
+    def remove_added(self, fields: list[bytes] | PushedPositions) -> None:
+        self.size -= self.items.take(fields[0], fields[-1]).size()
+        if fields[0] in self.unsettled:  # else the push has not got its timestamps
+            for field in fields:
+                self.unsettled.pop(field, None)
 
 
 class StreamValue(Ordered):
@@ -661,6 +734,10 @@ class StreamValue(Ordered):
                 self.show(field, cell.value)
                 return
         Value.assign(self, field, value, observed, context)
+
+    def _insert_all(self, changes: dict[bytes, Any]) -> bool:
+        """Refuse, since the fields of a stream depend on each other."""
+        return False
 
     def take(self, low: Any, high: Any) -> Any:
         """Take out a range of entries, or all fields of one group."""

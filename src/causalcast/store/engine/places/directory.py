@@ -14,6 +14,7 @@ from causalcast import member_name
 from causalcast.store.data import rows
 from causalcast.store.data.operations import (
     Beginning,
+    ListPush,
     Move,
     Name,
     Operation,
@@ -222,7 +223,7 @@ class PlaceDirectory:
         """Return the sites that are to get an operation; none stands for all sites."""
         if isinstance(operation, tuple):  # the beginning of a `Put` or `Write`
             return _holders(self.table.of_name(operation[1]))
-        if isinstance(operation, Put | Write | Move):
+        if isinstance(operation, Put | Write | ListPush | Move):
             return _holders(self.table.of_name(operation.name))
         return _holders(self.table.of_message(operation)) if isinstance(operation, Publish) else ()
 
