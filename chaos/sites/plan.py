@@ -99,6 +99,7 @@ FIXED_LIMITS: Final[dict[str, float]] = {
     "protocols.tcb_dynamic.spans.SPAN_LEAST": 1,
     "store.engine.large_moves.MAX_SENT_AT_ONCE": 20,
     "store.commands.ranges.MAX_NAMED_ELEMENTS": 2,
+    "store.commands.types.lists.MAX_POSITIONED_ELEMENTS": 100,
     "store.data.keys.large.MAX_REMOVED_AT_ONCE": 8,
 }
 """Every run has these. A simulated sync reads the whole file, and no run could afford real pages, bursts and large

@@ -26,6 +26,7 @@ from causalcast.testing import Cluster
 from causalcast.testing.site import import_store
 from chaos.sites.ledger import Failure, Ledger
 from chaos.sites.plan import FIXED_LIMITS, LIMITS
+from chaos.sites.rare_paths import count_rare_paths
 from chaos.sites.real import RealWorld
 from chaos.sites.run import run
 from chaos.sites.virtual import TIME_OF_DAY, VirtualWorld
@@ -87,6 +88,7 @@ def simulate(plan: Plan) -> Result:
     with Cluster(plan.seed, time_of_day=TIME_OF_DAY) as cluster:
         world = VirtualWorld(cluster, plan)
         ledger = Ledger(plan, world.now)
+        count_rare_paths(ledger.counts)
         with _noting_exceptions(ledger):
             cluster.run(run(world, ledger), RUN_S)
         for _ in range(UNCAUGHT_EXCEPTIONS):

@@ -8,10 +8,12 @@ from pathlib import Path
 import pytest
 
 from causalcast.store import compiled
+from chaos.sites.rare_paths import RARE_PATHS
 from tests.sites.simulator import simulate
 
 SEEDS = range(1, 17)
 SEEDS_AT_ONCE = 4
+LARGE_KEYS_SEED = 4
 PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
 
 KNOWN_FAULTS = {}
@@ -34,6 +36,13 @@ def test_the_store_keeps_its_promises_on_fixed_seeds(first):
         check(outcome["seed"], outcome)
     for kind in ("acknowledged writes", "judged reads"):  # a single seed may be mostly an outage
         assert sum(outcome["counts"][kind] for outcome in outcomes) > 100 * SEEDS_AT_ONCE
+
+
+@pytest.mark.long
+def test_the_workload_of_large_keys_reaches_their_rare_paths():
+    (outcome,) = simulate("--feature=large keys", LARGE_KEYS_SEED)
+    check("large keys", outcome)
+    assert [name for name in RARE_PATHS if not outcome["counts"].get(name)] == []
 
 
 @pytest.mark.parametrize("plan", PLANS, ids=lambda plan: plan.stem)
