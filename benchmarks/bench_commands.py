@@ -1,7 +1,8 @@
 """The CPU for each command at a site over that at Redis, on keys of 100,000 elements.
 
 Both have a journal that is synced once a second. A case runs once to warm up, and is then repeated in one pipeline for
-about 20 ms of the site's CPU. The cases that write or remove much run once, on a site at rest, up to their reply.
+about 20 ms of the site's CPU. The median of three such rounds counts, since one may meet work that earlier cases have
+left. The cases that write or remove much run once, on a site at rest, up to their reply.
 Every case is printed, and the report has a line for each group. A *cliff* costs over 20 times Redis's CPU and over
 100 µs, or over 100 ms where Redis takes under 10. Run with `python -m benchmarks.bench_commands`.
 """
@@ -19,13 +20,18 @@ from benchmarks.store import servers
 from benchmarks.store.command_cases import ONCE, REPEATED, filling
 from benchmarks.store.servers import Server, wire
 from harness.processes import RunError
+from harness.store_sites import until
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+ROUNDS: Final = 3
 ROUND_S: Final = 0.02
 MAX_REPETITIONS: Final = 100
 FALLING_ASLEEP_S: Final = 0.001
+IDLE_S: Final = 0.5
+IDLE_SHARE: Final = 0.02
+"""A site is idle once it has used less than this share of a core for `IDLE_S`."""
 FILLING_STEP: Final = 50
 _END: Final = b"the end of the case"
 _READ_BYTES: Final = 2**20
@@ -87,17 +93,33 @@ def _exchange(link: socket.socket, requests: bytes) -> bytearray:
 
 
 def _repeated(site: Server, redis: Server, line: str, size: int) -> Cost:
-    for server in (site, redis):
-        _run(server, line, size, range(1))
-    _run(redis, line, size, range(1, 2))
-    once = _run(site, line, size, range(1, 2))
-    count = max(1, int(ROUND_S / max(once, ROUND_S / MAX_REPETITIONS)))
-    return Cost(line, *(_run(server, line, size, range(2, 2 + count)) for server in (site, redis)))
+    seconds = _run(site, line, size, range(1))
+    _run(redis, line, size, range(1))
+    rounds: list[Cost] = []
+    done = 1
+    for _ in range(ROUNDS):
+        count = max(1, int(ROUND_S / max(seconds, ROUND_S / MAX_REPETITIONS)))
+        rounds.append(Cost(line, *(_run(server, line, size, range(done, done + count)) for server in (site, redis))))
+        seconds = min(seconds, rounds[-1].site)
+        done += count
+    return Cost(line, statistics.median(each.site for each in rounds), statistics.median(each.redis for each in rounds))
 
 
 def _once(site: Server, redis: Server, line: str, size: int) -> Cost:
-    servers.rest([site])
+    _rest(site)
     return Cost(line, *(_run(server, line, size, range(1)) for server in (site, redis)))
+
+
+def _rest(site: Server) -> None:
+    """Wait until a site has done the work that earlier cases have left, that of its journal's thread included."""
+
+    def is_idle() -> bool:
+        before = servers.cpu(site)
+        time.sleep(IDLE_S)
+        return servers.cpu(site) - before < IDLE_SHARE * IDLE_S
+
+    servers.rest([site])
+    until(is_idle, "an idle site")
 
 
 def _summary(group: str, costs: Sequence[Cost]) -> Case:
@@ -127,7 +149,7 @@ def main() -> None:
         cases = []
         every: list[Cost] = []
         for group, lines in REPEATED.items():
-            servers.rest([site])
+            _rest(site)
             costs = [_repeated(site, redis, line, size) for line in lines]
             cases.append(_summary(group, costs))
             every += costs
