@@ -118,9 +118,11 @@ def _overfull_transaction(prefix: str, commands: list[Command]) -> list[Command]
     """Return a transaction whose writes fit a message only when they are condensed."""
     scratch = f"{prefix}:churn:scratch"
     copies = [("copy", scratch, f"{scratch}2", "replace")] * _SCRATCH_COPIES
-    push = "rpush", f"{prefix}:churn:0", "f0", "f1", "f2"
+    long_push = "rpush", f"{prefix}:churn:0:list", *_MANY.split()  # it takes up the format that condenses the short one
+    short_push = "rpush", f"{prefix}:churn:0:list", "f0", "f1", "f2"
     fill = "setrange", scratch, _SCRATCH_BYTES, "x"
-    return [("multi",), fill, *commands, *copies, push, *commands, ("del", scratch, f"{scratch}2"), ("exec",)]
+    writes = [fill, long_push, *commands, *copies, short_push, *commands, ("del", scratch, f"{scratch}2")]
+    return [("multi",), *writes, ("exec",)]
 
 
 class Churn:
