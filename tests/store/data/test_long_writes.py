@@ -111,6 +111,14 @@ def test_long_pushes_of_a_script_outlive_a_concurrent_removal_and_take_few_bytes
     assert node.content() == other.content()
 
 
+@pytest.mark.parametrize(("count", "megabytes"), [(10, 30), (1000, 1)])
+def test_arguments_that_are_all_one_long_string_are_refused_before_they_are_copied(count, megabytes):
+    (node,) = World(1).nodes
+    node("config set script-time-limit 60000")
+    script = b"local s, t = string.rep('x', %d * 2^20), {} for i = 1, %d do t[i] = s end " % (megabytes, count)
+    assert "bytes of memory" in str(node("eval", script + b"redis.call('rpush', 'k', unpack(t))", b"0"))
+
+
 @pytest.mark.parametrize("count", [1, 98, 99, 3998, 3999, 7000])
 def test_a_script_passes_any_number_of_arguments(count):
     (node,) = World(1).nodes

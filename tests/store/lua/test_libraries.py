@@ -83,6 +83,11 @@ def test_documents_pass_through_json_and_messagepack(agree):
         agree("local p = cmsgpack.pack(cjson.decode(ARGV[1])) return p, cmsgpack.pack(cmsgpack.unpack(p))", text)
 
 
+def test_a_document_with_more_scalars_than_the_encoder_remembers(agree):
+    fill = "local t = {} for i = 1, 3000 do t[i] = {'a' .. i, i / 7, 'b/' .. i, {n = -i}, true, cjson.null} end"
+    agree(f"{fill} return redis.sha1hex(cjson.encode(cjson.decode(cjson.encode(t))))")
+
+
 def test_odd_json_is_taken_or_refused_alike(agree):
     for text in ODD_JSON:
         agree("local value = cjson.decode(ARGV[1]) return {cmsgpack.pack(value)}", text.encode("latin-1"))

@@ -66,8 +66,10 @@ local ESCAPED = {["\127"] = "\\u007f"}
 for code = 0, 31 do ESCAPED[char(code)] = format("\\u%04x", code) end
 for letter, character in pairs(UNESCAPED) do ESCAPED[character] = "\\" .. letter end
 
+local NEEDS_NO_ESCAPE = '^[_-~0-[ #-.!%]^\128-\255]*$'
+
 local function escaped(text)
-  if find(text, '^[_-~0-[ #-.!%]^\128-\255]*$') then return text end
+  if find(text, NEEDS_NO_ESCAPE) then return text end
   return (gsub(text, '[%z\1-\31"\\/\127]', ESCAPED))
 end
 
@@ -123,6 +125,14 @@ local function remembered(cache, key, text)
   return text
 end
 
+-- The text of a value that `texts` lacks. Once that is full, the commonest values are spared all further calls.
+local function new_text(value, kind)
+  if known < MAX_KNOWN then return remembered(texts, value, scalar(value, kind)) end
+  if kind == "string" and find(value, NEEDS_NO_ESCAPE) then return '"' .. value .. '"' end
+  if kind == "number" and value - value == 0 and settings.encode_number_precision == 14 then return value end
+  return scalar(value, kind)
+end
+
 -- Add a table to `parts`, which has `count` strings, and return the new count.
 local function add(parts, count, value, depth)
   if depth > settings.encode_max_depth or depth > MAX_DEPTH then
@@ -138,11 +148,12 @@ local function add(parts, count, value, depth)
     local each = rawget(value, index)
     local text = texts[each]
     parts[count + 1] = ","
-    if not text and type(each) == "table" then
+    local kind = not text and type(each)
+    if kind == "table" then
       count = add(parts, count + 1, each, depth + 1)
     else
       count = count + 2
-      parts[count] = text or remembered(texts, each, scalar(each, type(each)))
+      parts[count] = text or new_text(each, kind)
     end
   end
   if length > 0 then
@@ -152,11 +163,12 @@ local function add(parts, count, value, depth)
   for key, each in next, value do
     local text = texts[each]
     parts[count + 1] = labels[key] or remembered(labels, key, label_of(key))
-    if not text and type(each) == "table" then
+    local kind = not text and type(each)
+    if kind == "table" then
       count = add(parts, count + 1, each, depth + 1)
     else
       count = count + 2
-      parts[count] = text or remembered(texts, each, scalar(each, type(each)))
+      parts[count] = text or new_text(each, kind)
     end
   end
   parts[start], parts[count + 1] = "{" .. sub(parts[start], 2), "}"
@@ -281,12 +293,13 @@ local function read(text, at, depth)
   if depth > settings.decode_max_depth or depth > MAX_DEPTH then
     fail(format("Found too many nested data structures (%d) at character %d", depth, at))
   end
-  local result, key, is_object = {}, 0, code == OPEN_OBJECT
+  local key, is_object = 0, code == OPEN_OBJECT
   local close = is_object and CLOSE_OBJECT or CLOSE_ARRAY
   at = at + 1
   code = byte(text, at)
   if code and code <= SPACE then code, at = peek(text, at) end
-  if code == close then return result, at + 1 end
+  if code == close then return {}, at + 1 end
+  local result = is_object and {} or {nil, nil} -- with room; in an object that would change the order of the keys
   while true do
     -- A call of C costs as much as the rest, so one match takes a key with the number or plain string behind it.
     local value, stop, following

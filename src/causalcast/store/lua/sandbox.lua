@@ -55,13 +55,27 @@ local function checked(ok, ...)
   return ...
 end
 
+local MAX_UNMEASURED = 4 -- arguments, which the memory of the script bounds well enough
 local MAX_PASSED_SINGLY = 100 -- arguments; the host takes more of them faster from a table
+
+local max_memory_bytes = host.max_memory_bytes
+
+-- The host gets a copy of each argument, and many arguments may be one long string.
+local function require_room_for(values, count)
+  local bytes = 0
+  for index = 1, count do
+    local value = values[index]
+    if type(value) == "string" then bytes = bytes + #value end
+  end
+  if bytes > max_memory_bytes then error("not enough memory", 0) end
+end
 
 local function wrapped(functions)
   local library = {}
   for name, call in pairs(functions) do
     library[name] = function(...)
       local count = select("#", ...)
+      if count > MAX_UNMEASURED and count * gcinfo() * 1024 > max_memory_bytes then require_room_for({...}, count) end
       if count > MAX_PASSED_SINGLY then return checked(host.call_with_table(call, {...}, count, unpack)) end
       return checked(call(...))
     end
