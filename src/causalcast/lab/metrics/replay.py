@@ -26,7 +26,7 @@ from causalcast.protocols.twin_stacks import TWIN_STACKS
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from causalcast.model import Event, Message, ProcessId, RawDot, Tag
+    from causalcast.model import Event, Message, ProcessId, RawDot, Roster, Tag
     from causalcast.protocols import Port, Timer, WireMessage
     from causalcast.protocols.port import BroadcastMessage
     from causalcast.simulation import Simulator
@@ -65,6 +65,11 @@ class MemberReplay(Probe):
         self._tags: dict[RawDot, Tag] = {}
         self.histories: dict[ProcessId, list[Tag]] = {}
         """For each watched member, the tags of its broadcasts and of the messages that arrived, in their order."""
+        self._warmup_lengths: dict[ProcessId, int] = {}
+
+    def reset(self) -> None:
+        """The histories so far are replayed, since they make the members' state, but they are not measured."""
+        self._warmup_lengths = {name: len(history) for name, history in self.histories.items()}
 
     def begin(self, simulator: Simulator) -> None:
         if simulator.stack.name != SIMULATED_STACK or simulator.thinking is not None:
@@ -87,7 +92,10 @@ class MemberReplay(Probe):
         samples: defaultdict[str, Counter[float]] = defaultdict(Counter)
         for name, history in self.histories.items():
             if history:
-                _ReplayedMember(name, self._stack, history, samples).run()
+                member = _ReplayedMember(name, self._stack, history[0].roster)
+                warmup_length = self._warmup_lengths.get(name, 0)
+                member.run(history[:warmup_length], defaultdict(Counter))
+                member.run(history[warmup_length:], samples)
         return {metric.name: Histogram(samples[metric.name]) for metric in self.metrics}
 
 
@@ -102,33 +110,29 @@ class _MeteredEvent(NamedTuple):
 class _ReplayedMember:
     """The port and the application of one member. What it sends goes nowhere, and its timers never fire."""
 
-    def __init__(
-        self, name: ProcessId, stack: str, history: Sequence[Tag], samples: Mapping[str, Counter[float]]
-    ) -> None:
+    def __init__(self, name: ProcessId, stack: str, roster: Roster) -> None:
         self.name = name
-        self._history = history
-        self._samples = samples
         self._queue: list[_MeteredEvent] = []
-        self._ordering: Any = STACKS[stack].process(cast("Port", self), history[0].roster).ordering
+        self._ordering: Any = STACKS[stack].process(cast("Port", self), roster).ordering
 
-    def run(self) -> None:
-        """Repeat the history, and add to the samples. Memory is sampled at each broadcast of this member."""
+    def run(self, history: Sequence[Tag], samples: Mapping[str, Counter[float]]) -> None:
+        """Repeat `history`, and add to `samples`. Memory is sampled at each broadcast of this member."""
         ordering = self._ordering
         message_of = _MESSAGE_OF_TAG[ordering.wire_types[0]]
-        for tag in self._history:
+        for tag in history:
             message = message_of(tag)
-            self._samples["entries"][ordering.entries(message)] += 1
+            samples["entries"][ordering.entries(message)] += 1
             if tag.origin == self.name:
                 ordering.broadcast(b"")
-                self._samples["words"][ordering.words()] += 1
-                self._samples["printed_words"][ordering.printed_words()] += 1
+                samples["words"][ordering.words()] += 1
+                samples["printed_words"][ordering.printed_words()] += 1
             else:
-                self._receive(message)
+                self._receive(message, samples)
             for queued in self._queue:
                 ordering.take(queued.event)
             self._queue.clear()
 
-    def _receive(self, message: BroadcastMessage) -> None:
+    def _receive(self, message: BroadcastMessage, samples: Mapping[str, Counter[float]]) -> None:
         operations = self._ordering.operations
         cpu_ns = time.process_time_ns()
         self._ordering.receive(message)
@@ -137,8 +141,8 @@ class _ReplayedMember:
         for queued in self._queue:
             is_delivery = isinstance(queued.event, Delivered)
             for kind in delivery_kinds if is_delivery else ("stability",):
-                self._samples[f"{kind}_operations"][queued.operations - operations] += 1
-                self._samples[f"{kind}_cpu_ns"][queued.cpu_ns - cpu_ns] += 1
+                samples[f"{kind}_operations"][queued.operations - operations] += 1
+                samples[f"{kind}_cpu_ns"][queued.cpu_ns - cpu_ns] += 1
             if is_delivery:
                 delivery_kinds = ("delivery", "released")
 
