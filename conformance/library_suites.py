@@ -72,6 +72,7 @@ SUITES: Final = {
             ),
         },
         {"tests/conftest.py": "pottery"},
+        timed={"::test_contention": "ten clients must have tried five databases before a lock of 0.2 s ends"},
     ),
     # The suite's other files use RabbitMQ or no broker.
     "dramatiq": Suite(
