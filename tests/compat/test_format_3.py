@@ -1,4 +1,4 @@
-"""An upgraded site works on large values beside a real site of b612e4c, and takes up format 3 only after it."""
+"""An upgraded site works on large values beside a real site of 0.1.2, and takes up format 3 only after it."""
 
 import pytest
 
