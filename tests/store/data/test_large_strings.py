@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import tracemalloc
 
@@ -47,6 +48,18 @@ def test_pages_hold_what_a_buffer_would(size, edits, start, stop):
         buffer[offset : offset + length] = part
         assert bytes(earlier) == content
     assert (len(paged), bytes(paged), paged[start:stop]) == (len(buffer), buffer, buffer[start:stop])
+
+
+def test_every_small_edit_and_slice_is_right_across_sections(limits):
+    limits(pages, PAGE_BYTES=2, SECTION_PAGES=2)
+    for size, offset, length in itertools.product(range(14), repeat=3):
+        content = bytes(range(1, size + 1))
+        expected = content[:offset].ljust(offset, b"\0") + b"x" * length + content[offset + length :]
+        paged = PagedString.of(content).written(offset, b"x" * length)
+        assert (len(paged), bytes(paged)) == (len(expected), expected)
+        assert [paged[start:size] + paged[size : start + size] for start in range(14)] == [
+            expected[start:size] + expected[size : start + size] for start in range(14)
+        ]
 
 
 def run_plainly(node, line):
@@ -147,7 +160,7 @@ def test_paged_strings_merge_and_restart_as_plain_ones(limits):
         return replies, world.nodes[0].content()
 
     plain = [outcome(rng, world) for _, rng, world in worlds(RUNS)]
-    limits(pages, MAX_UNPAGED_BYTES=1, PAGE_BYTES=2)
+    limits(pages, MAX_UNPAGED_BYTES=1, PAGE_BYTES=2, SECTION_PAGES=2)
     for seed, rng, world in worlds(RUNS):
         assert outcome(rng, world) == plain[seed], seed
 

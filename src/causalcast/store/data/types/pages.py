@@ -2,40 +2,48 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeAlias
+from itertools import chain
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-PAGE_BYTES: Final = 16 * 1024
-"""An edit copies a page and the table of pages. At this size the two cost about the same in the largest string."""
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+PAGE_BYTES: Final = 8 * 1024
+"""An edit copies a page, the section of that page, and the table of sections."""
+SECTION_PAGES: Final = 32
+"""Pages in a section. A copy of one table of all pages would touch every page, to count a reference."""
 MAX_UNPAGED_BYTES: Final = 64 * 1024
 """An edit that leaves a string longer than this gives a `PagedString`."""
 
 Text: TypeAlias = "bytes | memoryview | PagedString"
 """The content of a string, of which the length and any slice can be had without a copy of the whole."""
+_Section: TypeAlias = tuple[bytes, ...]
 
 
 class PagedString:
     """An immutable string of bytes. An edit returns a new string, which shares the unchanged pages with the old one.
 
     So the earlier values that a cell and a rollback keep cost only what has changed since. `len`, slices without a
-    step, and `bytes` work as for `bytes`. Invariant: every page but the last has `PAGE_BYTES`, and none is empty.
+    step, and `bytes` work as for `bytes`. Invariants: every page but the last has `PAGE_BYTES`, every section but the
+    last has `SECTION_PAGES`, and none is empty.
     """
 
-    __slots__ = ("_pages", "_size")
+    __slots__ = ("_sections", "_size")
 
-    def __init__(self, pages: tuple[bytes, ...], size: int) -> None:
-        self._pages = pages
+    def __init__(self, sections: tuple[_Section, ...], size: int) -> None:
+        self._sections = sections
         self._size = size
 
     @classmethod
     def of(cls, content: bytes) -> PagedString:
         """Return a copy of some bytes."""
-        return cls(_cut(content), len(content))
+        return cls(_in_sections(_cut(content)), len(content))
 
     def __len__(self) -> int:
         return self._size
 
     def __bytes__(self) -> bytes:
-        return b"".join(self._pages)
+        return b"".join(chain.from_iterable(self._sections))
 
     def __getitem__(self, span: slice) -> bytes:
         start, stop, _ = span.indices(self._size)
@@ -43,20 +51,26 @@ class PagedString:
             return b""
         first, skipped = divmod(start, PAGE_BYTES)
         last, last_byte = divmod(stop - 1, PAGE_BYTES)
-        pages = self._pages
+        section, page = divmod(first, SECTION_PAGES)
         if first == last:
-            return pages[first][skipped : last_byte + 1]
-        return b"".join((pages[first][skipped:], *pages[first + 1 : last], pages[last][: last_byte + 1]))
+            return self._sections[section][page][skipped : last_byte + 1]
+        around = list(chain.from_iterable(self._sections[section : last // SECTION_PAGES + 1]))
+        pages = around[page : page + last - first + 1]
+        return b"".join((pages[0][skipped:], *pages[1:-1], pages[-1][: last_byte + 1]))
 
     def written(self, offset: int, part: bytes) -> PagedString:
-        """Return the string with `part` at `offset`, and zeros in any gap before it. O(part + gap + pages)."""
+        """Return the string with `part` at `offset`, and zeros in any gap before it. O(part + gap + sections)."""
         stop = offset + len(part)
         first = min(offset, self._size) // PAGE_BYTES
         beyond = -(-stop // PAGE_BYTES)
-        old = b"".join(self._pages[first:beyond])
-        pages = list(self._pages)
-        pages[first:beyond] = _cut(_spliced(old, offset - first * PAGE_BYTES, part))
-        return PagedString(tuple(pages), max(self._size, stop))
+        first_section = first // SECTION_PAGES
+        beyond_section = -(-beyond // SECTION_PAGES)
+        pages = list(chain.from_iterable(self._sections[first_section:beyond_section]))
+        pages_before = first_section * SECTION_PAGES
+        edited = slice(first - pages_before, beyond - pages_before)
+        pages[edited] = _cut(_spliced(b"".join(pages[edited]), offset - first * PAGE_BYTES, part))
+        sections = self._sections[:first_section] + _in_sections(pages) + self._sections[beyond_section:]
+        return PagedString(sections, max(self._size, stop))
 
 
 def written(value: bytes | PagedString, offset: int, part: bytes) -> bytes | PagedString:
@@ -89,3 +103,7 @@ def _cut(content: bytes) -> tuple[bytes, ...]:
     if 0 < len(content) <= PAGE_BYTES:
         return (content,)
     return tuple(content[at : at + PAGE_BYTES] for at in range(0, len(content), PAGE_BYTES))
+
+
+def _in_sections(pages: Sequence[bytes]) -> tuple[_Section, ...]:
+    return tuple(tuple(pages[at : at + SECTION_PAGES]) for at in range(0, len(pages), SECTION_PAGES))
