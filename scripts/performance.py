@@ -149,11 +149,35 @@ MEMORY = Series("store_memory", "memory_over_redis", r"[\d,]+ (.*)")
 _FOUR = "4 members, 8,000 messages: "
 
 SUMMARY = (
-    ("store", "A request to the store", "{} of Redis's speed, by command", ONE_BY_ONE),
+    (
+        "durability",
+        "A write of one client, with the default durability",
+        "{} times the CPU of Redis with `appendfsync always`",
+        Series("one_client", "cpu_over_redis", "(.*), every-message"),
+    ),
+    (
+        "store",
+        "The same of twenty clients",
+        "{} of Redis's speed",
+        Series("store_durable", "speed_of_redis", r"(.*), pipeline 1\b.*"),
+    ),
+    (
+        "durability",
+        "A write of one client, with `--durability interval`",
+        "{} times the CPU of Redis with `appendfsync everysec`",
+        Series("one_client", "cpu_over_redis", "(.*), interval"),
+    ),
+    (
+        "homes",
+        "The wait for a write to an exact store",
+        "{} times that for an ordinary write",
+        Series("homes", "times_an_ordinary_write", "a write at (.*), every-message"),
+    ),
+    ("store", "A request of twenty clients, without a journal", "{} of Redis's speed, by command", ONE_BY_ONE),
     ("store", "The same in pipelines of 16", "{} of Redis's speed", PIPELINED),
     ("store", "The store's memory", "{} times Redis's, by type", MEMORY),
     ("backups", "A backup of a million keys", "{} s of CPU", Series("backup", "cpu_s")),
-    ("delivery", "Delivering a message", "{} µs of CPU", Series("delivery", "us_per_delivery", ".*: tcb-dynamic")),
+    ("delivery", "Delivering a message of a burst", "{} µs of CPU", Series("delivery", "us_per_delivery", ".*: tcb-dynamic")),
     (
         "delivery",
         "The same with a journal",
@@ -162,7 +186,7 @@ SUMMARY = (
     ),
     (
         "groups-on-sockets",
-        "Five members on two cores",
+        "Five members on two cores, in bursts",
         "{} messages a second",
         Series("groups", "messages_a_second", "5 members, tcb-dynamic"),
     ),
@@ -185,8 +209,8 @@ SUMMARY = (
 """For each line: the section that has its table, its subject, and the text around the range of its figures."""
 
 CHARTS = (
-    ("The store, one request at a time", "speed, Redis = 1", ONE_BY_ONE),
-    ("The store, pipelines of 16", "speed, Redis = 1", PIPELINED),
+    ("The store without a journal, one request at a time", "speed, Redis = 1", ONE_BY_ONE),
+    ("The store without a journal, pipelines of 16", "speed, Redis = 1", PIPELINED),
     ("The store's memory", "memory, Redis = 1", MEMORY),
     (
         "A delivery among four members",
