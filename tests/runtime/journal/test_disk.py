@@ -193,6 +193,20 @@ def test_a_deletion_among_others_of_rows_that_were_never_stored_takes_effect(tmp
         assert dict(journal.rows()) == {"stays": b"1"}
 
 
+@pytest.mark.parametrize("recent_keys", [0, 3, 12, 100])
+def test_the_last_change_of_a_row_counts_however_many_keys_are_remembered(tmp_path, monkeypatch, recent_keys):
+    monkeypatch.setattr(journal_file, "RECENT_KEYS", recent_keys)
+    draw, model = random.Random(recent_keys), {}
+    for _ in range(5):
+        with closing(Journal(tmp_path / "j", OWNER, "interval")) as journal:
+            assert dict(journal.rows()) == {key: value for key, value in model.items() if value is not None}
+            samples = [draw.sample("abcdefghijklmnopqrst", 8) for _ in range(6)]
+            changes = [{key: draw.choice([None, draw.randbytes(4)]) for key in keys} for keys in samples]
+            assert journal.replace(b"snapshot", *changes)
+            for each in changes:
+                model |= each
+
+
 def test_rows_follow_their_changes_and_damage_is_refused(tmp_path):
     path, draw, model = tmp_path / "j", random.Random(1), {}
     keys = ["", "\0", "\ud800", "é", *map(str, range(6_000))]
