@@ -177,7 +177,12 @@ SUMMARY = (
     ("store", "The same in pipelines of 16", "{} of Redis's speed", PIPELINED),
     ("store", "The store's memory", "{} times Redis's, by type", MEMORY),
     ("backups", "A backup of a million keys", "{} s of CPU", Series("backup", "cpu_s")),
-    ("delivery", "Delivering a message of a burst", "{} µs of CPU", Series("delivery", "us_per_delivery", ".*: tcb-dynamic")),
+    (
+        "delivery",
+        "Delivering a message of a burst",
+        "{} µs of CPU",
+        Series("delivery", "us_per_delivery", ".*: tcb-dynamic"),
+    ),
     (
         "delivery",
         "The same with a journal",
