@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import time
 from functools import partial
 
 import pytest
@@ -54,6 +55,12 @@ NEWER_VALUES = VALUES | {
 }
 
 
+def comparable_deadline(deadline, per_second):
+    """Return a fixed deadline as it is, and one that a server has made from its own clock as the rough time left."""
+    left_s = deadline / per_second - time.time()
+    return round(left_s, -2) if 0 < left_s < 10_000 else deadline
+
+
 def alike(name, args, reply):
     """Return a reply without what the servers may give differently."""
     head, body = reply
@@ -65,6 +72,9 @@ def alike(name, args, reply):
         return b"-", b""  # the newer servers allow WAITAOF in a script, and Valkey names itself
     if args[0] in {b"httl", b"hpttl"} and head[:1] == b"*":  # the clocks are read at different moments
         return head, [left if (left := int(line[1:])) < 0 else round(math.log(left), 1) for line, _ in body]
+    if args[0] in {b"hexpiretime", b"hpexpiretime"} and head[:1] == b"*":
+        per_second = 1000 if args[0] == b"hpexpiretime" else 1
+        return head, [comparable_deadline(int(line[1:]), per_second) for line, _ in body]
     if args[0] == b"command" and args[2] in {b"hgetex", b"hsetex"} and name == "valkey":
         return None  # its flags are not those of Redis
     return reply
