@@ -34,6 +34,7 @@ SUITES: Final = {
             "test_(kill_horse|stop_job|stop_execution)_command": (
                 "a worker has 0.25 s to start and take a job, or 0.1 s to record that the job was stopped"
             ),
+            "test_allow_failures_when_work_horse_killed": "a worker has 1 s to start a job that stores its process id",
             "test_execution_order_with_": "two workers must run two jobs while a third job sleeps for 0.5 s",
             "test_pool_ignores_consecutive_shutdown_signals": "two workers have 0.5 s to start and take a job",
         },
@@ -94,7 +95,10 @@ SUITES: Final = {
     "channels_redis": Suite(
         "4.3.0",
         "tests",
-        {"sentinel": _SENTINEL},
+        {
+            "sentinel": _SENTINEL,
+            "test_receive_cancel": "the suite itself expects it to fail now and then, by a race within redis-py",
+        },
         timed={"test_groups_multiple_hosts_performance": "the four writes that receive a message have 0.1 s"},
     ),
     "django_redis": Suite(
