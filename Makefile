@@ -48,7 +48,7 @@ simulate-planted: $(VENV)/.has-store compile ## Plant faults in a copy of the pr
 simulate-unreached: $(VENV)/.has-dev ## The lines of the store and its host that SEEDS=1-40 do not reach
 	@$(BIN)/python -m chaos.sites.unreached $(SEEDS)
 
-chaos: $(VENV)/.has-store $(VENV)/.has-redis $(VENV)/.has-audit $(VENV)/.has-java compile ## Members killed, stopped, cut off, joining, leaving, evicted for SECONDS=600, and the audit on Spark
+chaos: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java compile ## Members killed, stopped, cut off, joining, leaving, evicted for SECONDS=600, and the audit on Spark
 	@$(BIN)/python -m chaos --seconds $(SECONDS)
 	@$(BIN)/python -m chaos.replicas --seconds $$(( ($(SECONDS) + 2) / 3 ))
 	@$(BIN)/python -m chaos.sites --real --seconds $(SECONDS)

@@ -23,7 +23,8 @@ LAST_RELEASE: Final = "0.1.2"
 def environment_of(release: str) -> dict[str, str]:
     """Return an environment in which Python imports causalcast as of a release in `COMMITS`, or of any commit.
 
-    The first call installs it in `build/releases`, as plain Python and without its dependencies. Raises `RunError`.
+    The first call installs it in `build/releases`, as plain Python and without its dependencies: the extra `dev` has
+    those. Raises `RunError`.
     """
     commit = COMMITS.get(release, release)
     installed = ROOT / "build" / "releases" / commit

@@ -156,6 +156,27 @@ def test_the_commit_of_an_earlier_release_stands_only_in_the_table_of_releases_a
         assert f"| {release} | {commit} |" in found[0]
 
 
+def required_names(pyproject, extra):
+    """The distributions that installing a project with an extra asks for by name."""
+    project = tomllib.loads(pyproject)["project"]
+    waiting = [*project["dependencies"], f"causalcast[{extra}]"]
+    names = set()
+    while waiting:
+        wanted = Requirement(waiting.pop())
+        names.add(wanted.name)
+        if wanted.name == "causalcast":
+            waiting += [each for name in wanted.extras for each in project["optional-dependencies"].get(name, [])]
+    return names
+
+
+@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="git has the earlier releases")
+@pytest.mark.parametrize("release", COMMITS)
+def test_the_extra_for_developers_has_what_the_store_of_an_earlier_release_imports(release):
+    # An environment that was made for an earlier commit hides a missing one, so the declarations are compared.
+    needed = required_names(call(ROOT, "git", "show", f"{COMMITS[release]}:pyproject.toml"), "store")
+    assert needed <= required_names((ROOT / "pyproject.toml").read_text(encoding="utf-8"), "dev")
+
+
 def test_pytest_finds_the_plug_in():
     (entry,) = entry_points(group="pytest11", name="causalcast")
     assert entry.load().causal_cluster
