@@ -23,6 +23,11 @@ class Counters:
         self.kill = self._crowd.drop
 
     async def open(self, name: str, *contacts: Group, **options: Any) -> Group:
+        return await self._exits.enter_async_context(self.group(name, *contacts, **options))
+
+    def group(self, name: str, *contacts: Group, **options: Any) -> Group:
+        """A member that is not entered yet."""
+
         def apply(message: Message) -> None:
             key = message.payload.decode()
             group.state[key] = b"%d" % (int(group.state.get(key, b"0")) + 1)
@@ -30,7 +35,7 @@ class Counters:
                 raise ValueError("no such thing")
 
         group = self._crowd.member(name, **{"join": [each.address for each in contacts], "apply": apply, **options})
-        return await self._exits.enter_async_context(group)
+        return group
 
 
 @asynccontextmanager

@@ -67,40 +67,6 @@ def test_a_copy_is_the_state_at_its_close_and_the_changes_lead_to_the_present(be
     assert state.items() == model.items()
 
 
-@given(st.dictionaries(st.sampled_from("abcdefgh"), st.binary(max_size=2)), WRITES, st.integers(0, 5))
-def test_a_table_has_the_same_rows_before_and_after_they_are_spread(stored, writes, spread_at):
-    table = StateTable()
-    state = State(table)
-    table.load_unsharded(stored.items())
-    model = dict(stored)
-    for number, (key, value, _) in enumerate(writes):
-        if number == spread_at:
-            table.spread()
-        table.load([(key, value)])
-        model.pop(key, None) if value is None else model.update({key: value})
-        assert len(state) == len(model)
-        assert sorted(state) == sorted(model)
-        assert sorted(state.items()) == sorted(TableCopy(table).rows()) == sorted(model.items())
-    table.spread()
-    assert dict(state) == model
-
-
-@pytest.mark.parametrize("killed", [False, True])
-def test_rows_that_load_has_left_in_the_state_are_spread_over_the_shards(tmp_path, killed):
-    async def main():
-        async with counters(tmp_path) as members:
-            rows = {f"k{number}": b"v" for number in range(1000)}
-            a = await members.open("a")
-            a.state.update(rows)
-            await a.commit()
-            members.kill(a) if killed else await a.close()
-            a = await members.open("a", load=lambda: None)
-            assert dict(a.state) == rows
-            assert max(map(len, host_of(a).table.shards)) < 100
-
-    run(main())
-
-
 def test_a_state_refuses_what_no_journal_could_hold() -> None:
     state: Any = State(StateTable())
     for key, value, error in ((1, b"", TypeError), ("a", "text", TypeError), ("\ud800", b"", ValueError)):

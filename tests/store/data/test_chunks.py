@@ -10,12 +10,12 @@ from causalcast.store.data.types.chunks import ChunkedMap
 
 
 @pytest.mark.parametrize("at_once", [1, 3, 4, 30])
-def test_a_map_that_was_extended_is_like_any_other(limits, at_once):
+def test_a_map_of_inserted_runs_is_like_any_other(limits, at_once):
     limits(CHUNK_ELEMENTS=4, MAX_OPEN_CHUNKS=2, MAX_CLOSED_BYTES=12)
     model = {bytes([2 * number]): b"x" * (number % 7) for number in range(30)}
     chunks = ChunkedMap()
     for start in range(0, len(model), at_once):
-        chunks.extend(list(model)[start : start + at_once], list(model.values())[start : start + at_once])
+        chunks.insert_run(list(model)[start : start + at_once], list(model.values())[start : start + at_once])
     assert (list(chunks.items()), len(chunks)) == (list(model.items()), len(model))
     for field in map(int.to_bytes, random.Random(1).sample(range(60), 60)):
         value = None if field in model else b"new"

@@ -75,6 +75,7 @@ class Settings:
     founding: bool = False
     set_aside: Callable[[str, State, Sequence[Lost]], object] | None = None
     unseal: Callable[[bytes], bytes | None] | None = None
+    bulk_from: str | None = None
 
     @property
     def gives(self) -> StateKind:
@@ -107,6 +108,11 @@ class Settings:
             raise ValueError(f"compression is one of {', '.join(get_args(Compression))}, not {self.compression!r}")
         if self.backlog_limit < 1:
             raise ValueError(f"backlog_limit is a number of bytes above 0, not {self.backlog_limit}")
+        if self.bulk_from is not None and self.load is None:
+            raise ValueError("bulk_from keeps rows for load: give load too")
+        # The rows of held topics begin with a control character.
+        if self.bulk_from is not None and self.bulk_from < " ":
+            raise ValueError(f"bulk_from is a key that begins with no control character, not {self.bulk_from!r}")
 
     def _given_options(self) -> list[str]:
         """Return the names of the options that differ from their defaults."""

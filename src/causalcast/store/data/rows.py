@@ -48,6 +48,10 @@ TOMBSTONE_MARK: Final = "-"
 TRIM_MARK: Final = "%"
 FLUSH_MARK: Final = "*"
 WRITTEN_MARK: Final = "="
+FIRST_DATA_ROW: Final = "A"
+"""The rows of short forms and of fields have names from this one on. The *control* rows, which say how to read these,
+sort before it.
+"""
 MAX_SITE_NAME_BYTES: Final = 128
 """The longest name of a site. A timestamp contains the name, and must leave a value's offset within one byte."""
 

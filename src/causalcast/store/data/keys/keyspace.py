@@ -175,13 +175,7 @@ class Keyspace:
 
     def _load(self, horizon: int) -> None:
         """Read all stored rows into memory. Timestamps up to the epoch `horizon` are dropped from the fields."""
-        others = []
-        for row_name, row in self.storage.disposal.unflushed_rows(self.values):
-            if row_name[0] in self.values:
-                self._swap_row(row_name, self.shard(row_name), None, row)
-            else:
-                others.append(row_name)
-        self.storage.load(sorted(others), self._key, horizon)
+        self.storage.load(self._key, self._load_short_form, horizon)
         for key in list(self.keys.values()):
             self._show(key)
             for part in key.parts.values():
@@ -192,6 +186,10 @@ class Keyspace:
             ):
                 self.unsettled.add(key.name)
         self.storage.changed_keys.clear()
+
+    def _load_short_form(self, name: Name, row: bytes) -> None:
+        if name[0] in self.values:
+            self._swap_row(name, self.shard(name), None, row)
 
     def check_recording(self) -> None:
         """Find out whether anybody takes the changed rows: a journal, a joiner, or a flush that is under way.

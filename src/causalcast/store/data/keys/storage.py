@@ -6,8 +6,9 @@ from __future__ import annotations
 
 import collections
 import contextlib
+from bisect import bisect_left
 from dataclasses import dataclass
-from itertools import chain, repeat
+from itertools import chain, compress, repeat
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,8 +16,9 @@ import msgspec
 
 from causalcast.datatypes.timeline import Context, context_of, label_of
 from causalcast.store.data import rows
-from causalcast.store.data.memory.disposal import Disposal, cells_of, groups_of
-from causalcast.store.data.memory.trimmed import TrimmedRows
+from causalcast.store.data.keys.loading import RowLoader, ValueLoader
+from causalcast.store.data.memory.disposal import Disposal, StoredGarbage, cells_of, groups_of
+from causalcast.store.data.memory.trimmed import StoredTrims, TrimmedRows
 from causalcast.store.data.operations import Name, PushedPositions
 from causalcast.store.data.types.field_deadlines import value_of
 from causalcast.store.data.types.values import KINDS, WHOLE, String, Value, plain_rows
@@ -37,8 +39,6 @@ PATCH_ROW_OVERHEAD: Final = 2048
 """A patch's row counts as so many bytes beside its content, since it takes about as long to read or delete."""
 MAX_UNSORTED_FIELDS: Final = 2000
 """The rows of more changed fields are made in the order of the fields."""
-LOADED_AT_ONCE: Final = 2048
-"""The rows of so many fields are decoded in one call."""
 _Field = tuple[Name, str, bytes]
 
 
@@ -114,10 +114,46 @@ class KeyStorage:
         self._next_owner = 0
         self._copies: list[_JoinerCopy] = []
 
-    def load(self, row_names: list[str], key: Callable[[Name], Key], horizon: int) -> None:
-        """Read rows into the keys that `key` finds or makes. The names must be sorted."""
+    def load(self, key: Callable[[Name], Key], set_short_form: Callable[[Name, bytes], None], horizon: int) -> None:
+        """Read all rows into the keys that `key` finds or makes, or pass them to `set_short_form`.
+
+        Timestamps up to the epoch `horizon` are dropped from the fields. The removal of garbage goes on.
+        """
+        state = self._state
+        row_names = sorted(state)
+        data_names = row_names[bisect_left(row_names, rows.FIRST_DATA_ROW) :]
+        del row_names[len(row_names) - len(data_names) :]
+        garbage = StoredGarbage(self.disposal, state, row_names)
+        trims = StoredTrims(self.written, state, row_names)
+
+        def are_alive(names: list[str]) -> list[bool]:
+            return [not (garbage.claims(name) or trims.claims(name)) for name in names]
+
+        if garbage:
+            row_names = list(compress(row_names, are_alive(row_names)))
+        names = self._load_control_rows(row_names, key)
+
+        def begin_value(owner: str, kind: str) -> ValueLoader:
+            found = key(names.get((owner, kind), owner))
+            # Beside an adopted value, a field that lost its timestamp would pass for a part of it.
+            return ValueLoader(found.part(kind), -1 if found.adopted else horizon)
+
+        loader = RowLoader(begin_value, set_short_form)
+        for some, contents in chain([(data_names, [state[name] for name in data_names])], state.take_bulk()):
+            if garbage or trims:
+                alive = are_alive(some)
+                loader.add_all(list(compress(some, alive)), list(compress(contents, alive)))
+            else:
+                loader.add_all(some, contents)
+        loader.finish()
+        self._load_patches(key)
+
+    def _load_control_rows(self, row_names: list[str], key: Callable[[Name], Key]) -> dict[tuple[str, str], Name]:
+        """Read the rows of keys and owners, and count those of patches. The names must be sorted.
+
+        Returns the key of each owner and kind that is not simply the key's name.
+        """
         names = {}
-        row_names = self.disposal.load(self._trimmed.load(self._state, row_names))
         for row_name in rows.beginning_with(rows.KEY_MARK, row_names):
             key(row_name[1:]).restore(self._state[row_name])
         for row_name in rows.beginning_with(rows.OWNER_MARK, row_names):
@@ -132,10 +168,10 @@ class KeyStorage:
             at = names.get((owner, kind), owner), kind, field
             self._patch_rows[at] += 1
             self._patch_bytes[at] += len(self._state[row_name])
-        for owner, kind, of_value in _by_value(row_names):
-            found = key(names.get((owner, kind), owner))
-            # Beside an adopted value, a field that lost its timestamp would pass for a part of it.
-            self._load_fields(found.part(kind), owner, of_value, -1 if found.adopted else horizon)
+        return names
+
+    def _load_patches(self, key: Callable[[Name], Key]) -> None:
+        """Apply the stored patches to their fields, which must be loaded."""
         for (name, kind, field), count in self._patch_rows.items():
             part = key(name).part(kind)
             owner = self._owner(name, kind)
@@ -145,14 +181,6 @@ class KeyStorage:
                 patch, label, *batch = msgspec.msgpack.decode(self._state[rows.patch_row(number, owner, kind, field)])
                 cell.patch(patch, context_of(*batch).labelled(label) if label else context_of(*batch))
             part.show(field, value_of(cell))
-
-    def _load_fields(self, part: Value, owner: str, row_names: list[str], horizon: int) -> None:
-        """Read the rows of all fields of one value. The names must be sorted."""
-        field_at = len(rows.field_row(owner, part.kind, b""))
-        for start in range(0, len(row_names), LOADED_AT_ONCE):
-            some = row_names[start : start + LOADED_AT_ONCE]
-            fields = [row_name[field_at:].encode("latin-1") for row_name in some]
-            part.restore_all(fields, list(map(self._state.__getitem__, some)), horizon)
 
     def change_all(self, name: Name, part: Value) -> None:
         """Have the rows of all fields of a key's value written again."""
@@ -421,19 +449,6 @@ class KeyStorage:
                 if self._patch_rows and (at := (name, *rows.parse_field_row(row_name)[1:])) in self._patch_rows:
                     self.changed_fields[at] = None  # this row includes its patches, so their own rows must go
                 yield row_name, row
-
-
-def _by_value(sorted_names: list[str]) -> Iterator[tuple[str, str, list[str]]]:
-    """Yield the owner and the kind of each value that has rows of fields, with the names of these rows."""
-    for kind in KINDS:
-        of_kind = rows.beginning_with(kind, sorted_names)
-        start = 0
-        while start < len(of_kind):
-            owner = rows.parse_field_row(of_kind[start])[0]
-            of_value = rows.beginning_with(rows.field_row(owner, kind, b""), of_kind)
-            assert of_value, "the name of a field's row is malformed"
-            yield owner, kind, of_value
-            start += len(of_value)
 
 
 def _rows_of(owner: str, part: Value) -> Iterator[tuple[str, bytes]]:

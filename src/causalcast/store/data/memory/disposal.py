@@ -17,7 +17,7 @@ from causalcast.store.data.types.chunks import ChunkedMap
 from causalcast.store.data.types.values import KINDS, SortedSet, Value
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
     from causalcast import State
 
@@ -149,49 +149,61 @@ class Disposal:
                 flush[1].add(row_name)
                 self._written[rows.mark_row(flush[0], row_name)] = b""
 
-    def unflushed_rows(self, letters: Iterable[str]) -> Iterable[tuple[str, bytes]]:
-        """Return the stored rows without the garbage of flushes, whose removal goes on. Call it once, before `load`."""
-        state = self._state
-        numbers = {each: int(state[rows.FLUSH_MARK + each]) for each in letters if rows.FLUSH_MARK + each in state}
-        if not numbers:
-            return state.items()
-        kept = []
-        garbage = {letter: list[str]() for letter in numbers}
-        for letter, number in numbers.items():
-            self._begin_flush(letter, number, set(), map(self.erase_flushed, drained(garbage[letter])))
-            self._last_flush = max(self._last_flush, number)
-        for row_name, row in state.items():
-            if (letter := rows.letter_of(row_name)) not in numbers or rows.mark_row(numbers[letter], row_name) in state:
-                kept.append((row_name, row))
-            else:
-                garbage[letter].append(row_name)
-        return kept
+    def resume_flush(self, letter: str, number: int, garbage: list[str]) -> None:
+        """Go on with a stored flush. The caller fills `garbage` with the names of its rows before the next `step`."""
+        self._begin_flush(letter, number, set(), map(self.erase_flushed, drained(garbage)))
+        self._last_flush = max(self._last_flush, number)
 
-    def load(self, row_names: list[str]) -> list[str]:
-        """Go on with the removals that stored rows tell of, and return the names of the rows that contain data.
+    def resume_drop(self, owner: str, kind: str, garbage: list[str]) -> None:
+        """Go on with the removal of a value that has a stored tombstone. `garbage` is as for `resume_flush`."""
+        self.taken.add((owner, kind))
+        self.chores.append(self._bury(owner, kind, map(self._erase, drained(garbage))))
 
-        The names must be sorted.
-        """
-        buried = {(name[2:], name[1]): list[str]() for name in rows.beginning_with(rows.TOMBSTONE_MARK, row_names)}
-        if not (buried or rows.beginning_with(rows.WRITTEN_MARK, row_names)):
-            return row_names
-        kept = []
+    def resume_marks(self, mark_names: list[str]) -> None:
+        """Give the stored marks to their flushes, which must be resumed, and delete the marks of earlier flushes."""
         stale = []
-        for row_name in row_names:
-            if row_name[0] == rows.WRITTEN_MARK:
-                number, marked = rows.parse_mark_row(row_name)
-                self._last_flush = max(self._last_flush, number)
-                flush = self.flushes.get(rows.letter_of(marked))
-                if flush is not None and flush[0] == number:
-                    flush[1].add(marked)
-                else:
-                    stale.append(row_name)
-            elif buried and row_name[0] in KINDS and (at := rows.parse_field_row(row_name)[:2]) in buried:
-                buried[at].append(row_name)
+        for row_name in mark_names:
+            number, marked = rows.parse_mark_row(row_name)
+            self._last_flush = max(self._last_flush, number)
+            flush = self.flushes.get(rows.letter_of(marked))
+            if flush is not None and flush[0] == number:
+                flush[1].add(marked)
             else:
-                kept.append(row_name)
-        self.taken.update(buried)
-        self.chores += (self._bury(*at, map(self._erase, drained(names))) for at, names in buried.items())
+                stale.append(row_name)
         if stale:
             self.chores.append(map(self._erase, drained(stale)))
-        return kept
+
+
+class StoredGarbage:
+    """The flushes and removals of values that were under way when the rows were stored. It is false if there are none.
+
+    Making it resumes them in `disposal`, before whose next `step` every stored row must be shown to `claims`.
+    """
+
+    def __init__(self, disposal: Disposal, state: State, sorted_names: list[str]) -> None:
+        self._flushes = disposal.flushes
+        self._flushed = {name[1]: list[str]() for name in rows.beginning_with(rows.FLUSH_MARK, sorted_names)}
+        """By the letter of a database, the names of its garbage."""
+        tombstones = rows.beginning_with(rows.TOMBSTONE_MARK, sorted_names)
+        self._buried = {(name[2:], name[1]): list[str]() for name in tombstones}
+        """By owner and kind, the names of a removed value's rows."""
+        for letter, garbage in self._flushed.items():
+            disposal.resume_flush(letter, int(state[rows.FLUSH_MARK + letter]), garbage)
+        for (owner, kind), garbage in self._buried.items():
+            disposal.resume_drop(owner, kind, garbage)
+        disposal.resume_marks(rows.beginning_with(rows.WRITTEN_MARK, sorted_names))
+
+    def __bool__(self) -> bool:
+        return bool(self._flushed or self._buried)
+
+    def claims(self, row_name: str) -> bool:
+        """Return whether a stored row is garbage, and if so have it deleted."""
+        garbage = None
+        if self._flushed and (letter := rows.letter_of(row_name)) in self._flushed:
+            is_marked = row_name in self._flushes[letter][1]
+            garbage = None if is_marked else self._flushed[letter]
+        if garbage is None and self._buried and row_name[0] in KINDS:
+            garbage = self._buried.get(rows.parse_field_row(row_name)[:2])
+        if garbage is not None:
+            garbage.append(row_name)
+        return garbage is not None

@@ -11,8 +11,7 @@ restart or a joiner can drop every row that a tombstone covers.
 from __future__ import annotations
 
 import itertools
-from bisect import bisect_left, bisect_right
-from collections import defaultdict
+from bisect import bisect_right
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -130,25 +129,41 @@ class TrimmedRows:
             yield from map(len, drained(taken.items))
             yield from map(len, drained(taken.order))
 
-    def load(self, state: State, row_names: list[str]) -> list[str]:
-        """Delete the stored tombstones and all that they cover, and return the names of the other rows.
 
-        The names must be sorted. Those of one value's rows then have the order of their fields.
-        """
-        covers: defaultdict[tuple[str, str], list[list[bytes]]] = defaultdict(list)
-        for row_name in rows.beginning_with(rows.TRIM_MARK, row_names):
-            covers[rows.parse_trim_row(row_name)].append(_decode(state[row_name]))
+class StoredTrims:
+    """The tombstones of trims in the stored rows. It is false if there are none.
+
+    Making it enters their deletion in `written`. So every stored row of a field must be shown to `claims` before
+    `written` is saved.
+    """
+
+    def __init__(self, written: dict[str, bytes | None], state: State, sorted_names: list[str]) -> None:
+        self._written = written
+        self._members = set[str]()
+        """The names of the rows that the tombstones of sorted sets cover."""
+        ranges = []
+        for row_name in rows.beginning_with(rows.TRIM_MARK, sorted_names):
+            owner, kind = rows.parse_trim_row(row_name)
+            names = [rows.field_row(owner, kind, field) for field in _decode(state[row_name])]
+            if kind == SortedSet.kind:
+                self._members.update(names)
+            else:
+                ranges.append(names)
+            written[row_name] = None
+        self._bounds: list[str] = []
+        """The ranges of names that the other tombstones cover, ascending: the first name of each, and one beyond."""
+        for low, beyond in sorted(ranges):
+            if self._bounds and low <= self._bounds[-1]:
+                self._bounds[-1] = max(self._bounds[-1], beyond)
+            else:
+                self._bounds += low, beyond
+
+    def __bool__(self) -> bool:
+        return bool(self._members or self._bounds)
+
+    def claims(self, row_name: str) -> bool:
+        """Return whether a tombstone covers a stored row, and if so have the row deleted."""
+        is_covered = row_name in self._members or bisect_right(self._bounds, row_name) % 2 == 1
+        if is_covered:
             self._written[row_name] = None
-        if not covers:
-            return row_names
-        garbage = set[str]()
-        for (owner, kind), contents in covers.items():
-            for fields in contents:
-                names = [rows.field_row(owner, kind, field) for field in fields]
-                garbage.update(names if kind == SortedSet.kind else _between(row_names, *names))
-        self._written.update(dict.fromkeys(garbage))
-        return [name for name in row_names if name not in garbage and name[0] != rows.TRIM_MARK]
-
-
-def _between(sorted_names: list[str], low: str, beyond: str) -> list[str]:
-    return sorted_names[bisect_left(sorted_names, low) : bisect_left(sorted_names, beyond)]
+        return is_covered

@@ -96,7 +96,7 @@ class SiteReplica:
     __slots__ = ("__dict__", "_count", "batch", "context", "keyspace", "now")
 
     def __init__(self, identity: str, state: State, payload_limit: int, new_id: str) -> None:
-        if not state:
+        if not (state or state.has_bulk):
             state[rows.FORMAT_ROW] = _formats(FORMAT)
             state[rows.STORE_ROW] = new_id.encode()
             state[rows.TIMELINE_ROW] = Timeline().dump()

@@ -309,17 +309,6 @@ class ChunkedMap:
             del self._chunks[index], self._counts[index]
         return old
 
-    def extend(self, fields: list[bytes], values: list[bytes]) -> None:
-        """Add one element or more in closed chunks. The fields must ascend, and lie above all that are here."""
-        chunks = []
-        counts = []
-        for start in range(0, len(fields), CHUNK_ELEMENTS):
-            some = fields[start : start + CHUNK_ELEMENTS]
-            chunks.append(_closed(some, values[start : start + CHUNK_ELEMENTS]))
-            counts.append(len(some))
-        end = len(self._chunks) if self._length else 0
-        self._replace(end, end, chunks, counts)
-
     def take(self, low: bytes, high: bytes) -> ChunkedMap:
         """Take out the elements from `low` to `high`, and return them as a map. Whole chunks are not unpacked."""
         taken = ChunkedMap()

@@ -350,14 +350,9 @@ class Value:
             self.unsettled[field] = found
         self.show(field, value)
 
-    def restore_all(self, fields: list[bytes], rows: list[bytes], horizon: int) -> None:
-        """Do what `restore` does for one field or more, which must ascend and lie above all that are here."""
-        try:
-            plain = _decode_plain_rows(b"".join([_ARRAY_32, len(rows).to_bytes(4), *rows]))
-        except msgspec.ValidationError:  # one has a cell or a deadline
-            for field, row in zip(fields, rows, strict=True):
-                self.restore(field, row, horizon)
-            return
+    def restore_timestamps(self, fields: list[bytes], rows: list[bytes], horizon: int) -> list[Any]:
+        """Begin what `restore` does, for rows that have no cell and no deadline. Returns the values for `show_all`."""
+        plain = _decode_plain_rows(b"".join([_ARRAY_32, len(rows).to_bytes(4), *rows]))
         timestamps = list(map(itemgetter(1), plain))
         # The fields of a batch share one object for their timestamp, as they did before they were stored.
         kept = {each: each for each in set(timestamps) if each and epoch_of(each) > horizon}
@@ -365,12 +360,18 @@ class Value:
             self.unsettled.update(
                 {field: kept[each] for field, each in zip(fields, timestamps, strict=True) if each in kept}
             )
-        self.show_all(fields, list(map(itemgetter(0), plain)))
+        return list(map(itemgetter(0), plain))
 
     def show_all(self, fields: list[bytes], values: list[Any]) -> None:
-        """`show` new fields, which must ascend and lie above all that are here."""
-        for field, value in zip(fields, values, strict=True):
-            self.show(field, value)
+        """`show` one new field or more, without deadlines."""
+        self.items.update(zip(fields, values, strict=True))
+        self._count_all(fields, values)
+
+    def _count_all(self, fields: list[bytes], values: list[Any]) -> None:
+        self.size += self.overhead * len(fields) + sum(map(len, fields))
+        if type(values[0]) is bytes:
+            self.size += sum(map(len, values))
+        self._pool = None
 
 
 class String(Value):
@@ -473,6 +474,10 @@ class SortedSet(Value):
         self.size += taken.size
         self._pool = None
 
+    def show_all(self, fields: list[bytes], values: list[Any]) -> None:
+        Value.show_all(self, fields, values)
+        self.order.update(zip(values, fields, strict=True))
+
     def _insert_all(self, changes: dict[bytes, Any]) -> bool:
         if not Value._insert_all(self, changes):
             return False
@@ -501,6 +506,11 @@ class Ordered(Value):
 
     def compact(self) -> None:
         self.items.close()
+
+    def show_all(self, fields: list[bytes], values: list[Any]) -> None:
+        """`show` one new field or more, which must ascend. No field that is here may lie between them."""
+        self.items.insert_run(fields, values)
+        self._count_all(fields, values)
 
     def bound_at(self, rank: int) -> Any:
         """Return the field at a rank."""
@@ -558,11 +568,6 @@ class List(Ordered):
 
     def plain(self) -> Any:
         return self.items.values_between(0, len(self.items))
-
-    def show_all(self, fields: list[bytes], values: list[Any]) -> None:
-        self.items.extend(fields, values)
-        self.size += sum(map(len, fields)) + sum(map(len, values))
-        self._pool = None
 
     def _insert_all(self, changes: dict[bytes, Any]) -> bool:
         positions = list(changes)
@@ -711,6 +716,12 @@ class StreamValue(Ordered):
             self.revert(field, cell.value, cell)
         else:
             Value.restore(self, field, row, horizon)
+
+    def show_all(self, fields: list[bytes], values: list[Any]) -> None:
+        """As for a list. The fields must be those of entries."""
+        Ordered.show_all(self, fields, values)
+        for field, entry in zip(fields, values, strict=True):
+            self._index_entry(field, None, entry)
 
     def assign(self, field: bytes, value: Any, observed: Any, context: Context) -> None:
         """Assign a field. A write to a consumer group counts only if it has seen a live lease of that group."""

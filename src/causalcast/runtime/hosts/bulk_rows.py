@@ -1,0 +1,93 @@
+"""This module keeps rows on their way from the journal or from a contact to an application that has its own structures.
+
+Such an application reads each row once. A dict of all rows would cost it three times their memory, and a miss of the
+processor's cache for each row that is entered, found or freed. The module has no input or output.
+"""
+
+from __future__ import annotations
+
+import mmap
+from collections import deque
+from itertools import islice
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+import msgspec
+
+from causalcast.runtime.journal.database import decoded_keys, encoded_keys
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from causalcast.runtime.journal.database import EncodedRows
+
+PACKED_VALUE_BYTES: Final = 2 * 2**20
+"""A group of rows is packed into one block only if its values have at most so many bytes.
+
+Beside larger values the objects add little memory, and copying the values would take long.
+"""
+CHANGES_AT_ONCE: Final = 2_048
+"""The most changed rows in one of the groups that `BulkRows.take` yields."""
+
+RowGroup: TypeAlias = tuple[list[str], list[bytes]]
+"""The keys of some rows, and their values in the same order."""
+
+_decode_group: Final = msgspec.msgpack.Decoder(tuple[list[bytes], list[bytes]]).decode
+
+
+class BulkRows:
+    """The rows whose keys sort from `first_key` on: those of the journal's snapshot, and the changes since."""
+
+    def __init__(self, first_key: str) -> None:
+        self._first_key = first_key
+        self._stored: deque[mmap.mmap | EncodedRows] = deque()
+        self._changes: dict[str, bytes | None] = {}
+
+    def __bool__(self) -> bool:
+        """Return whether a row is here, or was until a change has deleted it."""
+        return bool(self._stored or self._changes)
+
+    def add_stored(self, group: EncodedRows) -> list[tuple[str, bytes]]:
+        """Keep the bulk rows among one or more rows of the snapshot, and return the other rows."""
+        (first_key,) = encoded_keys([self._first_key])
+        keys, values = group
+        others = []
+        if min(keys) < first_key:
+            rows = list(zip(keys, values, strict=True))
+            others = [(decoded_keys([key])[0], value) for key, value in rows if key < first_key]
+            keys = [key for key in keys if key >= first_key]
+            values = [value for key, value in rows if key >= first_key]
+        if keys:
+            is_small = sum(map(len, values)) <= PACKED_VALUE_BYTES
+            self._stored.append(_packed((keys, values)) if is_small else (keys, values))
+        return others
+
+    def change(self, rows: Mapping[str, bytes | None]) -> list[tuple[str, bytes | None]]:
+        """Keep the changes of bulk rows, in which `None` deletes, and return the changes of other rows."""
+        first_key = self._first_key
+        changes = self._changes
+        changes.update(rows)
+        return [(key, changes.pop(key)) for key in rows if key < first_key]
+
+    def take(self) -> Iterator[RowGroup]:
+        """Yield each row once, mostly in the order of their first writes. What is yielded is no longer kept here."""
+        changes = self._changes
+        while self._stored:
+            group = self._stored.popleft()
+            stored_keys, values = _decode_group(group) if isinstance(group, mmap.mmap) else group
+            keys = decoded_keys(stored_keys)
+            if changes and not changes.keys().isdisjoint(keys):
+                values = [value for key, value in zip(keys, values, strict=True) if key not in changes]
+                keys = [key for key in keys if key not in changes]
+            yield keys, list(values)
+        self._changes = {}
+        changed_rows = iter(changes.items())
+        while some := list(islice(changed_rows, CHANGES_AT_ONCE)):
+            yield [key for key, value in some if value is not None], [value for _, value in some if value is not None]
+
+
+def _packed(group: EncodedRows) -> mmap.mmap:
+    """Return a group in memory of its own, which goes back to the system at once. A `bytes` would stay in the heap."""
+    data = msgspec.msgpack.encode(group)
+    block = mmap.mmap(-1, len(data), flags=mmap.MAP_PRIVATE)
+    block.write(data)
+    return block
