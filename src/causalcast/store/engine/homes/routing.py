@@ -162,12 +162,17 @@ class Homes:
                 self._pending.answered(operation, wall_ms)
         elif isinstance(operation, Table):
             self._placement.take(operation)
-        else:
+        elif not self._is_late(operation):
             self._due = True
             self._placement.enforce()
             if not isinstance(operation, EntryVote):
                 self._staging.heard(tag.origin, wall_ms)
             self._placement.terms(operation.log).take(operation, member_name(tag.origin))
+
+    def _is_late(self, vote: Vote) -> bool:
+        """Whether a vote is for an entry that is applied already. Of three sites, every second vote is."""
+        terms = self._placement.logs.get(vote.log)
+        return isinstance(vote, EntryVote) and terms is not None and vote.position <= terms.log.applied
 
     def _take(self, request: Forward, origin: str) -> None:
         """Serve a request, unless it has come before: it may come both by a call and in a message."""
