@@ -144,3 +144,11 @@ def test_a_repeated_denial_is_one_entry_of_the_log(node):
     assert not any(allowed(node, "get k", "dbsize", "get l"))
     entries = [(each[b"object"], each[b"count"], each[b"entry-id"]) for each in node("acl log")]
     assert entries == [(b"get", 2, 0), (b"dbsize", 1, 1)]
+
+
+def test_the_rights_that_travel_follow_every_change_of_a_user():
+    user = User(b"app", [b"on", b"+@all", b"~*"])
+    for rule in (b"-set", b"(+get ~other)", b"clearselectors", b"db=1", b"reset"):
+        before = user.rights(0)
+        user.change([rule])
+        assert user.rights(0) != before

@@ -117,6 +117,8 @@ class HomeAsking:
 
     async def reach(self, home: str, limit: float = 0) -> None:
         """Wait until a home is reachable, if it is `expected`. Raises `NotRunError` at `limit` or `home-timeout`."""
+        if self.reachable(home):
+            return
         limit = limit or time.monotonic() + self._patience(home)
         await poll_until(lambda: self.reachable(home) or not self.expected(home), deadline=limit)
         if not self.reachable(home):
@@ -141,10 +143,11 @@ class HomeAsking:
         limit = began + patience
         while True:
             if not is_replay(request):
-                await self.reach(request.home, limit)
+                reached = request.home
+                await self.reach(reached, limit)
                 if (answer := self._redirect(client, request)) is not None:
                     return answer
-                if not self.reachable(request.home):
+                if request.home != reached and not self.reachable(request.home):
                     continue
             is_nearly_over = time.monotonic() > limit - patience / 8
             if is_nearly_over and request.number:  # a request with a number has been sent before

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import time
+from collections import defaultdict
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -92,7 +93,7 @@ class HomeServing:
         """The home whose request is running, if one is."""
         self.on_trial: set[asyncio.Task[None]] = set()
         """The tasks of the requests whose scripts are being tried in a copy of the process. See `lua.trial`."""
-        self._inboxes: dict[tuple[LogId, Term], Inbox] = {}
+        self._inboxes: defaultdict[tuple[LogId, Term], Inbox] = defaultdict(Inbox)
         """The inbox of each term that this site leads."""
 
     def propose(self) -> None:
@@ -113,7 +114,7 @@ class HomeServing:
         return not self._config.maxmemory or (not self._sites.refusal() and self._eviction.make_room())
 
     def _inbox(self, terms: HomeTerms) -> Inbox:
-        return self._inboxes.setdefault((terms.log.id, terms.log.promised), Inbox())
+        return self._inboxes[terms.log.id, terms.log.promised]
 
     def expires(self, home: str, name: Name) -> bool:
         """Return whether this site is to remove an expired key of a home at once.
