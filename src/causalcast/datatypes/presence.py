@@ -212,7 +212,7 @@ class Announcer:
         self._look_later()
 
     def _connected(self) -> set[ProcessId]:
-        return {link.peer for link in self._group.links() if link.connected}
+        return set(self._group.connected())
 
     def _look_later(self) -> None:
         if self._looking is not None:

@@ -507,7 +507,7 @@ class Replica(SharedMap):
     def _reached_machines(self) -> str:
         """Return the end of a message that names the machines with a journal that this member has a link to."""
         group = self._host.group
-        linked = {group.name, *(member_name(link.peer) for link in group.links() if link.connected)}
+        linked = {group.name, *map(member_name, group.connected())}
         return f"; it reaches journals on: {', '.join(sorted(machines_of(linked & group.disks()))) or 'none'}"
 
     async def _replicated(self, quorum: Quorum) -> None:

@@ -95,9 +95,17 @@ class Run:
 
     def broadcast(self, name, count, topic=""):
         member = self.members[name]
-        for number in range(count if member.protocol.is_member else 0):
-            member.log.append(repr(member.process.broadcast(b"%d" % number, topic)))
+        payloads = [b"%d" % number for number in range(count if member.protocol.is_member else 0)]
+        while payloads:
+            member.log.append(repr(member.process.broadcast(payloads.pop(0), topic)))
             self.used["own"] += member.process.ordering.ledger.graph.growing is not None
+            tags = member.protocol.next_tags(len(payloads) // 2)
+            messages = member.protocol.extend_span(tags, payloads[: len(tags)]) if tags else None
+            for tag, message in zip(tags, messages or (), strict=False):
+                member.send(member.protocol.gauges.neighbours, message)
+                member.log.append(repr(tag))
+                del payloads[0]
+                self.used["own at once"] += 1
 
     def carry(self, sender, name, most):
         member = self.members[name]
@@ -214,7 +222,7 @@ def test_spans_change_nothing_in_random_schedules(limits, page_weight):
         is_same = outcomes[0] == outcomes[1]  # pytest would take minutes to show the difference
         assert is_same, f"seed {seed}"
         used += run.used
-    assert used.keys() == {"own", "received", Delivered, Stable}
+    assert used.keys() == {"own", "own at once", "received", Delivered, Stable}
 
 
 def test_a_burst_is_a_span_from_its_second_message_if_the_previous_burst_was_long(limits):

@@ -225,7 +225,7 @@ class Caretaker:
 
     async def _hand_over(self, slot: Slot, host: GroupHost, heir: GroupHost) -> bool:
         """Have the member of `slot` leave if `heir` gets all that it has, and return whether it has left."""
-        is_linked = any(link.connected and link.peer == heir.group.identity for link in host.group.links())
+        is_linked = heir.group.identity in host.group.connected()
         if not is_linked or host.expects_losses:
             return False
         has = host.document.timeline.token(host.group_id)

@@ -19,7 +19,7 @@ from causalcast.model import Delivered, Message, Stable, Tag
 from causalcast.protocols.tcb_dynamic.backlog import DOT_WEIGHT
 from causalcast.protocols.tcb_dynamic.digests import digest_of
 from causalcast.protocols.tcb_dynamic.messages import DottedMessage
-from causalcast.protocols.tcb_dynamic.spans import SPAN_LEAST, SPAN_MOST, SpanNode
+from causalcast.protocols.tcb_dynamic.spans import SPAN_LEAST, SPAN_MOST, SpanNode, digests_after
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.tcb_dynamic.outbox import EventOutbox
     from causalcast.protocols.tcb_dynamic.spans import MessageSpan
 
+_context_of = attrgetter("context")
 _payload_of = attrgetter("message.payload")
 
 
@@ -70,25 +71,14 @@ class Bursts:
         graph.enter_span(graph.growing)
 
     def extend_own(self, span: SpanNode, payload: bytes, topic: str) -> DottedMessage | None:
-        """Add an own message to the growing `span`, and return the message for sending. `None` ends the span.
-
-        If nothing was delivered or taken since the last message of the span, the new tag differs from that message's
-        only in the own count. A change of the view or of the lanes unfolds all spans, so neither has happened.
-        """
+        """Add an own message to the growing `span`, and return the message for sending. `None` ends the span."""
         ledger = self._ledger
-        me = span.column
-        size = len(span.tags)
-        counter = span.first + size
-        dots = ledger.contexts.dots
-        is_next_delivery = ledger.deliveries == span.index + size
-        follows_only_the_span = len(dots) == 1 and dots.get(me) == counter - 1 and ledger.contexts.seen is None
-        fits = topic == span.topic and size < SPAN_MOST and counter < ledger.vectors.lanes.limit
-        # A dot that begins a run, ends an idle time or is stable at once needs more than this method does.
-        is_plain = me not in ledger.history.due and not ledger.phantoms.idle.news and ledger.vectors.heard
-        if not (is_next_delivery and follows_only_the_span and fits and is_plain):
+        if topic != span.topic or self._room_in(span) < 1:
             ledger.graph.growing = None
             return None
-        if size == SPAN_LEAST:
+        me = span.column
+        counter = span.first + len(span.tags)
+        if len(span.tags) >= SPAN_LEAST:
             self._was_long = True
         base = span.digests[-1]
         digest = digest_of(payload, base, 0, topic) if topic else crc32(payload, base) | 1
@@ -99,11 +89,68 @@ class Bursts:
         span.tags.append(Tag(me, counter, context, tuple(counts), view))
         span.payloads.append(payload)
         span.digests.append(digest)
-        dots[me] = counter
+        ledger.contexts.dots[me] = counter
         ledger.taken[me] = counter
         ledger.delivered[me] = counter
         ledger.deliveries += 1
         return DottedMessage(me, counter, context, payload, None, topic, digest)
+
+    def next_tags(self, most: int) -> list[Tag]:
+        """The tags that up to `most` next own messages get in the growing span, unless another input comes first."""
+        span = self._ledger.graph.growing
+        if span is None or not self._members.is_steady:
+            return []
+        first = span.last + 1
+        counters = range(first, first + min(most, self._room_in(span)))
+        return self._tags(span.column, counters, span.past) if counters else []
+
+    def extend_own_by(self, tags: list[Tag], payloads: list[bytes]) -> list[DottedMessage] | None:
+        """Add own messages to the growing span, and return them for sending; or decline.
+
+        `tags` are the first ones of `next_tags`, and there was no input since that call.
+        """
+        ledger = self._ledger
+        span = ledger.graph.growing
+        weight = DOT_WEIGHT * len(payloads) + sum(map(len, payloads))
+        if span is None or weight >= ledger.backlog.room:
+            return None
+        me = span.column
+        last = tags[-1].counter
+        digests = digests_after(span.digests[-1], payloads, span.topic)
+        span.tags += tags
+        span.payloads += payloads
+        span.digests += digests
+        assert span.last == last
+        self._was_long |= len(span.tags) > SPAN_LEAST
+        ledger.contexts.dots[me] = last
+        ledger.taken[me] = last
+        ledger.delivered[me] = last
+        ledger.deliveries += len(tags)
+        ledger.backlog.room -= weight
+        counters = range(tags[0].counter, last + 1)
+        contexts = map(_context_of, tags)
+        return list(
+            map(DottedMessage, repeat(me), counters, contexts, payloads, repeat(None), repeat(span.topic), digests)
+        )
+
+    def _room_in(self, span: SpanNode) -> int:
+        """How many own messages may continue the growing `span` now.
+
+        If nothing was delivered or taken since the last message of the span, a new tag differs from that message's
+        only in the own count. A change of the view or of the lanes unfolds all spans, so neither has happened.
+        """
+        ledger = self._ledger
+        me = span.column
+        size = len(span.tags)
+        counter = span.first + size
+        dots = ledger.contexts.dots
+        is_next_delivery = ledger.deliveries == span.index + size
+        follows_only_the_span = len(dots) == 1 and dots.get(me) == counter - 1 and ledger.contexts.seen is None
+        # A dot that begins a run, ends an idle time or is stable at once needs more than a span does.
+        is_plain = me not in ledger.history.due and not ledger.phantoms.idle.news and ledger.vectors.heard
+        if not (is_next_delivery and follows_only_the_span and is_plain):
+            return 0
+        return min(SPAN_MOST - size, ledger.vectors.lanes.limit - counter)
 
     # ------------------------------------------------------------------ messages of others
 

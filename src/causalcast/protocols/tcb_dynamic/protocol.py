@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MutableMapping, Sequence
     from collections.abc import Set as AbstractSet
 
-    from causalcast.model import Event, Gap, ProcessId, RawDot
+    from causalcast.model import Event, Gap, ProcessId, RawDot, Tag
     from causalcast.protocols.layers import Directory
     from causalcast.protocols.port import Process, WireMessage
     from causalcast.protocols.tcb_dynamic.digests import Fate
@@ -298,6 +298,14 @@ class DynamicProtocol:
     def spans(self) -> Collection[object]:
         """A live view that is empty while the graph has no span."""
         return self._ledger.graph.spans
+
+    def next_tags(self, most: int) -> list[Tag]:
+        """See `Bursts.next_tags`."""
+        return self._ordering.bursts.next_tags(most) if self._process.takes_runs else []
+
+    def extend_span(self, tags: list[Tag], payloads: list[bytes]) -> list[DottedMessage] | None:
+        """See `Bursts.extend_own_by`. The caller sends the messages to the neighbours."""
+        return self._ordering.bursts.extend_own_by(tags, payloads)
 
     def following(self, event: Event) -> int:
         """See `Bursts.following`."""

@@ -25,6 +25,13 @@ SPAN_MOST: Final = 1024
 """Messages in one span."""
 
 
+def digests_after(digest: int, payloads: list[bytes], topic: str) -> list[int]:
+    """The digests of the messages of a span, which follows a message with this `digest`."""
+    if topic:
+        return [digest := digest_of(payload, digest, 0, topic) for payload in payloads]
+    return [digest := crc32(payload, digest) | 1 for payload in payloads]  # `digest_of`, without a call
+
+
 class MessageSpan(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Messages on the wire, all of which follow only the previous one of their origin. Journals store these fields."""
 
@@ -39,10 +46,7 @@ class MessageSpan(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     def digests(self) -> list[int]:
         """The digest of each message."""
-        digest = self.base
-        if self.topic:
-            return [digest := digest_of(payload, digest, 0, self.topic) for payload in self.payloads]
-        return [digest := crc32(payload, digest) | 1 for payload in self.payloads]  # `digest_of`, without a call
+        return digests_after(self.base, self.payloads, self.topic)
 
     def message(self, origin: ProcessId, position: int, digest: int) -> DottedMessage:
         """The message at `position`, which has this `digest`, as it would have travelled alone."""

@@ -41,7 +41,7 @@ class SiteMembership:
 
     def connected(self) -> list[str]:
         """Return the other sites that can be reached."""
-        return [link.peer for link in self._group.links() if link.connected and link.peer not in self.silent]
+        return [each for each in self._group.connected() if each not in self.silent]
 
     def tick(self, others: list[str]) -> None:
         """Record the present `others`, unless batches of sites that have just gone may still wait to be applied."""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from unittest import mock
 
 import pytest
 
-from causalcast import Delivered, Stable
+from causalcast import Delivered, GroupClosedError, PayloadTooLargeError, Stable
 from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.runtime.links.member_link import MemberLink
 from causalcast.testing import Cluster
@@ -66,6 +67,79 @@ def test_what_is_taken_of_a_span_becomes_stable_although_the_application_stops_t
 
     with Cluster(seed=1) as cluster:
         a, b, c = three(cluster, journal=False)
+        cluster.run(main())
+
+
+AMID_A_BURST = {
+    "take": anext,
+    "yield": lambda _: asyncio.sleep(0),
+    "sleep": lambda _: asyncio.sleep(0.05),
+    "other topic": lambda group: group.broadcast(b"other", "other"),
+    "large": lambda group: group.broadcast(bytes(40_000)),
+    "send": lambda group: asyncio.sleep(0, group.send(b"at once")),
+    "status": lambda group: asyncio.sleep(0, group.status().broadcasts),
+    "links": lambda group: asyncio.sleep(0, [link.lag for link in group.links()]),
+}
+
+
+@pytest.mark.parametrize("topic", ["", "topic"])
+@pytest.mark.parametrize("step", AMID_A_BURST)
+def test_the_tag_that_a_burst_returns_is_the_one_that_others_get_whatever_comes_between(monkeypatch, step, topic):
+    async def main():
+        await burst(b)
+        await asyncio.sleep(1)
+        sent = []
+        for count in (150, 45, 1300, 1, 70):
+            for number in range(count):
+                payload = b"%d" % number * (number % 3)
+                sent.append((fields(await a.broadcast(payload, topic)), payload, topic))
+            result = await AMID_A_BURST[step](a)
+            if step in ("status", "links"):
+                assert result in (len(sent), [len(sent)] * 2)
+        total = a.status().broadcasts
+        await a.close()
+        messages = [event.message for event in await take(c, Delivered, BURST + total)]
+        got = [(fields(each.tag), each.payload, each.topic) for each in messages if each.tag.origin == "a"]
+        assert [each[0][1] for each in got] == list(range(1, total + 1))
+        assert [got[each[0][1] - 1] for each in sent] == sent
+        assert all((payload == b"other") == (label == "other") for _, payload, label in got)
+
+    singles = mock.create_autospec(DynamicHost.broadcast, side_effect=DynamicHost.broadcast)
+    monkeypatch.setattr(DynamicHost, "broadcast", singles)
+    with Cluster(seed=1) as cluster:
+        a, b, c = three(cluster, journal=False)
+        cluster.run(main())
+    assert singles.call_count < 600
+
+
+def test_a_burst_stops_at_the_bound_of_unstable_messages(limits):
+    limits(UNSTABLE_MESSAGES=700, STALLED_S=100.0)
+
+    async def main():
+        sending = asyncio.create_task(burst(a, 1000))
+        await asyncio.sleep(1)
+        assert (a.status().broadcasts, a.has_room) == (700, False)
+        await asyncio.gather(sending, take(a, Stable, 1000), take(b, Delivered, 1000), take(c, Delivered, 1000))
+
+    with Cluster(seed=1) as cluster:
+        a, b, c = three(cluster, journal=False)
+        cluster.run(main())
+
+
+def test_a_burst_is_refused_what_a_single_message_is_refused():
+    async def main():
+        for wrong, error in (("text", TypeError), (bytes(a.payload_limit + 1), PayloadTooLargeError)):
+            await burst(a)
+            with pytest.raises(error):
+                await a.broadcast(wrong)
+        await burst(a)
+        await a.close()
+        with pytest.raises(GroupClosedError):
+            await a.broadcast(b"late")
+        await take(b, Delivered, 3 * BURST)
+
+    with Cluster(seed=1) as cluster:
+        a, b, _ = three(cluster, journal=False)
         cluster.run(main())
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(MessageSpan).decode
+_payload_of: Final = attrgetter("payload")
 _LENGTH_BYTES: Final = 5
 """The most that MessagePack puts before a payload."""
 
@@ -78,6 +80,26 @@ class OutgoingSpan:
                     return True
         self.push()
         return False
+
+    def has_room(self, count: int) -> bool:
+        """Return whether a burst is being gathered, and `count` more messages of `SPAN_BYTES` in all fill no link."""
+        gathered = len(self._messages)
+        return gathered > 0 and all(link.has_room_for_span(gathered + count) for link in self._links)
+
+    def extend(self, destinations: Sequence[ProcessId], messages: list[DottedMessage]) -> bool:
+        """Gather all of `messages` and return true, or gather none. They continue the span of the last message."""
+        last = self.last
+        if last is None or not messages or destinations is not self._destinations:
+            return False
+        size = sum(map(len, map(_payload_of, messages))) + _LENGTH_BYTES * len(messages)
+        if size > self._room or len(self._messages) + len(messages) > SPAN_MOST:
+            self.push()
+        if not (self._messages or self._begin(last)) or size > self._room:
+            return False
+        self._room -= size
+        self._messages += messages
+        self.last = messages[-1]
+        return True
 
     def _begin(self, last: DottedMessage) -> bool:
         """Begin a span after `last`, if every destination takes one now; return whether that is so."""

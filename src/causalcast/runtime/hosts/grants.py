@@ -1,0 +1,208 @@
+"""A *grant* lets an application take or send many messages of a span, of which the process is then told at once.
+
+A host has at most one open grant. The host *settles* that grant before every other input, and before it answers a
+question about what is taken or sent. So the process gets the same inputs in the same order as without grants, and a
+message has exactly the taken events as its causes. The next turn of the event loop settles too, in case the application
+has stopped. Only a member without a journal or trace gets grants, since those record each step before it is done.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from causalcast.model import Delivered, Stable, Tag
+from causalcast.runtime.limits import EVENTS_AT_ONCE, QUICK_EVENTS_AT_ONCE, SPAN_BYTES
+
+if TYPE_CHECKING:
+    from collections import deque
+    from collections.abc import Callable, Collection, Sequence
+
+    from causalcast.model import Event, RawDot
+
+FIRST_SENDS: Final = 16
+"""The size of a first grant of sends. The next grant is twice as large as one that was used up."""
+
+
+class Grants:
+    """The two kinds of grants of one host, and the one that is open."""
+
+    __slots__ = ("_is_due", "open", "sends", "takes")
+
+    def __init__(self) -> None:
+        self.open: SpanTakes | SpanSends | None = None
+        self.takes = SpanTakes(self._begin)
+        self.sends = SpanSends(self._begin)
+        self._is_due = False
+        """Whether `_settle_in_next_turn` is scheduled."""
+
+    def settle(self) -> None:
+        """Tell the process what the application has done under the open grant, and withdraw the rest of that grant."""
+        grant = self.open
+        if grant is not None:
+            self.open = None
+            grant.end()
+
+    def _begin(self, grant: SpanTakes | SpanSends) -> None:
+        assert self.open is None
+        self.open = grant
+        if not self._is_due:
+            self._is_due = True
+            asyncio.get_running_loop().call_soon(self._settle_in_next_turn)
+
+    def _settle_in_next_turn(self) -> None:
+        self._is_due = False
+        self.settle()
+
+
+class SpanTakes:
+    """Grants the next events in a host's queue, which the group may then hand over without calling the host."""
+
+    __slots__ = ("_begin", "_counts", "_following", "_granted", "_pause", "_queue", "_take", "left", "spans")
+
+    def __init__(self, begin: Callable[[SpanTakes], None]) -> None:
+        self.spans: Collection[object] = ()
+        """It is empty while `grant` is not worth a call."""
+        self.left = 0
+        """How many of the granted events are still at the head of the queue. The group counts it down."""
+        self._begin = begin
+        self._granted: Sequence[Event] = ()
+        self._pause = 0
+        """So many calls of `grant` give nothing."""
+
+    def enable(
+        self,
+        queue: deque[Event],
+        counts: dict[type, int],
+        spans: Collection[object],
+        following: Callable[[Event], int],
+        take: Callable[[Sequence[Event]], None],
+    ) -> None:
+        """Give grants from now on. Taken events are added to `counts`, by type, and passed to `take`.
+
+        `spans` is a live view of the process's spans. `following` says how many messages follow an event in its span.
+        """
+        self._queue = queue
+        self._counts = counts
+        self.spans = spans
+        self._following = following
+        self._take = take
+
+    def grant(self, event: Event, most: int) -> int:
+        """Grant up to `most` events that continue the span of `event`, which was just taken. Returns how many."""
+        if self._pause:
+            self._pause -= 1
+            return 0
+        queue = self._queue
+        first = _dot_of(event)
+        if first is None or most < 1 or not queue or type(queue[0]) is not type(event):
+            return 0
+        origin, counter = first
+        count = min(self._following(event), most, len(queue))
+        # Events of one type and origin are queued in order and without gaps, so the last one vouches for all.
+        while count:
+            last = queue[count - 1]
+            if type(last) is type(event) and _dot_of(last) == (origin, counter + count):
+                break
+            count //= 2
+        if count:
+            self._granted = list(islice(queue, count))
+            self.left = count
+            self._begin(self)
+        return count
+
+    def end(self) -> None:
+        """Do the work of `Grants.settle`."""
+        taken = self._granted[: len(self._granted) - self.left]
+        if self.left > len(taken):
+            # This application sends or waits between its events, so grants only cost it time.
+            self._pause = EVENTS_AT_ONCE
+        self._granted = ()
+        self.left = 0
+        if taken:
+            self._counts[type(taken[0])] += len(taken)
+            self._take(taken)
+
+
+class SpanSends:
+    """Grants the tags of a member's next messages, which the group may then hand out without calling the host.
+
+    For a message of `topic` with at most `most_bytes`, the group pops a tag from `tags` and appends to `payloads`.
+    """
+
+    __slots__ = (
+        "_begin", "_counts", "_granted", "_next_tags", "_pause", "_send", "_size", "most_bytes", "payloads", "spans",
+        "tags", "topic",
+    )  # fmt: skip
+
+    def __init__(self, begin: Callable[[SpanSends], None]) -> None:
+        self.spans: Collection[object] = ()
+        """It is empty while `grant` is not worth a call."""
+        self.tags: list[Tag] = []
+        """The granted tags that are left, the next one last."""
+        self.payloads: list[bytes] = []
+        self.topic = ""
+        self.most_bytes = 0
+        self._begin = begin
+        self._granted: list[Tag] = []
+        self._size = FIRST_SENDS
+        self._pause = 0
+        """So many calls of `grant` give nothing."""
+
+    def enable(
+        self,
+        counts: dict[type, int],
+        spans: Collection[object],
+        next_tags: Callable[[int], list[Tag]],
+        send: Callable[[list[Tag], list[bytes], str], None],
+    ) -> None:
+        """Give grants from now on. Messages are counted in `counts`, and passed to `send` with their tags and topic.
+
+        `spans` is a live view of the process's spans. `next_tags` returns the tags of at most so many next messages.
+        """
+        self._counts = counts
+        self.spans = spans
+        self._next_tags = next_tags
+        self._send = send
+
+    def grant(self, payload: bytes, topic: str, most: int) -> int:
+        """Grant up to `most` messages like the one that was just sent, with `SPAN_BYTES` at most. Returns how many."""
+        if self._pause:
+            self._pause -= 1
+            return 0
+        # Payloads may grow to twice the size of the last one before they end the grant.
+        count = min(most, self._size, SPAN_BYTES // (2 * len(payload) + FIRST_SENDS))
+        tags = self._next_tags(count) if count > 1 else None
+        if not tags:
+            return 0
+        self._granted = tags
+        self.tags = tags[::-1]
+        self.topic = topic
+        self.most_bytes = SPAN_BYTES // count
+        self._begin(self)
+        return len(tags)
+
+    def end(self) -> None:
+        """Do the work of `Grants.settle`."""
+        payloads = self.payloads
+        used = self._granted[: len(payloads)]
+        if not self.tags:
+            self._size = min(2 * self._size, QUICK_EVENTS_AT_ONCE)
+        elif len(self.tags) > len(payloads):
+            # This application takes or waits between its messages, so grants only cost it time.
+            self._size = FIRST_SENDS
+            self._pause = EVENTS_AT_ONCE
+        self._granted = []
+        self.tags = []
+        if payloads:
+            self.payloads = []
+            self._counts[Tag] += len(payloads)
+            self._send(used, payloads, self.topic)
+
+
+def _dot_of(event: Event) -> RawDot | None:
+    """Return the dot of a `Delivered` or `Stable` event, and `None` for any other."""
+    if type(event) is Delivered:
+        return event.message.tag.origin, event.message.tag.counter
+    return (event.tag.origin, event.tag.counter) if type(event) is Stable else None
