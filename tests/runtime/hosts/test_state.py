@@ -15,6 +15,7 @@ import causalcast
 from causalcast import ApplyError, EvictedError, JoinError, JournalError, Lost, NoRoomError, Stable, State
 from causalcast.runtime.hosts.dynamic import transfer
 from causalcast.runtime.hosts.state import StateTable, TableCopy
+from causalcast.runtime.journal.journal import Journal
 from tests.clock import until
 from tests.runtime.cluster import run
 from tests.runtime.counters import counters
@@ -90,6 +91,39 @@ def test_a_lone_member_that_changes_no_row_still_gets_snapshots(tmp_path, limits
             await until(lambda: not group.untaken and journal.logged < 100_000 and not has_uncommitted_inputs(journal))
 
     run(main())
+
+
+@pytest.mark.parametrize("flush_writes", ["row", "message"])
+def test_a_busy_member_takes_a_snapshot_only_when_its_log_is_long(tmp_path, limits, monkeypatch, flush_writes):
+    limits(JOURNAL_INPUTS=20)
+    was_long = []
+    busy = []
+    replace = Journal.replace
+
+    def note(journal, *arguments, **options):
+        if busy:
+            was_long.append(journal.long)
+        return replace(journal, *arguments, **options)
+
+    def flush():
+        for group in busy:
+            if flush_writes == "row":
+                group.state["row"] = os.urandom(8)
+            else:
+                group.send(b"batch")
+
+    async def main():
+        async with causalcast.open("a", listen="127.0.0.1:0", journal=tmp_path / "a", apply=repr, flush=flush) as group:
+            await asyncio.sleep(0)  # the snapshot that follows each start
+            busy.append(group)
+            while len(was_long) < 4:
+                group.send(bytes(1_000))
+                await asyncio.sleep(0)
+            busy.clear()
+
+    monkeypatch.setattr(Journal, "replace", note)
+    run(main())
+    assert was_long == [True] * 4
 
 
 def test_delegated_rows_reach_joiners_and_the_journal_but_not_the_mapping(tmp_path):
