@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast.store.commands.common import Options, atomic, choice, store
+from causalcast.store.commands.common import Options, choice, store
 from causalcast.store.data.types.cells import SET_BITS, read_bits
 from causalcast.store.data.types.values import WHOLE, String
 from causalcast.store.errors import SYNTAX, ReplyError
@@ -178,14 +178,18 @@ def _steps(arguments: Arguments) -> Iterator[_BitfieldStep]:
 
 @command("bitfield", -2, "write denyoom @bitmap", read_only=False)
 @command("bitfield_ro", -2, "readonly fast @bitmap", read_only=True)
-@atomic
 def _bitfield(client: Client, args: Arguments, read_only: bool) -> Reply:
-    db = client.db
-    key = args[1]
     steps = list(_steps(args[2:]))
-    writes = any(step.action != b"get" for step in steps)
+    writes = len([step for step in steps if step.action != b"get"])
     if read_only and writes:
         raise ReplyError("ERR BITFIELD_RO only supports the GET subcommand")
+    if writes <= 1:
+        return _run_steps(client.db, args[1], steps, writes > 0)
+    with client.engine.atomic():  # a later write may prove too large
+        return _run_steps(client.db, args[1], steps, True)
+
+
+def _run_steps(db: Database, key: bytes, steps: list[_BitfieldStep], writes: bool) -> Reply:
     db.text(key)
     replies: list[int | None] = []
     for action, least, width, offset, operand, overflow in steps:

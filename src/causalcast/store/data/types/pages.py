@@ -61,6 +61,8 @@ class PagedString:
     def written(self, offset: int, part: bytes) -> PagedString:
         """Return the string with `part` at `offset`, and zeros in any gap before it. O(part + gap + sections)."""
         stop = offset + len(part)
+        if offset < stop <= self._size and offset // PAGE_BYTES == (stop - 1) // PAGE_BYTES:
+            return self._written_in_page(offset, part)
         first = min(offset, self._size) // PAGE_BYTES
         beyond = -(-stop // PAGE_BYTES)
         first_section = first // SECTION_PAGES
@@ -71,6 +73,16 @@ class PagedString:
         pages[edited] = _cut(_spliced(b"".join(pages[edited]), offset - first * PAGE_BYTES, part))
         sections = self._sections[:first_section] + _in_sections(pages) + self._sections[beyond_section:]
         return PagedString(sections, max(self._size, stop))
+
+    def _written_in_page(self, offset: int, part: bytes) -> PagedString:
+        """Do what `written` does for the commonest edit, which replaces bytes of one page."""
+        number, start = divmod(offset, PAGE_BYTES)
+        section, page = divmod(number, SECTION_PAGES)
+        sections = list(self._sections)
+        pages = list(sections[section])
+        pages[page] = _spliced(pages[page], start, part)
+        sections[section] = tuple(pages)
+        return PagedString(tuple(sections), self._size)
 
 
 def written(value: bytes | PagedString, offset: int, part: bytes) -> bytes | PagedString:
