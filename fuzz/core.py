@@ -124,6 +124,8 @@ def operations(rng: random.Random) -> None:
         *(("span", data, start, stop), ("counted", data * 20), ("Buffer.number", value, size)),
         *(("with_digits", data, value), ("big_endian", value, size), ("murmur", data, size)),
         ("bitwise", size % 3, data, other),
+        *(("total_length", [data, other]), ("varying_columns", [data, data[::-1], rng.choice((data, other))])),
+        ("table_rows", data, rng.choice((size, len(other))), {start - 1: other}),
         ("increased", b"x%d" % (value % 10**17 * rng.choice((1, -1))), 1, 2**62, value >> 8),
     ):
         found = [_outcome(module, str(name), arguments) for module in (vars(primitives), PLAIN)]

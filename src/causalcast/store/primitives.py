@@ -1,8 +1,8 @@
 """These are the operations on bytes that the store's core is built on, in plain Python.
 
 `primitives.pyx` is the same module in terms of C, and takes this one's place in a compiled build. With its `.pxd` it
-is the only code of the store that uses pointers. A range is `start` to `stop` as in a slice: what lies outside the data
-is left out.
+is the only code of the store that uses pointers, beside `lua.shortcuts`. A range is `start` to `stop` as in a slice:
+what lies outside the data is left out.
 """
 
 from __future__ import annotations
@@ -99,6 +99,37 @@ def bitwise(operation: int, first: bytes, second: bytes) -> bytes:
     combine = {0: operator.and_, 1: operator.or_}.get(operation, operator.xor)
     result: int = combine(int.from_bytes(first, "little"), int.from_bytes(second, "little"))
     return result.to_bytes(max(len(first), len(second)), "little")
+
+
+def total_length(strings: list[bytes]) -> int:
+    """Return the sum of the lengths of some strings."""
+    return sum(map(len, strings))
+
+
+def varying_columns(rows: list[bytes]) -> dict[int, bytes] | None:
+    """Return, by their offsets, the columns in which one row or more differ. It is `None` if their lengths differ."""
+    width = len(rows[0])
+    if len(set(map(len, rows))) > 1:
+        return None
+    table = b"".join(rows)
+    columns = {}
+    for offset in range(width):
+        column = table[offset::width]
+        if column.count(column[0]) < len(rows):
+            columns[offset] = column
+    return columns
+
+
+def table_rows(first: bytes, count: int, columns: dict[int, bytes]) -> list[bytes]:
+    """Undo `varying_columns`, given the first row and the number of rows. Raises `ValueError` for a wrong column."""
+    width = len(first)
+    buffer = bytearray(first * count)
+    for offset, column in columns.items():
+        if not 0 <= offset < width or len(column) != count:
+            raise ValueError(f"the column at {offset} does not fit {count} rows of {width} bytes")
+        buffer[offset::width] = column
+    table = bytes(buffer)
+    return [table[row * width : (row + 1) * width] for row in range(count)]
 
 
 def short_integer(text: bytes) -> int:

@@ -219,6 +219,50 @@ def bitwise(int operation, bytes first, bytes second):
     return result
 
 
+def total_length(list strings):
+    cdef Py_ssize_t total = 0
+    cdef bytes each
+    for each in strings:
+        total += len(each)
+    return total
+
+
+def varying_columns(list rows):
+    cdef bytes first = rows[0], row, column
+    cdef Py_ssize_t width = len(first), count = len(rows), offset, index
+    cdef bytearray differences = bytearray(width)
+    cdef unsigned char* differs = <unsigned char*>PyByteArray_AS_STRING(differences)
+    for row in rows:
+        if len(row) != width:
+            return None
+        for offset in range(width):
+            differs[offset] |= _start(row)[offset] ^ _start(first)[offset]
+    columns = {}
+    for offset in range(width):
+        if differs[offset]:
+            column = PyBytes_FromStringAndSize(NULL, count)
+            for index in range(count):
+                PyBytes_AS_STRING(column)[index] = _start(rows[index])[offset]
+            columns[offset] = column
+    return columns
+
+
+def table_rows(bytes first, Py_ssize_t count, dict columns):
+    cdef Py_ssize_t width = len(first), offset, index
+    cdef bytes row, column
+    cdef list rows = []
+    for index in range(count):
+        row = PyBytes_FromStringAndSize(NULL, width)  # without content it is a new object, even for one byte
+        memcpy(PyBytes_AS_STRING(row), _start(first), width)
+        rows.append(row)
+    for offset, column in columns.items():
+        if not 0 <= offset < width or len(column) != count:
+            raise ValueError(f"the column at {offset} does not fit {count} rows of {width} bytes")
+        for index in range(count):
+            PyBytes_AS_STRING(rows[index])[offset] = _start(column)[index]
+    return rows
+
+
 cdef inline long long _short_integer(const unsigned char* digits, Py_ssize_t size) noexcept:
     cdef Py_ssize_t at
     cdef long long value = 0

@@ -4,9 +4,7 @@ from causalcast.store.primitives cimport compare, number
 
 cdef Py_ssize_t _LENGTH_BYTES
 
-@cython.locals(width=Py_ssize_t, offset=Py_ssize_t, table=bytes, column=bytes)
 cdef _packed_fields(list fields)
-@cython.locals(width=Py_ssize_t, row=Py_ssize_t, table=bytes)
 cdef list _unpacked_fields(packed, bytes first, Py_ssize_t count)
 cdef bytes _first_field(chunk)
 cdef tuple _columns(chunk)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import msgspec
 
 from causalcast.store.data.operations import SERIAL_BYTES, PushedPositions
-from causalcast.store.primitives import compare, number
+from causalcast.store.primitives import compare, number, table_rows, total_length, varying_columns
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -49,41 +49,30 @@ _decode_content: Final = msgspec.msgpack.Decoder(tuple[_PackedFields, list[bytes
 
 
 def _packed_fields(fields: list[bytes]) -> Any:
-    width = len(fields[0])
-    if width > _MAX_TABLE_WIDTH or len(set(map(len, fields))) > 1:
-        packer = zlib.compressobj(1, zlib.DEFLATED, _WINDOW_BITS, _MEMORY_LEVEL)
-        return packer.compress(_encode(fields)) + packer.flush()
-    table = b"".join(fields)
-    columns = {}
-    for offset in range(width):
-        column = table[offset::width]
-        if column.count(column[0]) < len(fields):
-            columns[offset] = column
-    return columns
+    columns = varying_columns(fields) if len(fields[0]) <= _MAX_TABLE_WIDTH else None
+    if columns is not None:
+        return columns
+    packer = zlib.compressobj(1, zlib.DEFLATED, _WINDOW_BITS, _MEMORY_LEVEL)
+    return packer.compress(_encode(fields)) + packer.flush()
 
 
 def _unpacked_fields(packed: Any, first: bytes, count: int) -> list[bytes]:
     if type(packed) is bytes:
         return _decode_fields(zlib.decompress(packed, _WINDOW_BITS))
-    width = len(first)
-    buffer = bytearray(first * count)
-    for offset, column in packed.items():
-        buffer[offset::width] = bytearray(column)  # the compiled core takes no bytes here
-    table = bytes(buffer)
-    return [table[row * width : (row + 1) * width] for row in range(count)]
+    return table_rows(first, count, packed)
 
 
 def _closed(fields: list[bytes], values: list[bytes]) -> Any:
     """Return the chunk for some elements, which is closed unless the values are large."""
-    value_bytes = sum(map(len, values))
+    value_bytes = total_length(values)
     if value_bytes > MAX_CLOSED_BYTES:
         return fields, values
-    return _assembled(fields[0], value_bytes + sum(map(len, fields)), _packed_fields(fields), values)
+    return _assembled(fields[0], value_bytes + total_length(fields), _packed_fields(fields), values)
 
 
 def _closed_push(first: bytes, serial_table: bytes, values: list[bytes]) -> Any:
     """Return what `_closed` does for pushed elements, given the first position and the serial numbers of all."""
-    value_bytes = sum(map(len, values))
+    value_bytes = total_length(values)
     if value_bytes > MAX_CLOSED_BYTES:
         return list(PushedPositions(first, len(values))), values
     columns = {}
@@ -128,7 +117,7 @@ def _size(chunk: Any) -> int:
     if type(chunk) is bytes:
         at = _LENGTH_BYTES + number(chunk, 0, _LENGTH_BYTES)
         return number(chunk, at, at + _LENGTH_BYTES)
-    return sum(map(len, chunk[0])) + sum(map(len, chunk[1]))
+    return total_length(chunk[0]) + total_length(chunk[1])
 
 
 def _columns(chunk: Any) -> _Open:
