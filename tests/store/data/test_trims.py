@@ -223,3 +223,19 @@ def test_ranges_leave_and_rejoin_the_order_of_a_sorted_set():
                 pairs = [pair for pair in pairs if not low <= pair <= high]
             check_blocks(order)
             assert [order[rank] for rank in range(0, len(pairs), 37)] == pairs[::37]
+
+
+def test_an_order_takes_pairs_within_and_beyond_it_together():
+    rng = random.Random(1)
+    for _ in range(RUNS // 3):
+        order = ScoreOrder()
+        pairs = []
+        for turn in range(8):
+            count = rng.choice((0, 1, 30, 500, 2500))
+            lowest = turn - rng.choice((0, 0.1, 9))
+            new = [(rng.uniform(lowest, turn + 1), b"%d:%d" % (turn, each)) for each in range(count)]
+            order.add_all(new)
+            pairs = sorted(pairs + new)
+            check_blocks(order)
+            assert list(order) == pairs
+            assert [order[rank] for rank in range(0, len(pairs), 37)] == pairs[::37]

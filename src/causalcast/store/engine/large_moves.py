@@ -22,6 +22,7 @@ from causalcast.store.data.types.field_deadlines import bytes_in
 from causalcast.store.data.types.values import StreamValue, String, Value
 from causalcast.store.engine.client import Wait
 from causalcast.store.errors import ReplyError
+from causalcast.store.primitives import total_length
 from causalcast.waiting import QUICK_POLL_S
 
 if TYPE_CHECKING:
@@ -40,6 +41,8 @@ if TYPE_CHECKING:
 
 MAX_SENT_AT_ONCE: Final = 1000
 """A value with more fields than this, or with more than `BATCH_BYTES`, needs a large move."""
+MAX_WRITTEN_AT_ONCE: Final = 16_384
+"""The most fields of one step of a large move. A step also has at most `BATCH_BYTES`, or a single field."""
 MAX_ATTEMPTS: Final = 3
 """The large moves for one key of a request. A source that is replaced faster than it moves then goes in one message."""
 _FORMAT: Final = 2
@@ -93,13 +96,11 @@ class LargeMove:
             self._replica.keyspace.storage.tell_followers()
             self._taken = [*self.changed, *reversed(group)]
             self.changed.clear()
-        size = 0
-        fields = []
         items = self.value.items
-        while self._taken and size < BATCH_BYTES:
-            fields.append(field := self._taken.pop())
-            size += len(field) + bytes_in(items.get(field))
-        self._write(fields)
+        count = min(len(self._taken), MAX_WRITTEN_AT_ONCE)
+        while count > 1 and _size_of(self._taken[-count:], items) > BATCH_BYTES:
+            count //= 2
+        self._write([self._taken.pop() for _ in range(count)])
 
     def finish(self) -> Name:
         """Make the hidden key equal to the source, and return its name. After a rollback this can be done again."""
@@ -112,6 +113,12 @@ class LargeMove:
         if isinstance(self.value, StreamValue):  # the other fields of a group need its lease before them
             fields = [*self.value.leases(), *fields]
         self._hidden.update(self.key, type(self.value), {field: self.value.items.get(field) for field in fields})
+
+
+def _size_of(fields: list[bytes], items: Any) -> int:
+    """Return the bytes of some fields and of their values."""
+    values = [value for value in map(items.get, fields) if type(value) is not float]
+    return total_length(fields) + sum(map(bytes_in, values))
 
 
 class LargeMoves:

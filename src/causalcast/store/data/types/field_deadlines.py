@@ -46,7 +46,7 @@ def parts_of(value: Any) -> tuple[Any, int]:
 
 def bytes_in(value: Any) -> int:
     """Return the length of the bytes in the value of any field."""
-    text = parts_of(value)[0]
+    text = value[0] if type(value) is tuple else value
     return len(text) if isinstance(text, bytes) else 0
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from itertools import chain
 from operator import itemgetter
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from sortedcontainers import SortedList
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 _MEMBER: Final = itemgetter(1)
 
@@ -33,6 +36,17 @@ class ScoreOrder(SortedList):  # type: ignore[misc]
             return self._len
         block = self._lists[index]
         return int(self.bisect_left(block[min(bisect_left(block, member, key=_MEMBER), len(block) - 1)]))
+
+    def add_all(self, pairs: Iterable[tuple[float, bytes]]) -> None:
+        """Add new pairs. Those beyond the last pair, as most are in a copy or a time series, go in as whole blocks."""
+        ascending = sorted(pairs)
+        inside = bisect_right(ascending, self._maxes[-1]) if self._maxes else 0
+        if inside < len(ascending):
+            end = len(self._lists)
+            self._replace(end, end, [ascending[inside:]])
+            self._even_out(end + 1)
+        if inside:
+            self.update(ascending[:inside])
 
     def take(self, low: tuple[float, bytes], high: tuple[float, bytes]) -> ScoreOrder:
         """Take out the pairs from `low` to `high`, and return them as an order. It costs a step for each block."""

@@ -481,7 +481,7 @@ class SortedSet(Value):
     def _insert_all(self, changes: dict[bytes, Any]) -> bool:
         if not Value._insert_all(self, changes):
             return False
-        self.order.update(zip(changes.values(), changes, strict=True))
+        self.order.add_all(zip(changes.values(), changes, strict=True))
         return True
 
     def _swap(self, field: bytes, value: Any) -> Any:
