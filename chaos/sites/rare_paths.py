@@ -14,6 +14,7 @@ RARE_PATHS: Final = {
     "trims": ("keys.trims:Trims", "apply"),
     "long writes": ("keys.storage:KeyStorage", "add"),
     "long pushes": ("keys.pushes:LongPushes", "apply"),
+    "pushes stored in pieces": ("keys.pushed_rows:PushedRows", "add"),
     "condensed blocks": ("replication.condensing", "without_replaced"),
     "condensed pushes": ("replication.condensing", "ListPush"),
 }

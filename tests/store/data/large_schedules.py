@@ -127,6 +127,18 @@ def history(seed, done, templates=()):
     return world.logs, seen
 
 
+def check_against_single_fields(logs, seen):
+    """A site that adds each field by itself, and never settles or restarts, gets the same from the same messages."""
+    (node,) = World(1).nodes
+    node.replica.keyspace.short_forms = False
+    for counts, content in seen:
+        due = [each for log, had, has in zip(logs, node.counts, counts, strict=True) for each in log[had:has]]
+        for tag, payload in sorted(due, key=lambda each: sum(each[0].counts)):
+            node.replica.receive(tag, payload)
+        node.counts = counts
+        assert node.content() == content
+
+
 def check_that_nothing_is_left(world):
     for node in world.nodes:
         node.engine.large_moves.remove_abandoned()

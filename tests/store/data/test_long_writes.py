@@ -8,7 +8,13 @@ from collections import Counter
 import pytest
 
 from causalcast.store.data.keys.storage import KeyStorage
-from tests.store.data.large_schedules import CHANGES, FIRST_SEED, check_that_nothing_is_left, history
+from tests.store.data.large_schedules import (
+    CHANGES,
+    FIRST_SEED,
+    check_against_single_fields,
+    check_that_nothing_is_left,
+    history,
+)
 from tests.store.world import RUNS, World, upgraded
 
 pytestmark = pytest.mark.usefixtures("two_databases")
@@ -24,18 +30,6 @@ EDITS = {
 }
 LONG_WRITES = {"rpush": 1, "lpush": 1, "sadd": 1, "hset": 2, "zadd": 2}
 """Commands, with the arguments that each takes for an element."""
-
-
-def check_against_single_fields(logs, seen):
-    """A site that adds each field by itself, and never settles or restarts, gets the same from the same messages."""
-    (node,) = World(1).nodes
-    node.replica.keyspace.short_forms = False
-    for counts, content in seen:
-        due = [each for log, had, has in zip(logs, node.counts, counts, strict=True) for each in log[had:has]]
-        for tag, payload in sorted(due, key=lambda each: sum(each[0].counts)):
-            node.replica.receive(tag, payload)
-        node.counts = counts
-        assert node.content() == content
 
 
 @pytest.fixture

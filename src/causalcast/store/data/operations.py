@@ -173,7 +173,8 @@ class Write(_Operation, tag=1):
 class ListPush(_Operation, tag=45):
     """Of format 3: the short form of a `Write` that assigns consecutive positions of a list.
 
-    A long push and `condensing` make it. `unpack` and `unpack_operations` give the `Write` instead.
+    A long push and `condensing` make it. `unpack` and `unpack_operations` give the `Write` instead, and
+    `unpack_as_sent` does not.
     """
 
     name: Name
@@ -434,11 +435,13 @@ class SiteBatch(msgspec.Struct, array_like=True, gc=False):
     """The lost batches whose writes these operations make again."""
 
 
-class _SentBatch(SiteBatch):
+class SentBatch(SiteBatch):
+    """A batch whose pushes have their short form."""
+
     operations: list[Operation | ListPush]  # type: ignore[assignment]
 
 
-_decode: Final = msgspec.msgpack.Decoder(_SentBatch).decode
+_decode: Final = msgspec.msgpack.Decoder(SentBatch).decode
 _decode_operations: Final = msgspec.msgpack.Decoder(list[Operation | ListPush]).decode
 _ARRAY_32: Final = b"\xdd"
 
@@ -452,6 +455,13 @@ def pack(
 
 
 def unpack(payload: bytes, origin: str) -> SiteBatch:
+    """Return what `unpack_as_sent` does, with a `Write` for each `ListPush`."""
+    batch = unpack_as_sent(payload, origin)
+    _expand_pushes(batch.operations)
+    return batch
+
+
+def unpack_as_sent(payload: bytes, origin: str) -> SentBatch:
     """Return the batch in a message that `pack` has made.
 
     Raises `StoreError` if the message cannot be read, since a site that skipped a message would differ for ever.
@@ -462,11 +472,9 @@ def unpack(payload: bytes, origin: str) -> SiteBatch:
             f"run the version of causalcast that {origin} runs"
         )
     try:
-        batch = _decode(memoryview(payload)[1:])
+        return _decode(memoryview(payload)[1:])
     except msgspec.DecodeError as error:
         raise StoreError(f"{origin} sent what no site sends ({error}): keep other programs out of the group") from None
-    _expand_pushes(batch.operations)
-    return batch
 
 
 def unpack_operations(array: bytes | msgspec.Raw) -> list[Operation]:

@@ -13,8 +13,9 @@
 | `#` name | `Key.row` |
 | kind, length of the owner, `:`, owner, field | `Value.row`. The owner is as a rule the key's name: see `KeyStorage` |
 | `@` kind, name | the owner of that value. One that was never a name is `~`, a number, `:` and the name |
-| `-` kind, owner | a tombstone: see `Disposal` for this and the next two |
+| `-` kind, owner | a tombstone: see `Disposal` for this, `*` and `=` |
 | `%`, a number, `:`, the name of a tombstone | with format 3, the tombstone of some fields: see `TrimmedRows` |
+| `&`, the name of a field's row | with format 3, the elements of a list from that field on: see `PushedRows` |
 | `*` the letter of a database | the number of a flush |
 | `=`, that number, `:`, the name of a row | the mark of a row that was written since |
 | `+`, a number from 0, `:`, the name of a field's row | a patch made since that row was written, and its batch |
@@ -46,6 +47,7 @@ OWNER_MARK: Final = "@"
 SPARE_OWNER_MARK: Final = "~"
 TOMBSTONE_MARK: Final = "-"
 TRIM_MARK: Final = "%"
+PUSH_MARK: Final = "&"
 FLUSH_MARK: Final = "*"
 WRITTEN_MARK: Final = "="
 FIRST_DATA_ROW: Final = "A"
@@ -122,6 +124,16 @@ def parse_trim_row(row_name: str) -> tuple[str, str]:
     return tombstone[2:], tombstone[1]
 
 
+def push_row(owner: str, kind: str, first: bytes) -> str:
+    """Return the name of the row for a piece of a push."""
+    return PUSH_MARK + field_row(owner, kind, first)
+
+
+def parse_push_row(row_name: str) -> tuple[str, str, bytes]:
+    """Return the owner, the kind and the first position from the name that `push_row` gave."""
+    return parse_field_row(row_name[1:])
+
+
 def letter_of(row_name: str) -> str:
     """Return the letter of the database whose flush makes a row garbage.
 
@@ -147,6 +159,8 @@ def name_in(row_name: str) -> Name:
     first = row_name[0]
     if first in {OWNER_MARK, TOMBSTONE_MARK}:
         return name_of_owner(row_name[2:])
+    if first == PUSH_MARK:
+        return name_of_owner(parse_push_row(row_name)[0])
     if first.islower():
         return name_of_owner(parse_field_row(row_name)[0])
     return row_name[1:] if first == KEY_MARK else row_name

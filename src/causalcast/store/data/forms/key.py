@@ -276,7 +276,7 @@ class Key:
             self.due = None
             return False  # a field that lost its timestamp would pass for an adopted one
         self.adopted = b""
-        done = True
+        done = self._settle_pushes(horizon)
         some = self._next_due()
         for part in self.parts.values():
             if part.unsettled or part.outdated:
@@ -306,6 +306,14 @@ class Key:
             self.deadlines = ()
             self.leases = ()
         return True
+
+    def _settle_pushes(self, horizon: int) -> bool:
+        """Drop the stable timestamps of long pushes, and return whether none is left."""
+        part = self.parts.get(List.kind)
+        if not (isinstance(part, List) and part.pushed):
+            return True
+        part.settle_pushes(horizon)
+        return not part.pushed
 
     def unsettled_fields(self) -> int:
         """Return the number of fields that have a timestamp or a cell."""

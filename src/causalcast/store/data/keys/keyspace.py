@@ -25,7 +25,7 @@ from causalcast.store.data.forms.counters import Adder
 from causalcast.store.data.forms.key import Deadline, Key
 from causalcast.store.data.forms.packed import Packer
 from causalcast.store.data.keys.large import MAX_REMOVED_AT_ONCE, LargeKeys
-from causalcast.store.data.keys.pushes import LongPushes
+from causalcast.store.data.keys.pushes import LongPushes, stamp_unseen
 from causalcast.store.data.keys.shards import SHARDS, Shards
 from causalcast.store.data.keys.storage import AddedFields, KeyStorage
 from causalcast.store.data.keys.trims import Trims
@@ -275,10 +275,9 @@ class Keyspace:
             return
         if self.undo is not None:
             self.undo.append(partial(self._restore, name, key.row()))
-            if self.storage.unstamped:
-                self.storage.stamp()
         if context.missed:
             self._count_conflict(key, write, context)
+            stamp_unseen(key, write, context)
         values = self.shard(name)
         existed = name in values
         has_other_kinds = len(key.parts) > (write.kind in key.parts)

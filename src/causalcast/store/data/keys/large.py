@@ -17,7 +17,7 @@ from causalcast.datatypes.timeline import dot_of
 from causalcast.store.data import rows
 from causalcast.store.data.memory.disposal import cells_of, drained
 from causalcast.store.data.operations import NEVER
-from causalcast.store.data.types.values import KINDS, StreamValue, Value
+from causalcast.store.data.types.values import KINDS, List, StreamValue, Value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -61,7 +61,7 @@ class LargeKeys:
         """Give adopted fields their timestamp. They have none, or one from before the move."""
         origin, counter = dot_of(key.adopted)
         for field in fields:
-            found = part.unsettled.get(field)
+            found = part.remember(field)[1] if isinstance(part, List) else part.unsettled.get(field)
             if isinstance(found, bytes):
                 # One that has the timestamp may have it from a write that was rolled back, and its row may lack it.
                 adopted = found == key.adopted or ((dot := dot_of(found))[0] == origin and dot[1] < counter)
@@ -147,6 +147,7 @@ class LargeKeys:
         keys = {name: key for name, key in keyspace.keys.items() if name[0] == letter}
         self._before_change(partial(self._unflush, letter, shards, deadlines, keys))
         storage.collect()
+        storage.pushed.flush(letter)
         storage.disposal.flush(letter, self._take_apart(shards, deadlines, keys, set(survivors), row_overhead))
         self._replace(letter, [{} for _ in shards], {})
         for name in keys.keys() - survivors:

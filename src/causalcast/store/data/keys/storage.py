@@ -5,10 +5,9 @@ them.
 from __future__ import annotations
 
 import collections
-import contextlib
 from bisect import bisect_left
 from dataclasses import dataclass
-from itertools import chain, compress, repeat
+from itertools import chain, compress
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,11 +16,12 @@ import msgspec
 from causalcast.datatypes.timeline import Context, context_of, label_of
 from causalcast.store.data import rows
 from causalcast.store.data.keys.loading import RowLoader, ValueLoader
+from causalcast.store.data.keys.pushed_rows import PushedRows
 from causalcast.store.data.memory.disposal import Disposal, StoredGarbage, cells_of, groups_of
 from causalcast.store.data.memory.trimmed import StoredTrims, TrimmedRows
 from causalcast.store.data.operations import Name, PushedPositions
 from causalcast.store.data.types.field_deadlines import value_of
-from causalcast.store.data.types.values import KINDS, WHOLE, String, Value, plain_rows
+from causalcast.store.data.types.values import KINDS, WHOLE, List, String, Value, plain_rows
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -93,12 +93,6 @@ class KeyStorage:
         """
         self._added: dict[AddedFields, None] = {}
         """Further fields whose rows must be written. One that has changed again is also in `changed_fields`."""
-        self.unstamped: dict[AddedFields, None] = {}
-        """The pushes of the running atomic block whose elements are not yet in `Value.unsettled`.
-
-        That table is the dearest part of a push, and one that is rolled back never needs it. `stamp` is called before
-        any other write to a `Key`, before rows are made, and when the block ends.
-        """
         self.taken_ranges: dict[Ordered | SortedSet, Name] = {}
         """What trims have taken since the last `collect`, each with the name of its key."""
         self.followed: dict[Name, dict[bytes, set[bytes]]] = {}
@@ -107,6 +101,7 @@ class KeyStorage:
         """By key and kind, the owners that are not simply the name."""
         self.disposal = Disposal(state, self.written)
         self._trimmed = TrimmedRows(self.written, self.disposal)
+        self.pushed = PushedRows(self.written, self.changed_fields, self.disposal)
         self._patch_rows: collections.Counter[_Field] = collections.Counter()
         """By field, the number of rows of patches that follow its row."""
         self._patch_bytes: collections.Counter[_Field] = collections.Counter()
@@ -135,8 +130,7 @@ class KeyStorage:
 
         def begin_value(owner: str, kind: str) -> ValueLoader:
             found = key(names.get((owner, kind), owner))
-            # Beside an adopted value, a field that lost its timestamp would pass for a part of it.
-            return ValueLoader(found.part(kind), -1 if found.adopted else horizon)
+            return ValueLoader(found.part(kind), _horizon_of(found, horizon))
 
         loader = RowLoader(begin_value, set_short_form)
         for some, contents in chain([(data_names, [state[name] for name in data_names])], state.take_bulk()):
@@ -146,6 +140,14 @@ class KeyStorage:
             else:
                 loader.add_all(some, contents)
         loader.finish()
+        for row_name in rows.beginning_with(rows.PUSH_MARK, row_names):
+            owner, kind, _ = rows.parse_push_row(row_name)
+            found = key(names.get((owner, kind), owner))
+            self.pushed.load(found.name, found.part(kind), row_name, state[row_name], _horizon_of(found, horizon))
+        if garbage or trims:
+            # A joiner gets the rows of a piece's elements too, and these may have passed for garbage. Their deletion
+            # would take the elements from the next joiner, which gets no piece that is older than its copy.
+            self.pushed.open_all()
         self._load_patches(key)
 
     def _load_control_rows(self, row_names: list[str], key: Callable[[Name], Key]) -> dict[tuple[str, str], Name]:
@@ -194,23 +196,6 @@ class KeyStorage:
     def retract(self, added: AddedFields) -> None:
         """Take back `add`, before its rows are saved."""
         self._added.pop(added, None)
-        self.unstamped.pop(added, None)
-
-    def stamp(self) -> None:
-        """Give the elements of the pushes in `unstamped` their timestamps."""
-        for added in self.unstamped:
-            added.part.unsettled.update(zip(added.fields, repeat(added.timestamp)))
-        self.unstamped.clear()
-
-    @contextlib.contextmanager
-    def without_stamping(self) -> Iterator[None]:
-        """Return a block in which `stamp` leaves the earlier pushes as they are."""
-        earlier = self.unstamped
-        self.unstamped = {}
-        try:
-            yield
-        finally:
-            self.unstamped = earlier
 
     def unsaved_fields(self) -> int:
         """Return about how many fields have changed since the last `collect`."""
@@ -279,6 +264,8 @@ class KeyStorage:
         self.tell_followers()
         if self._added:
             self._collect_added()
+        if self.pushed.pending:
+            self._collect_pushed()
         if self.taken_ranges or self._trimmed.pending:
             self._collect_trims()
         for at in self.changed_fields if self._patch_rows else ():
@@ -311,19 +298,28 @@ class KeyStorage:
 
         The rows of `changed_fields` must be made afterwards, since these are newer.
         """
-        self.stamp()
         trimmed_names = set(self.taken_ranges.values())
         for added in self._added:
             name = added.name
             kind = added.part.kind
             is_replaced = name not in self._keys or self._keys[name].parts.get(kind) is not added.part
-            if is_replaced or name in trimmed_names or (self._owner(name, kind), kind) in self._trimmed.pending:
+            if isinstance(added.fields, PushedPositions) and not is_replaced:
+                if self._needs_rows():
+                    self.pushed.add(name, self._owner(name, kind), added.fields, added.values, added.timestamp)
+            elif is_replaced or name in trimmed_names or (self._owner(name, kind), kind) in self._trimmed.pending:
                 self.changed_fields.update({(name, kind, field): None for field in added.fields})
             elif self._needs_rows():
                 prefix = rows.field_row(self._owner(name, kind), kind, b"")
                 row_names = [prefix + field.decode("latin-1") for field in added.fields]
                 self.written.update(zip(row_names, plain_rows(added.values, added.timestamp), strict=True))
         self._added.clear()
+
+    def _collect_pushed(self) -> None:
+        """Open or delete the pieces of pushes that are no longer as they were stored."""
+        for taken, name in self.taken_ranges.items():
+            if isinstance(taken, List):
+                self.pushed.trim(name, taken, self._keys[name].parts.get(List.kind) if name in self._keys else None)
+        self.pushed.open_changed()
 
     def _collect_trims(self) -> None:
         """Give the taken ranges their tombstones, and delete those that cover a changed field with state."""
@@ -392,12 +388,16 @@ class KeyStorage:
     def drop(self, name: Name, part: Value, cells: list[bytes]) -> None:
         """Have a value's rows and memory removed in steps. Call it before the value, with these `cells`, leaves."""
         self.disposal.drop(self._detach(name, part.kind, [WHOLE, *cells]), part, cells)
+        if part.kind == List.kind:
+            self.pushed.drop(name)
 
     def move(self, source: Name, target: Name, part: Value) -> None:
         """Give a value's rows to a key that has no fields of that kind. Call it before the value moves."""
         self.changed_keys.add(target)
         owner = self._detach(source, part.kind, [field for name, _, field in self._patch_rows if name == source])
         self._bind(target, part.kind, owner)
+        if part.kind == List.kind:
+            self.pushed.move(source, target)
         for copy in self._copies:
             copy.moved[owner, part.kind] = part
 
@@ -408,7 +408,7 @@ class KeyStorage:
         """
         tables: list[Any] = [self.written, self.changed_keys, self.changed_fields, self._added]
         tables += self.owners, self.disposal.taken, self.disposal.flushes
-        tables += self.taken_ranges, self._trimmed.pending, self._trimmed.tombstones
+        tables += self.taken_ranges, self._trimmed.pending, self._trimmed.tombstones, self.pushed.pending
         tables += (table for copy in self._copies for table in (copy.moved, copy.released))
         copies = [table.copy() for table in tables]
         patch_rows = self._patch_rows.copy()
@@ -449,6 +449,12 @@ class KeyStorage:
                 if self._patch_rows and (at := (name, *rows.parse_field_row(row_name)[1:])) in self._patch_rows:
                     self.changed_fields[at] = None  # this row includes its patches, so their own rows must go
                 yield row_name, row
+
+
+def _horizon_of(key: Key, horizon: int) -> int:
+    """Return the epoch up to which the fields of a key lose their timestamps when they are read."""
+    # Beside an adopted value, a field that lost its timestamp would pass for a part of it.
+    return -1 if key.adopted else horizon
 
 
 def _rows_of(owner: str, part: Value) -> Iterator[tuple[str, bytes]]:

@@ -32,7 +32,7 @@ from causalcast.store.data.operations import (
     Put,
     Write,
     pack,
-    unpack,
+    unpack_as_sent,
     unpack_operations,
 )
 from causalcast.store.data.replication import condensing
@@ -447,7 +447,7 @@ class SiteReplica:
         `everywhere` is false for a batch that only the holders of a place get. The caller then carries out `repairs`.
         """
         assert self.context is None
-        batch = unpack(payload, tag.origin)
+        batch = unpack_as_sent(payload, tag.origin)
         keyspace = self.keyspace
         if payload[0] > self.format:
             self.raise_format(payload[0])
@@ -463,6 +463,8 @@ class SiteReplica:
                 if operation.expired and context.missed:
                     self.repairs.append(ExpiryRepair(self, operation, context))
                 keyspace.write(operation, context)
+            elif isinstance(operation, ListPush):
+                keyspace.pushes.apply(operation, context)
             elif isinstance(operation, Flush):
                 keyspace.flush(operation, context, self._trail.unseen(context))
             elif isinstance(operation, Move):
@@ -589,8 +591,6 @@ class Atomic:
                 del replica.batch[self._size :]
                 replica._count = self._count
                 replica._remarks = self._remarks
-            elif self._outer is None and self._undo and replica.keyspace.storage.unstamped:
-                replica.keyspace.storage.stamp()
         finally:
             replica.keyspace.undo = self._outer
             if self._stretches:

@@ -14,6 +14,7 @@ from causalcast.store.primitives import Buffer, number
 
 _STEP: Final = 23
 _NUMBER: Final = 8
+_CLOCK: Final = 7
 _SERIAL: Final = SERIAL_BYTES
 FIRST: Final = (2**63).to_bytes(_NUMBER)
 """The number of the first element of an empty list."""
@@ -45,7 +46,7 @@ class ListPositions:
         if clock != self._clock:
             self._clock = clock
             self._serial = 0
-        work.number(clock, 7)
+        work.number(clock, _CLOCK)
         work.number(self._checksum, 4)
         return self._numbered()
 
@@ -63,6 +64,11 @@ class ListPositions:
         self._work.number(self._serial, _SERIAL)
         self._serial += 1
         return self._work.take()
+
+
+def clock_of(position: bytes) -> int:
+    """Return the clock of the batch that has made a position."""
+    return int.from_bytes(position[-_STEP:][_NUMBER : _NUMBER + _CLOCK])
 
 
 def _stem(left: bytes, right: bytes) -> bytes:

@@ -42,7 +42,7 @@ cdef class Ordered(Value):
 
 @cython.no_gc
 cdef class List(Ordered):
-    pass
+    cdef public dict pushed
 
 @cython.no_gc
 cdef class StreamValue(Ordered):

@@ -13,7 +13,7 @@ import msgspec
 from sortedcontainers import SortedList
 
 from causalcast.datatypes.timeline import Timestamp, dot_of, epoch_of
-from causalcast.store.data.operations import NEVER, PushedPositions
+from causalcast.store.data.operations import NEVER, SERIAL_BYTES, PushedPositions
 from causalcast.store.data.types import groups
 from causalcast.store.data.types.cells import BytesCell, ScoreCell
 from causalcast.store.data.types.chunks import ChunkedMap
@@ -30,7 +30,7 @@ from causalcast.store.data.types.groups import (
 )
 from causalcast.store.data.types.pages import MAX_UNPAGED_BYTES, paged_size, unpaged
 from causalcast.store.data.types.score_order import ScoreOrder
-from causalcast.store.primitives import number
+from causalcast.store.primitives import number, total_length
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -70,7 +70,7 @@ class Value:
 
     - `items` has the current value of every field that has one, except that of the fields in `outdated`.
     - A field is in `unsettled` while a concurrent write may still need its metadata. It may then be missing from
-      `items`.
+      `items`. `List.pushed` is the one exception.
     - Only `show` changes single `items`. It keeps `size`, `expiring` and the index of a subclass in step.
 
     Lists, streams and sorted sets have an order, and equal methods for its ranges: `bound_at`, `ranks`, `fields_at`,
@@ -562,9 +562,18 @@ class Ordered(Value):
 class List(Ordered):
     """A list. Its fields are `list_positions`, and their values are the elements."""
 
-    __slots__ = ()
+    __slots__ = ("pushed",)
     kind = "l"
     title = "list"
+
+    def __init__(self, items: dict[bytes, Any] | None = None, size: int = 0) -> None:
+        Ordered.__init__(self, items, size)
+        self.pushed: dict[bytes, Timestamp] = {}
+        """The timestamps of unsettled long pushes, by their positions without the serial number.
+
+        Each stands for an entry in `unsettled` for every element of its push that has none. A write that has seen the
+        push needs no such entries, and no other write can name these positions.
+        """
 
     def plain(self) -> Any:
         return self.items.values_between(0, len(self.items))
@@ -576,16 +585,51 @@ class List(Ordered):
         self.items.insert_run(positions, list(changes.values()))
         return True
 
-    def add_pushed(self, positions: PushedPositions, elements: list[bytes]) -> None:
-        """Add the elements of a push. The caller must give them their timestamp."""
+    def add_pushed(self, positions: PushedPositions, elements: list[bytes], timestamp: Timestamp) -> None:
+        """Add the elements of a push, whose positions are new."""
         self.items.insert_pushed(positions, elements)
-        self.size += len(positions.first) * len(elements) + sum(map(len, elements))
+        self.size += len(positions.first) * len(elements) + total_length(elements)
+        self.pushed[positions.first[:-SERIAL_BYTES]] = timestamp
 
     def remove_added(self, fields: list[bytes] | PushedPositions) -> None:
-        self.size -= self.items.take(fields[0], fields[-1]).size()
-        if fields[0] in self.unsettled:  # else the push has not got its timestamps
-            for field in fields:
+        low = fields[0]
+        high = fields[-1]
+        self.size -= self.items.take(low, high).size()
+        for field in list(self.unsettled) if len(self.unsettled) < len(fields) else fields:
+            if low <= field <= high:
                 self.unsettled.pop(field, None)
+
+    def stamp_unseen(self, context: Context) -> None:
+        """Enter the elements of the pushes that `context` has not seen in `unsettled`."""
+        for stem in [stem for stem, timestamp in self.pushed.items() if not context.saw(timestamp)]:
+            timestamp = self.pushed.pop(stem)
+            for field in self.items.fields_after(stem, stem + b"\xff" * SERIAL_BYTES, len(self.items)):
+                self.unsettled.setdefault(field, timestamp)
+
+    def settle_pushes(self, horizon: int) -> None:
+        """Drop the stable timestamps of `pushed`. Call it before `settle`, which drops those of later writes."""
+        self.pushed = {stem: timestamp for stem, timestamp in self.pushed.items() if epoch_of(timestamp) > horizon}
+
+    def remember(self, field: bytes) -> tuple[Any, Timestamp | Cell | None]:
+        value, found = Value.remember(self, field)
+        if self.pushed and found is None and value is not None:
+            return value, self.pushed.get(field[:-SERIAL_BYTES])
+        return value, found
+
+    def row(self, field: bytes) -> bytes | None:
+        if not self.pushed or field in self.unsettled:
+            return Value.row(self, field)
+        value = self.items.get(field)
+        return None if value is None else msgspec.msgpack.encode((value, self.pushed.get(field[:-SERIAL_BYTES])))
+
+    def take(self, low: Any, high: Any) -> Any:
+        taken = Ordered.take(self, low, high)
+        taken.pushed = self.pushed.copy()
+        return taken
+
+    def put_back(self, taken: Any) -> None:
+        Ordered.put_back(self, taken)
+        self.pushed.update(taken.pushed)
 
 
 class StreamValue(Ordered):
