@@ -1,4 +1,4 @@
-"""`python -m fuzz.core`: the store's compiled parser and packed rows under AddressSanitizer.
+"""`python -m fuzz.core`: the store's compiled parser, packed rows and script libraries under AddressSanitizer.
 
 The modules that handle bytes are compiled with the sanitizer in a copy of the package. There they get damaged requests
 and rows, and any arguments. A find is an access outside an object, a result other than that of plain Python, or a
@@ -28,13 +28,14 @@ from causalcast.store.data.forms import counters, packed
 from causalcast.store.data.forms.key import Key
 from causalcast.store.data.rows import compact_timestamp
 from causalcast.store.resp import RequestParser, encode
+from fuzz.script_libraries import libraries
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 OUT: Final = ROOT / "build" / "fuzz" / "core"
-SANITIZED: Final = ("primitives", "numbers", "resp", "rows", "packed", "counters")
+SANITIZED: Final = ("primitives", "numbers", "resp", "rows", "packed", "counters", "shortcuts")
 PLAIN: Final = runpy.run_path(str(compiled.SOURCES / "primitives.py"))
 _PIECES: Final = (b"\r\n", b"\r", b"\n", b"*", b"$", b"-", b"0", b"1", b"9" * 7, b"9" * 19, b"\0", b"\xff", b'"', b" ")
 _OF_DAMAGE: Final = (IndexError, KeyError, OverflowError, TypeError, ValueError, struct.error)
@@ -152,7 +153,7 @@ def _outcome(module: dict[str, Any], name: str, arguments: list[Any]) -> str:
 
 def run(seed: int) -> None:
     """Try one input of each kind. Raises `AssertionError` for a find."""
-    for target in (requests, rows, counts, operations):
+    for target in (requests, rows, counts, operations, libraries):
         target(random.Random(seed))
 
 

@@ -1,4 +1,5 @@
 -- The checks of arguments that Lua's C functions make, for the libraries that are written in Lua.
+local is_shortcut = ...
 local type, tonumber, format = type, tonumber, string.format
 
 local arguments = {}
@@ -8,8 +9,8 @@ function arguments.fail(message)
   local own, level = debug.getinfo(1, "S").source, 1
   repeat
     level = level + 1
-    local frame = debug.getinfo(level, "S")
-  until not frame or frame.source ~= own and frame.what ~= "tail"
+    local frame = debug.getinfo(level, "Sf")
+  until not frame or frame.source ~= own and frame.what ~= "tail" and not is_shortcut[frame.func]
   error(message, level)
 end
 

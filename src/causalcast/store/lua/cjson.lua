@@ -1,6 +1,6 @@
 -- The library `cjson`. Strings are bytes, and are not checked to be UTF-8. Returns the library, and a function that
 -- undoes a script's settings.
-local arguments = ...
+local arguments, _, with_shortcuts = ...
 local fail = arguments.fail
 local byte, char, find, format, gsub = string.byte, string.char, string.find, string.format, string.gsub
 local match, sub, concat = string.match, string.sub, table.concat
@@ -344,6 +344,13 @@ function cjson.decode(...)
   local code, stop = peek(text, at)
   if code and code ~= 0 then refuse_token(text, stop, "the end") end
   return value
+end
+
+-- The shortcuts know only the default settings.
+local for_defaults = with_shortcuts("cjson", cjson)
+for _, name in ipairs({"encode", "decode"}) do
+  local general, shortcut = cjson[name], for_defaults[name]
+  cjson[name] = function(...) return (settings == DEFAULTS.__index and shortcut or general)(...) end
 end
 
 return cjson, function() settings, labels, texts = DEFAULTS.__index, nil, nil end

@@ -1,5 +1,5 @@
 -- The library `cmsgpack`. A value that MessagePack lacks, or a table that is nested too deeply, is packed as nil.
-local arguments, binary = ...
+local arguments, binary, with_shortcuts = ...
 local fail = arguments.fail
 local byte, char, concat, sub = string.byte, string.char, table.concat, string.sub
 local next, type, frexp, huge = next, type, math.frexp, math.huge
@@ -166,4 +166,4 @@ function cmsgpack.unpack_limit(data, limit, offset)
   return read_some(name, data, arguments.integer(limit, 2, name), arguments.integer(offset or 0, 3, name))
 end
 
-return cmsgpack
+return with_shortcuts("cmsgpack", cmsgpack)

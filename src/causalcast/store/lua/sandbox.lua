@@ -238,12 +238,25 @@ end
 -- These are loaded at their first use, since each collection of garbage visits all that is loaded.
 local ON_DEMAND = {bit = true, cjson = true, cmsgpack = true, struct = true}
 local reset_cjson
+local make_shortcut = host.shortcuts and package.loadlib(host.shortcuts, "causalcast_shortcut")
+local is_shortcut = {}
+
+-- A copy of a library with the shortcuts that this build has: see `shortcuts.py`.
+local function with_shortcuts(name, library)
+  local copy = {}
+  for key, general in pairs(library) do
+    local shortcut = make_shortcut and make_shortcut(name .. "." .. key, general, check_time, library.null)
+    if shortcut then is_shortcut[shortcut] = true end
+    copy[key] = shortcut or general
+  end
+  return copy
+end
 
 setmetatable(globals, {__index = function(_, name)
   if not ON_DEMAND[name] then
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
   end
-  local library, reset = load_file(name, load_file("arguments"), load_file("binary"))
+  local library, reset = load_file(name, load_file("arguments", is_shortcut), load_file("binary"), with_shortcuts)
   reset_cjson = reset or reset_cjson
   globals[name] = read_only(library)
   return globals[name]
