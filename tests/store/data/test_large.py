@@ -367,3 +367,22 @@ def test_fields_that_expire_during_a_transfer_go_at_every_site(line, steps, auth
         for each in world.nodes:
             each.sweep()
     assert node.content()["Al"][0] == ("h", [(b"c", b"3")])
+
+
+@pytest.mark.parametrize("kind", ["list", "hash", "set", "zset"])
+@pytest.mark.parametrize("removal", ["del k", "set k x", "flushall", "rename other k"])
+def test_a_rollback_restores_a_moved_value_that_was_then_removed_field_by_field(limits, kind, removal):
+    limits(MAX_SENT_AT_ONCE=1, MAX_PACKED_ELEMENTS=2)
+    world = upgraded(World(1))
+    (node,) = world.nodes
+    fill(node, kind, "l", 10)
+    node("set other 1")
+    content = node.content()
+    with contextlib.suppress(InterruptedError), node.engine.atomic():
+        assert node("rename l k") == "OK"
+        node(removal)
+        raise InterruptedError
+    assert node.content() == content
+    node.restart()
+    assert node.content() == content
+    check_that_nothing_is_left(world)

@@ -288,6 +288,9 @@ class Keyspace:
         key.apply(write, context, self.changing, self.add_all)
         self.unsettled.add(name)
         self._show(key)
+        if self.undo is not None and name not in self.keys:
+            # The undo step of an earlier move holds this key's value, so the fields must return to that very object.
+            self.undo.append(partial(self.keys.setdefault, name, key))
         # WATCH finds out by itself that a key has expired; its removal may come after the WATCH.
         if name in self.interest and (name in values or (existed and not write.expired)):
             self.touched.append(name)
