@@ -386,3 +386,18 @@ def test_a_rollback_restores_a_moved_value_that_was_then_removed_field_by_field(
     node.restart()
     assert node.content() == content
     check_that_nothing_is_left(world)
+
+
+def test_a_joiner_gets_a_moved_key_that_was_empty_while_the_rows_were_given(limits):
+    limits(MAX_SENT_AT_ONCE=1, MAX_PACKED_ELEMENTS=2)
+    world = upgraded(World(1))
+    (node,) = world.nodes
+    fill(node, "list", "l", 10)
+    node("rename l k")
+    node.flush()
+    node("del k")
+    node.give_some(None)
+    node("rpush k a b c")
+    world.join(node)
+    assert world.nodes[1].content() == node.content()
+    check_that_nothing_is_left(world)

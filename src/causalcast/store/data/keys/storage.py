@@ -429,6 +429,8 @@ class KeyStorage:
         copy = _JoinerCopy()
         self._copies.append(copy)
         try:
+            # A key that is absent when its turn comes keeps its owner if it is written again before the next `collect`.
+            yield from [row for name in self.owners for row in self._owner_rows(name)]
             yield from filter(copy.needs, found)
             while copy.moved:
                 (owner, _), part = copy.moved.popitem()
@@ -436,11 +438,14 @@ class KeyStorage:
         finally:
             self._copies.remove(copy)
 
+    def _owner_rows(self, name: Name) -> list[tuple[str, bytes]]:
+        return [(rows.OWNER_MARK + kind + name, owner.encode()) for kind, owner in self.owners.get(name, {}).items()]
+
     def rows_of(self, key: Key) -> Iterator[tuple[str, bytes]]:
         """Yield the rows of a key for a joiner, each as it is when its turn comes."""
         name = key.name
         parts = [(self._owner(name, each.kind), each) for each in key.parts.values() if each.items or each.unsettled]
-        heads = [(rows.OWNER_MARK + kind + name, owner.encode()) for kind, owner in self.owners.get(name, {}).items()]
+        heads = self._owner_rows(name)
         if row := key.row():
             heads.append((rows.KEY_MARK + name, row))
         yield from heads
