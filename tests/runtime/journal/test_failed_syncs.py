@@ -187,18 +187,24 @@ def test_a_backlog_that_cannot_be_written_anew_never_counts_as_synced(tmp_path, 
                 pages.sync()
 
 
-def test_inputs_that_a_failed_sync_has_dropped_from_the_cache_never_count(tmp_path, monkeypatch):
+@pytest.mark.parametrize("page", [1, 2, 4])
+def test_inputs_that_a_failed_sync_has_dropped_never_count_and_the_advised_restart_works(tmp_path, monkeypatch, page):
     def drop(file):
-        os.pwrite(file, bytes(PAGE), PAGE)
+        os.pwrite(file, bytes(PAGE), page * PAGE)
         raise broken()
 
     async def main():
         with contextlib.closing(Journal(tmp_path / "j", OWNER, "every-message")) as journal:
+            journal.write_ahead(BroadcastInput(b"synced", "", 1))
+            await journal.barrier()
             monkeypatch.setattr(tail, "sync_data", drop)
-            journal.write_ahead(BroadcastInput(b"x" * 4 * PAGE, "", 1))
+            journal.write_ahead(BroadcastInput(b"x" * 4 * PAGE, "", 2))
             barrier = journal.barrier()
             await until(lambda: "restart this member" in journal.failure)
         await until(barrier.cancelled)
+        monkeypatch.undo()
+        with contextlib.closing(Journal(tmp_path / "j", OWNER, "every-message")) as journal:
+            assert [each.payload for each in journal.log] == [b"synced"]
 
     run(main())
 
