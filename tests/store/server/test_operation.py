@@ -211,6 +211,35 @@ def test_on_a_full_disk_reads_go_on_and_writes_are_refused_until_there_is_room(c
     assert int(site.client.get("n")) == last > len(acknowledged)
 
 
+FAILING_SYNCS = """\
+import errno, os
+from causalcast.runtime.journal import tail
+def sync(file, real=tail.sync_data):
+    if os.path.exists("broken"):
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+    real(file)
+tail.sync_data = sync
+"""
+
+
+def test_while_syncs_fail_the_write_under_way_gets_an_error_and_reads_go_on(cluster):
+    site = cluster.add("paris")
+    site.kill()
+    site.line[2] = FAILING_SYNCS + site.line[2]
+    site.start()
+    site.client.set("k", 1)
+    (site.folder / "broken").touch()
+    with connect(site.port, socket_timeout=20) as writer, pytest.raises(redis.ResponseError, match="may still take"):
+        writer.set("under way", 1)
+    assert site.client.get("k") == b"1"
+    (site.folder / "broken").unlink()
+    until(lambda: site.client.info("causal")["accepts_writes"])
+    site.client.incr("k")
+    site.kill()
+    site.start()
+    assert site.client.mget("k", "under way") == [b"2", b"1"]
+
+
 def test_export_and_import_keep_all_types_and_deadlines(cluster, capsys):
     site = cluster.add("paris")
     feed(site.port, EVERY_TYPE + STREAMS)

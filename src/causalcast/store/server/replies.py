@@ -22,6 +22,7 @@ from causalcast import (
     JournalError,
     Tag,
 )
+from causalcast.store.server.backlog import is_own_obstacle
 from causalcast.store.server.linger import LINGER_S, Linger
 from causalcast.waiting import QUICK_POLL_S, poll_until
 
@@ -213,9 +214,13 @@ class ReplyGate:
             self._commit_again()
 
     def tick(self) -> None:
-        """Let reads go on if the journal has stalled."""
-        if self._unsynced_since is not None and time.monotonic() - self._unsynced_since > STALL_S:
-            self._release_reads()
+        """Let reads go on if the journal has stalled. If its disk fails, the writes that wait get an error too."""
+        if self._unsynced_since is None or time.monotonic() - self._unsynced_since <= STALL_S:
+            return
+        self._release_reads()
+        # A commit whose sync fails does not end, since the journal tries again.
+        if self._deferred and is_own_obstacle(self._group.status().obstacle):
+            self._fail_writes()
 
     def _release_reads(self) -> None:
         """Write the deferred replies that neither answer a write nor follow such a reply on their connection."""
