@@ -358,3 +358,20 @@ def test_what_a_commit_sends_during_a_pause_of_syncs_leaves_when_the_pause_ends(
         assert got == [b"%d" % number for number in range(120)]
 
     run(main())
+
+
+def test_the_first_write_beside_a_snapshot_does_not_grow_the_tail(tmp_path):
+    entry = BroadcastInput(b"1", "", 1)
+    may_write_snapshots = threading.Event()
+    tail_path = journal_file.tail_of(tmp_path / "j")
+    sizes_before, sizes_after = [], []
+    with closing(Journal(tmp_path / "j", OWNER, "interval")) as journal:
+        journal.write_ahead(entry)
+        for _ in range(4):
+            journal.replace(b"snapshot", before=may_write_snapshots.wait)
+            sizes_before.append(tail_path.stat().st_size)
+            journal.write_ahead(entry)
+            sizes_after.append(tail_path.stat().st_size)
+        may_write_snapshots.set()
+    assert sizes_after[-1] > sizes_after[0]
+    assert sizes_after == sizes_before
