@@ -316,9 +316,12 @@ def test_a_sync_on_the_loop_that_proves_nothing_lets_nothing_leave(tmp_path, mon
                 monkeypatch.setattr(tail, "sync_data", mock.Mock(side_effect=errors))
             a.send(b"1")
             ends = []
-            with mock.patch.object(socket.socket, "send") as send:
+            # The journal's thread wakes the loop through a socket too, perhaps before the commit has returned.
+            senders = []
+            send = mock.Mock(side_effect=lambda *_: senders.append(threading.current_thread()))
+            with mock.patch.object(socket.socket, "send", send):
                 assert not a.try_commit(ends.append, may_block=True)
-            assert not send.called
+            assert threading.current_thread() not in senders
             await until(lambda: ends)
             assert ends == [fault == "failed sync"]
 
