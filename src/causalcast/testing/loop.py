@@ -169,9 +169,10 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:  # type: ignore[override]
         done = self.create_future()
+        called = func.func if isinstance(func, partial) else func
         if CURRENT.get() is not None:
             self.call_later(self.chance.expovariate(1 / MEAN_JOB_S), _run_job, partial(func, *args), done)
-        elif str(getattr(func, "__module__", "")).startswith("causalcast."):
+        elif str(getattr(called, "__module__", "")).startswith("causalcast."):
             _run_job(partial(func, *args), done)
         else:
             done = super().run_in_executor(executor, func, *args)
