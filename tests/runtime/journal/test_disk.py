@@ -378,3 +378,33 @@ def test_the_first_write_beside_a_snapshot_does_not_grow_the_tail(tmp_path):
         may_write_snapshots.set()
     assert sizes_after[-1] > sizes_after[0]
     assert sizes_after == sizes_before
+
+
+@pytest.mark.parametrize("has_later_input", [False, True])
+def test_failing_syncs_block_the_journal_even_if_a_new_volume_has_begun(tmp_path, monkeypatch, has_later_input):
+    entry = BroadcastInput(b"1", "", 1)
+    may_rewrite = threading.Event()
+    failed_syncs = []
+
+    def failing_sync(_):
+        failed_syncs.append(True)
+        if len(failed_syncs) > 1:
+            may_rewrite.wait()
+        raise OSError(errno.EIO, "I/O error")
+
+    async def main():
+        with closing(Journal(tmp_path / "j", OWNER, "every-message")) as journal:
+            with monkeypatch.context() as patch:
+                patch.setattr(tail, "sync_data", failing_sync)
+                journal.write_ahead(entry)
+                sync = journal.synced()
+                await until(lambda: len(failed_syncs) > 1)
+                if has_later_input:
+                    journal.write_ahead(entry)
+                may_rewrite.set()
+                await until(lambda: journal.failure)
+                assert journal.is_blocked
+            await sync
+            assert not journal.is_blocked
+
+    run(main())
