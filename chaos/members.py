@@ -224,6 +224,8 @@ class Report(NamedTuple):
     """That were there at some time."""
     runs: int
     """Of all of them together."""
+    crashed: Sequence[str] = ()
+    """The identities that were killed for good, which neither a recovery nor an eviction in the traces shows."""
 
 
 async def suffer(

@@ -43,7 +43,7 @@ async def run_overlay(setting: Setting, count: int, _durability: str) -> Report:
         finally:
             for member in members:
                 member.destroy()
-    return Report(overlay.faults, len(members), sum(member.runs for member in members))
+    return Report(overlay.faults, len(members), sum(member.runs for member in members), overlay.crashed)
 
 
 class Overlay:
@@ -51,6 +51,8 @@ class Overlay:
 
     def __init__(self, setting: Setting, network: Network, members: list[Member]) -> None:
         self.faults: Counter[str] = Counter()
+        self.crashed: list[str] = []
+        """The killed identities. An overlay has no journals and evicts nobody, so the audit must be told of these."""
         self._setting = setting
         self._network = network
         self._members = {member.name: member for member in members}
@@ -86,6 +88,9 @@ class Overlay:
             self._replacing = True
             if kind == "deploy" and member is not self._stays_older:
                 member.environment = None
+            if kind == "kill":
+                present_trace = max(member.trace_files(), key=lambda path: path.stat().st_mtime_ns)
+                self.crashed.append(present_trace.stem)
             await member.restart(fault.lasts, gently=kind == "deploy")
             await self._heard([member])
             self._replacing = False

@@ -146,6 +146,7 @@ def _run_part(part: Part, setting: Setting, members: int, durability: str, engin
         out=folder / "audit",
         engine=engine,
         grace=GRACE_SECONDS,
+        crashed=report.crashed,
         progress=lambda step: setting.say(f"  {step}"),
     )
     write_report(result, folder / "audit" / "report.html")

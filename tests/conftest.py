@@ -12,6 +12,8 @@ from hypothesis import HealthCheck, settings
 
 from harness import fork_server
 from harness.limits import set_limits
+from harness.processes import RunError
+from harness.releases import LAST_RELEASE, environment_of
 from tests.quick import Quick
 from tests.repeat import Repeat
 
@@ -89,3 +91,14 @@ def pytest_collection_finish():
     """Keep the modules and the thousands of collected tests out of every later garbage collection."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture
+def last_release():
+    """The environment that imports the last release. A clone without that commit skips the test."""
+    try:
+        return environment_of(LAST_RELEASE)
+    except RunError as error:
+        if "this clone lacks" not in str(error):
+            raise
+        pytest.skip(str(error))

@@ -2,8 +2,6 @@
 
 import pytest
 
-from harness.processes import RunError
-from harness.releases import LAST_RELEASE, environment_of
 from harness.store_sites import Cluster, until
 
 ELEMENTS = 1000
@@ -17,16 +15,6 @@ redis.call('del', KEYS[2])
 return redis.call('lpush', KEYS[1], unpack(elements))
 """
 """It writes more than a message takes, so its operations are condensed."""
-
-
-@pytest.fixture
-def last_release():
-    try:
-        return environment_of(LAST_RELEASE)
-    except RunError as error:
-        if "this clone lacks" not in str(error):
-            raise
-        pytest.skip(str(error))
 
 
 def work_on_large_values(client, prefix):

@@ -96,3 +96,13 @@ def test_replicas_of_one_configuration_stay_one_group_without_an_operator(tmp_pa
     assert outcome["faults"]["crash"]
     assert outcome["runs"] > outcome["members"]
     assert outcome["deliveries"] > outcome["messages"] > 0
+
+
+@pytest.mark.long
+@pytest.mark.soak
+@pytest.mark.usefixtures("last_release")
+def test_the_audit_passes_when_a_member_of_an_overlay_is_killed_and_replaced(tmp_path: Path) -> None:
+    outcome = outcome_of("overlay", tmp_path, 5)
+    assert outcome["faults"]["kill"]
+    assert outcome["runs"] > outcome["members"]
+    assert outcome["deliveries"] > outcome["messages"] > 0
