@@ -7,7 +7,7 @@ import time
 from causalcast import datatypes
 from harness.ports import free_address
 from harness.processes import Child
-from harness.releases import FORMAT_1_RELEASE, LAST_RELEASE, environment_of
+from harness.releases import FORMAT_1_RELEASE, FORMAT_2_RELEASE, environment_of
 
 PATIENCE_S = 90
 EARLIER = """
@@ -76,8 +76,8 @@ asyncio.run(main(*sys.argv[1:]))
 """
 
 
-def test_a_replica_of_the_last_release_agrees_on_defaults_windows_and_migrations(tmp_path):
-    environment = environment_of(LAST_RELEASE)
+def test_a_replica_of_0_1_2_agrees_on_defaults_windows_and_migrations(tmp_path):
+    environment = environment_of(FORMAT_2_RELEASE)
 
     async def run():
         async with datatypes.open("new", listen="127.0.0.1:0", journal=tmp_path / "new") as new:

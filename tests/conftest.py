@@ -13,7 +13,7 @@ from hypothesis import HealthCheck, settings
 from harness import fork_server
 from harness.limits import set_limits
 from harness.processes import RunError
-from harness.releases import LAST_RELEASE, environment_of
+from harness.releases import FORMAT_2_RELEASE, LAST_RELEASE, environment_of
 from tests.quick import Quick
 from tests.repeat import Repeat
 
@@ -96,8 +96,18 @@ def pytest_collection_finish():
 @pytest.fixture
 def last_release():
     """The environment that imports the last release. A clone without that commit skips the test."""
+    return environment_or_skip(LAST_RELEASE)
+
+
+@pytest.fixture
+def format_2_release():
+    """Likewise for the last release whose store lacks format 3."""
+    return environment_or_skip(FORMAT_2_RELEASE)
+
+
+def environment_or_skip(release):
     try:
-        return environment_of(LAST_RELEASE)
+        return environment_of(release)
     except RunError as error:
         if "this clone lacks" not in str(error):
             raise

@@ -15,7 +15,6 @@ STARTED_FROM_OUTSIDE = {
     "causalcast.__main__",
     "causalcast.audit.engine.daemon",  # Spark starts its workers with it
     "causalcast.pytest_plugin",
-    "causalcast.testing",
     # The command loads a sub-command only when it is used, and the audit does so with its public names.
     *(f"causalcast.cli.{target.partition(':')[0]}" for target in _COMMANDS.values()),
     *(f"causalcast.audit.{module}" for module in ("pipeline", *_MODULES.values())),

@@ -12,13 +12,13 @@ from causalcast.lab import experiment, metrics
 from causalcast.protocols import STACKS
 
 BELOW = {
-    "": "audit datatypes model protocols simulation trace lab.export runtime.metrics trace.importers",
+    "": "audit datatypes model protocols simulation testing trace lab.export runtime.metrics trace.importers",
     "model.": "errors properties",
     "protocols.": "dissemination membership ordering port",
     "simulation.": "check explorer schedule shrink",
 }
 MODULES = ["causalcast", *(f"causalcast.{above}{name}" for above, names in BELOW.items() for name in names.split())]
-NOT_CALLED = re.compile(r"Group|Topic|State|Replica|Shared\w+")
+NOT_CALLED = re.compile(r"Group|Topic|State|Replica|Site|Shared\w+")
 """Users get objects of these classes, and never make one."""
 
 

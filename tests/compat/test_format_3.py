@@ -53,9 +53,9 @@ def formats_in_use(cluster):
 
 
 @pytest.mark.long
-def test_large_values_reach_a_site_of_the_last_release_and_format_3_begins_after_its_upgrade(tmp_path, last_release):
+def test_large_values_reach_a_site_of_0_1_2_and_format_3_begins_after_its_upgrade(tmp_path, format_2_release):
     with Cluster(tmp_path, "--set", "script-time-limit=60000", direct=True) as cluster:
-        old = cluster.add("paris", environment=last_release)
+        old = cluster.add("paris", environment=format_2_release)
         new = cluster.add("tokyo")
         until(lambda: format_read_by_other(new) == 2, "the old site's probe")
         work_on_large_values(new.client, "before")
