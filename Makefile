@@ -31,9 +31,9 @@ demo-store: $(VENV)/.has-clients compile ## Celery, a rate limiter, sessions and
 	@$(BIN)/python -m demo.store
 
 conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node/package.json build/arq compile ## The audit on RabbitMQ and Celery; the web examples on real servers; the store under real clients and the suites of Redis, redis-py and nine libraries (Debian 12, tclsh, npm, unshare, ip)
-	@$(BIN)/python scripts/sidekiq.py
-	@$(BIN)/python scripts/rabbitmq.py
-	$(BIN)/pytest -n 3 --dist loadfile conformance
+	@$(BIN)/python tools/scripts/sidekiq.py
+	@$(BIN)/python tools/scripts/rabbitmq.py
+	$(BIN)/pytest -n 3 --dist loadfile tools/conformance
 	$(BIN)/python -m conformance.redis_suite
 	$(BIN)/python -m conformance.redis_py
 	$(BIN)/python -m conformance.libraries
@@ -82,7 +82,7 @@ test-pure: $(VENV)/.has-dev $(VENV)/.has-programs ## The store's tests with its 
 	CAUSALCAST_PURE=1 $(BIN)/pytest -p no:cacheprovider tests/store
 
 compile: $(VENV)/.has-tools ## Compile the store's core, if there is a C compiler
-	@$(BIN)/python scripts/compile_store.py
+	@$(BIN)/python tools/scripts/compile_store.py
 
 test-quick: $(VENV)/.has-dev ## The tests that start neither a child process nor Spark; TESTS=tests/runtime for a part
 	$(BIN)/pytest --quick -n auto --dist worksteal $(TESTS)
@@ -93,14 +93,14 @@ OLDEST_TESTS := tests/audit/test_engines.py::test_a_violation_is_shown_with_stat
 	tests/cli/test_status.py::test_prometheus_gets_counters_tables_and_links \
 	tests/audit/queues/test_rules.py::test_a_consumer_alone_is_judged_by_its_offsets tests/audit/test_verdicts.py tests/lab/test_compare.py
 test-oldest: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-oldest ## A quick part of the tests on the oldest libraries that pyproject.toml allows
-	$(BIN)/python scripts/oldest.py -p no:cacheprovider $(OLDEST_TESTS)
+	$(BIN)/python tools/scripts/oldest.py -p no:cacheprovider $(OLDEST_TESTS)
 
 test-spark: $(VENV)/.has-dev $(VENV)/.has-java ## All tests that start Spark: on a Connect server, then on PySpark 3.5 (Java 17)
 	CAUSALCAST_TEST_SPARK=connect $(BIN)/pytest -m spark --deselect tests/audit/test_cluster.py tests/audit tests/lab
-	$(BIN)/python scripts/oldest.py -m spark tests/audit tests/lab
+	$(BIN)/python tools/scripts/oldest.py -m spark tests/audit tests/lab
 
 pins: $(VENV)/.has-dev ## Renew constraints.txt and constraints-oldest.txt, the versions that these targets install
-	$(BIN)/python scripts/pins.py
+	$(BIN)/python tools/scripts/pins.py
 
 lint: $(VENV)/.has-dev $(VENV)/.has-java ## Lint, formatting, types and import contracts only
 	$(BIN)/ruff check
@@ -109,7 +109,7 @@ lint: $(VENV)/.has-dev $(VENV)/.has-java ## Lint, formatting, types and import c
 	$(BIN)/lint-imports --no-logo --no-cache
 
 bench: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-redis $(VENV)/.has-clients compile ## The benchmarks; figures are printed and kept in build/bench/
-	@for bench in $(basename $(notdir $(wildcard benchmarks/bench_*.py))); do echo "== $$bench"; $(BIN)/python -m benchmarks.$$bench || exit 1; done
+	@for bench in $(basename $(notdir $(wildcard tools/benchmarks/bench_*.py))); do echo "== $$bench"; $(BIN)/python -m benchmarks.$$bench || exit 1; done
 
 SIZES := 1000000,10000000
 bench-audit: $(VENV)/.has-dev $(VENV)/.has-java ## The audit's benchmark alone, at SIZES=1000000,10000000 events
@@ -123,57 +123,57 @@ dist: $(VENV)/.has-dev $(VENV)/.has-redis ## Build the sdist and the wheel in di
 	@$(BIN)/python -m tests.compat.distribution
 
 java: $(VENV)/.has-audit ## Find or install a Java for Spark
-	@$(BIN)/python scripts/java.py
+	@$(BIN)/python tools/scripts/java.py
 
 browser: $(VENV)/.has-dev ## Find or install a browser for the tests of the report
-	@$(BIN)/python scripts/browser.py
+	@$(BIN)/python tools/scripts/browser.py
 
 clean: ## Remove what the targets made, except .venv
 	rm -rf build dist site .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
 
 $(VENV)/.has-python:
-	@python=$$(scripts/find_python $(PYTHON)) && echo "Making $(VENV) with $$python ..." && "$$python" -m venv --clear $(VENV)
+	@python=$$(tools/scripts/find_python $(PYTHON)) && echo "Making $(VENV) with $$python ..." && "$$python" -m venv --clear $(VENV)
 	@touch $@
 
 $(VENV)/.has-tools: $(VENV)/.has-python constraints.txt
-	@$(BIN)/python scripts/install.py
+	@$(BIN)/python tools/scripts/install.py
 	@touch $@
 
 $(VENV)/.has-oldest: $(VENV)/.has-tools constraints-oldest.txt
-	@$(BIN)/python scripts/oldest.py
+	@$(BIN)/python tools/scripts/oldest.py
 	@touch $@
 
 $(VENV)/.has-audit: $(VENV)/.has-tools pyproject.toml
-	@$(BIN)/python scripts/install.py audit,speed
+	@$(BIN)/python tools/scripts/install.py audit,speed
 	@touch $@
 
 $(VENV)/.has-dev: $(VENV)/.has-tools pyproject.toml
-	@$(BIN)/python scripts/install.py audit,speed,dev
+	@$(BIN)/python tools/scripts/install.py audit,speed,dev
 	@touch $@ $(VENV)/.has-audit
 
 $(VENV)/.has-docs: $(VENV)/.has-tools pyproject.toml
-	@$(BIN)/python scripts/install.py docs
+	@$(BIN)/python tools/scripts/install.py docs
 	@touch $@
 
 $(VENV)/.has-java: $(VENV)/.has-audit
-	@$(BIN)/python scripts/java.py
+	@$(BIN)/python tools/scripts/java.py
 	@touch $@
 
-$(VENV)/.has-programs: $(VENV)/.has-python scripts/nats_server.py
-	@$(BIN)/python scripts/browser.py
-	@$(BIN)/python scripts/redis_server.py
-	@$(BIN)/python scripts/nats_server.py
+$(VENV)/.has-programs: $(VENV)/.has-python tools/scripts/nats_server.py
+	@$(BIN)/python tools/scripts/browser.py
+	@$(BIN)/python tools/scripts/redis_server.py
+	@$(BIN)/python tools/scripts/nats_server.py
 	@touch $@
 
 $(VENV)/.has-store: $(VENV)/.has-tools pyproject.toml
-	@$(BIN)/python scripts/install.py store,speed,metrics
+	@$(BIN)/python tools/scripts/install.py store,speed,metrics
 	@touch $@
 
-$(VENV)/.has-clients: $(VENV)/.has-store conformance/requirements.txt
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -r conformance/requirements.txt
+$(VENV)/.has-clients: $(VENV)/.has-store tools/conformance/requirements.txt
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -r tools/conformance/requirements.txt
 	@touch $@
 
-build/node/package.json: conformance/programs/package.json
+build/node/package.json: tools/conformance/programs/package.json
 	@mkdir -p $(@D) && cp $< $@
 	@npm install --prefix $(@D) --silent --no-audit --no-fund --ignore-scripts || { rm $@; exit 1; }
 
@@ -182,5 +182,5 @@ build/arq: $(VENV)/.has-python
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --upgrade --target $@ arq==0.28.0
 
 $(VENV)/.has-redis: $(VENV)/.has-python
-	@$(BIN)/python scripts/redis_server.py
+	@$(BIN)/python tools/scripts/redis_server.py
 	@touch $@

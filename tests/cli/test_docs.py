@@ -37,7 +37,7 @@ def page(name: str) -> str:
 )
 def test_the_tables_that_scripts_write_are_current(script: str) -> None:
     done = subprocess.run(
-        [sys.executable, str(ROOT / "scripts" / script), "--check"],
+        [sys.executable, str(ROOT / "tools" / "scripts" / script), "--check"],
         capture_output=True,
         text=True,
         check=False,
@@ -87,7 +87,7 @@ def test_the_api_reference_has_every_exported_name(package: str) -> None:
 def test_the_page_renders_whole_and_is_in_the_navigation(path: Path) -> None:
     prose = re.sub(r"(?s)<pre>.*?</pre>", "", rendered(path))
     assert not re.findall(r"(?m)^(?:<p>)? *(?:\||- |```).*", prose), "a table, list or code block is cut"
-    assert not re.search(r"--8 ?<", path.read_text(encoding="utf-8")), "use scripts/listings.py"
+    assert not re.search(r"--8 ?<", path.read_text(encoding="utf-8")), "use tools/scripts/listings.py"
     assert path.parent == ROOT or f": {path.relative_to(ROOT / 'docs')}\n" in (ROOT / "mkdocs.yml").read_text(
         encoding="utf-8"
     )
@@ -117,7 +117,7 @@ def test_the_pages_of_the_mapping_name_every_field_event_and_preset() -> None:
 
 
 def test_every_link_between_pages_and_from_the_readme_leads_somewhere() -> None:
-    for source in (*PAGES, ROOT / "tests/README.md", ROOT / "chaos/README.md"):
+    for source in (*PAGES, ROOT / "tests/README.md", ROOT / "tools/chaos/README.md"):
         for file, anchor in re.findall(r'(?:href|src)="([^"#:]*)(?:#([^"]*))?"', rendered(source)):
             target = source.parent / file if file else source
             assert target.exists(), f"{source.name}: {file}"

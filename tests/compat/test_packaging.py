@@ -89,7 +89,7 @@ def test_links_come_from_the_remote_without_its_credentials(clone, remote):
 
 
 def test_a_wheel_built_from_the_source_distribution_is_complete(clone, tmp_path):
-    for name in ("src", "scripts"):
+    for name in ("src", "tools/scripts"):
         shutil.copytree(ROOT / name, clone / name, ignore=shutil.ignore_patterns("__pycache__", "_compiled"))
     git(clone, "remote", "add", "origin", "https://example.org/a/b")
     build = (sys.executable, "-m", "hatchling", "build", "-d", tmp_path, "-t")
@@ -119,7 +119,7 @@ def test_a_wheel_built_from_the_source_distribution_is_complete(clone, tmp_path)
 
 @pytest.mark.skipif(not compiled.in_use(), reason="the core is not compiled: make compile")
 def test_a_wheel_has_the_compiled_core_where_there_is_a_compiler(clone, tmp_path):
-    for name in ("src", "scripts"):
+    for name in ("src", "tools/scripts"):
         shutil.copytree(ROOT / name, clone / name, ignore=shutil.ignore_patterns("__pycache__", "_compiled", "results"))
     for types in (clone / "src").rglob("*.pxd"):
         if types.stem != "primitives":  # all would take minutes
@@ -152,7 +152,7 @@ def test_the_changelog_begins_with_the_version_that_is_built():
 def test_the_commit_of_an_earlier_release_stands_only_in_the_table_of_releases_and_in_the_harness():
     for release, commit in COMMITS.items():
         found = call(ROOT, "git", "grep", commit, "--", ":!tests/compat/stored", ":!*.json").splitlines()
-        assert [line.partition(":")[0] for line in found] == ["docs/operate/upgrading.md", "harness/releases.py"]
+        assert [line.partition(":")[0] for line in found] == ["docs/operate/upgrading.md", "tools/harness/releases.py"]
         assert f"| {release} | {commit} |" in found[0]
 
 
@@ -193,5 +193,5 @@ def test_every_requirement_is_pinned_within_its_range(file, left_out):
     ]
     for wanted in map(Requirement, [*project["dependencies"], *extras]):
         if wanted.name != "causalcast":
-            assert wanted.name in pins, "run scripts/pins.py --keep"
+            assert wanted.name in pins, "run tools/scripts/pins.py --keep"
             assert pins[wanted.name] in wanted.specifier

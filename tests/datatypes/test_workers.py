@@ -1,4 +1,4 @@
-"""Workers in the slots of a folder, on the network of a cluster. `conformance/test_web.py` has real servers."""
+"""Workers in the slots of a folder, on the network of a cluster. `tools/conformance/test_web.py` has real servers."""
 
 from __future__ import annotations
 

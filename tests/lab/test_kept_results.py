@@ -14,7 +14,7 @@ from tests.lab.miniatures import BUNDLED, observed, recorded
 def test_a_bundled_result_is_of_todays_code_or_marked(name: str) -> None:
     kept = summary.read(BUNDLED, name)
     assert kept is not None
-    assert kept.older or observed(load(name), kept) == recorded().get(name), f"run scripts/kept_results.py {name}"
+    assert kept.older or observed(load(name), kept) == recorded().get(name), f"run tools/scripts/kept_results.py {name}"
 
 
 def test_a_changed_protocol_is_noticed_in_a_result_that_took_hours(monkeypatch: pytest.MonkeyPatch) -> None:

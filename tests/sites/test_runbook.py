@@ -13,7 +13,7 @@ SECTIONS = {
 }
 FUNCTIONS = {
     (file.stem, node.name): node
-    for file in (ROOT / "chaos/sites").glob("*.py")
+    for file in (ROOT / "tools/chaos/sites").glob("*.py")
     for node in ast.walk(ast.parse(file.read_text(encoding="utf-8")))
     if isinstance(node, ast.AsyncFunctionDef)
 }

@@ -24,7 +24,7 @@ def test_each_command_has_a_case_or_a_reason():
     World(1)  # a site enters the commands
     measured = {find(words).name for line in LINES for words in requests(line)}
     excused = {name for name in every_command() for pattern in PATTERNS if fnmatchcase(name, pattern)}
-    assert every_command().keys() - measured - excused == set(), "add to benchmarks/store/command_cases.py"
+    assert every_command().keys() - measured - excused == set(), "add to tools/benchmarks/store/command_cases.py"
     assert [each for each in PATTERNS if not any(fnmatchcase(name, each) for name in excused - measured)] == []
 
 

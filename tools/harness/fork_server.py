@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-ROOT: Final = Path(__file__).resolve().parent.parent
+ROOT: Final = Path(__file__).resolve().parents[2]
 COMMAND: Final = str(Path(sys.executable).with_name("causalcast"))
 AFRESH: Final = {"PYTHON_STARTS_AFRESH": "1"}
 """Variables for a process whose start or whose memory is the subject of a test."""

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 OUT = Path("build/fuzz")
-SOURCE = Path(__file__).parent.parent / "src" / "causalcast"
+SOURCE = Path(__file__).parents[2] / "src" / "causalcast"
 NOT_REACHED = ("datatypes", "protocols/tree", "runtime/api", "trace")
 """Packages that the targets import but never run. Instrumenting them would take seconds."""
 

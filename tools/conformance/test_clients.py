@@ -1,4 +1,4 @@
-"""Real client libraries at two sites, with the homes that the manual names: `pytest conformance`."""
+"""Real client libraries at two sites, with the homes that the manual names: `pytest tools/conformance`."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from harness.ports import HOST, free_port, free_range
 from harness.processes import SyncChild
 
-EXAMPLES = Path(__file__).resolve().parents[1] / "examples" / "web"
+EXAMPLES = Path(__file__).resolve().parents[2] / "examples" / "web"
 PATIENCE_S = 180
 REQUESTS_IN_A_LIFE = 15
 PORTS = 16

@@ -33,7 +33,7 @@ from fuzz.script_libraries import libraries
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-ROOT: Final = Path(__file__).resolve().parent.parent
+ROOT: Final = Path(__file__).resolve().parents[2]
 OUT: Final = ROOT / "build" / "fuzz" / "core"
 SANITIZED: Final = ("primitives", "numbers", "resp", "rows", "packed", "counters", "shortcuts")
 PLAIN: Final = runpy.run_path(str(compiled.SOURCES / "primitives.py"))
@@ -159,7 +159,7 @@ def run(seed: int) -> None:
 
 def _sanitized_copy() -> dict[str, str]:
     """Build the copy, and return the environment in which it runs."""
-    for folder in ("src", "scripts"):
+    for folder in ("src", "tools/scripts"):
         ignore = shutil.ignore_patterns("__pycache__", compiled.FOLDER, "results")
         shutil.rmtree(OUT / folder, ignore_errors=True)
         shutil.copytree(ROOT / folder, OUT / folder, ignore=ignore)
@@ -167,7 +167,7 @@ def _sanitized_copy() -> dict[str, str]:
         if types.stem not in SANITIZED:
             types.unlink()
     environment = os.environ | {"CFLAGS": "-fsanitize=address -g", compiled.PURE_VARIABLE: ""}
-    subprocess.run([sys.executable, OUT / "scripts" / "compile_store.py"], env=environment, check=True)
+    subprocess.run([sys.executable, OUT / "tools" / "scripts" / "compile_store.py"], env=environment, check=True)
     asking = [os.environ.get("CC", "cc"), "-print-file-name=libasan.so"]
     library = subprocess.run(asking, capture_output=True, text=True, check=True).stdout.strip()
     # Python's own allocator would hide the ends of small objects.

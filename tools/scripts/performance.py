@@ -1,4 +1,4 @@
-"""The parts of docs/reference/performance.md that follow from `benchmarks/results`: summary, charts and tables."""
+"""The parts of docs/reference/performance.md that follow from `tools/benchmarks/results`: summary, charts and tables."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 PAGE = "reference/performance.md"
-RESULTS = DOCS.parent / "benchmarks" / "results"
+RESULTS = DOCS.parent / "tools" / "benchmarks" / "results"
 
 HEADINGS = {
     # Delivery and groups

@@ -1,7 +1,7 @@
 """Install causalcast and some of its extras into the environment that runs this, on one line of progress.
 
-    .venv/bin/python scripts/install.py
-    .venv/bin/python scripts/install.py audit,speed
+    .venv/bin/python tools/scripts/install.py
+    .venv/bin/python tools/scripts/install.py audit,speed
 
 The installer's output goes to build/install.log; its last lines are shown when it fails. Standard library only.
 """
@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 from typing import TextIO
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 LOG = ROOT / "build" / "install.log"
 PINS = ROOT / "constraints.txt"
 OLDEST = ROOT / "constraints-oldest.txt"
@@ -100,7 +100,7 @@ def _sources() -> list[str]:
 
 def _logged(command: list[str], log: TextIO, progress: Progress) -> bool:
     """Run an installer, and say whether it succeeded."""
-    environment = {"DIST_EXTRA_CONFIG": str(ROOT / "scripts" / "wheels.cfg"), **os.environ}
+    environment = {"DIST_EXTRA_CONFIG": str(ROOT / "tools" / "scripts" / "wheels.cfg"), **os.environ}
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, cwd=ROOT, env=environment
     ) as installer:

@@ -26,16 +26,11 @@ import asyncio
 import multiprocessing
 import os
 import signal
-import sys
 import tempfile
 from contextlib import AsyncExitStack, ExitStack
 from operator import truediv
-from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING, NamedTuple, cast
-
-if __package__ in (None, ""):
-    sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import causalcast
 from benchmarks.delivery_peers import PAYLOAD, Load, await_start, nats_server, run_bare, run_nats

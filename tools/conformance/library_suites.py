@@ -19,7 +19,7 @@ class Suite(NamedTuple):
     left_out: Mapping[str, str] = {}
     """The expressions of `pytest -k` for the tests that are not run, each with the reason."""
     fixtures: Mapping[str, str] = {}
-    """By a file of the suite, the file in conformance/fixtures that is appended to it."""
+    """By a file of the suite, the file in tools/conformance/fixtures that is appended to it."""
     port: int = 6379
     timed: Mapping[str, str] = {}
     """Regular expressions for the tests that allow a write less time than two syncs may take, each with its bound."""

@@ -42,7 +42,7 @@ class Machine:
         self.client = SiteClient(orders) if orders.kind == "store" else MemberClient(orders)
         self.may_be_refused = False
         """A site may end because its clone or its original still had the name."""
-        paths = filter(None, (environment.get("PYTHONPATH"), str(ROOT)))
+        paths = filter(None, (environment.get("PYTHONPATH"), str(ROOT / "tools")))
         self._environment = environment | {"PYTHONPATH": os.pathsep.join(paths)}
         self._process: SyncChild | None = None
 

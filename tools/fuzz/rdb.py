@@ -12,7 +12,7 @@ from causalcast.store.rdb.model import RdbError, RdbKey, RdbValue, crc64
 from causalcast.store.rdb.reading import read_file, read_payload
 from causalcast.store.rdb.writing import payload
 
-SAMPLES: Final = Path(__file__).parent.parent / "tests/store/rdb"
+SAMPLES: Final = Path(__file__).parents[2] / "tests/store/rdb"
 ROOM_BYTES: Final = 2**24
 
 

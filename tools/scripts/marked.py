@@ -10,23 +10,23 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-DOCS = Path(__file__).resolve().parent.parent / "docs"
+DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 
 def keep_current(name: str, source: str, script: str, text: str) -> int:
     """Write `text` between the marks of the page `name`; with `--check` only say whether it is there already.
 
-    The marks are `<!-- from SOURCE: scripts/SCRIPT writes what follows -->` and one for the end.
+    The marks are `<!-- from SOURCE: tools/scripts/SCRIPT writes what follows -->` and one for the end.
     Returns the exit status.
     """
     path = DOCS / name
-    begin = f"<!-- from {source}: scripts/{script} writes what follows -->\n"
-    end = f"<!-- end of what scripts/{script} writes -->\n"
+    begin = f"<!-- from {source}: tools/scripts/{script} writes what follows -->\n"
+    end = f"<!-- end of what tools/scripts/{script} writes -->\n"
     page = path.read_text(encoding="utf-8")
     before, first, rest = page.partition(begin)
     _, last, after = rest.partition(end)
     if not (first and last):
-        raise SystemExit(f"{path}: the marks around what scripts/{script} writes are missing")
+        raise SystemExit(f"{path}: the marks around what tools/scripts/{script} writes are missing")
     return store(path, f"{before}{begin}\n{text}\n{end}{after}", script)
 
 
@@ -35,7 +35,7 @@ def store(path: Path, text: str, script: str) -> int:
     if path.read_text(encoding="utf-8") == text:
         return 0
     if "--check" in sys.argv[1:]:
-        print(f"{path} is not current: run python scripts/{script}", file=sys.stderr)
+        print(f"{path} is not current: run python tools/scripts/{script}", file=sys.stderr)
         return 1
     path.write_text(text, encoding="utf-8")
     return 0

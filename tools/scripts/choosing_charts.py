@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from marked import bar_chart, keep_current
 
-RESULTS = Path(__file__).resolve().parent.parent / "src" / "causalcast" / "lab" / "results" / "choosing.json"
+RESULTS = Path(__file__).resolve().parents[2] / "src" / "causalcast" / "lab" / "results" / "choosing.json"
 
 MEMBERS = 100
 """The largest group in which every stack was run."""

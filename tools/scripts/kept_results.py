@@ -1,7 +1,7 @@
 """Keep the record by which a test tells whether the bundled results are still those of today's code.
 
-    python scripts/kept_results.py [NAME ...]
-    python scripts/kept_results.py --older NAME "what has changed"
+    python tools/scripts/kept_results.py [NAME ...]
+    python tools/scripts/kept_results.py --older NAME "what has changed"
 
 For each result whose record is out of date, the cheapest cells of each stack are run again. If their figures repeat,
 the record is renewed. If not, make the result again, or mark it with `--older`. Exit status 1 if one does not repeat.
@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-sys.path.insert(0, str(Path(__file__).parents[1]))
+sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from causalcast.lab import grid, summary, task
 from causalcast.lab.experiment import Experiment, current_names, load

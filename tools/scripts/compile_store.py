@@ -28,7 +28,7 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 STORE = ROOT / "src" / "causalcast" / "store"
 CORE = runpy.run_path(str(STORE / "compiled.py"))
 # Cython's checks of bounds, of None and of conversions all stay on.
