@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import causalcast
-from causalcast.store.engine.acl import Users
+from causalcast.store.engine.access.acl import Users
 from causalcast.whole_files import put_in_place, replacing
 
 

@@ -9,7 +9,7 @@ from tests.audit.histories import Execution, mutate
 from tests.audit.oracle import Contradiction, Oracle
 
 if TYPE_CHECKING:
-    from causalcast.audit.findings.case import ViolationCase
+    from causalcast.audit.broadcasts.findings.case import ViolationCase
 
 Row = dict[str, Any]
 WITH_CAUSE = {"causal-order", "fifo-order", "missing-cause"}

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 from hypothesis import strategies as st
 
-from causalcast.audit.carried import stages
+from causalcast.audit.broadcasts.carried import stages
 from causalcast.trace.importers import ClockedEvent
 
 if TYPE_CHECKING:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from causalcast.audit import pipeline, stages
-from causalcast.audit.logs.bundles import bundle
+from causalcast.audit import pipeline
+from causalcast.audit.broadcasts import stages
+from causalcast.audit.broadcasts.logs.bundles import bundle
 from causalcast.audit.reading.reader import from_rows
 
 if TYPE_CHECKING:
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
 
     import pyarrow as pa
 
-    from causalcast.audit.findings.case import ViolationCase
+    from causalcast.audit.broadcasts.findings.case import ViolationCase
 
 run_audit = partial(pipeline.run_audit, engine="local")
 

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 import numpy as np
 import pytest
 
-from causalcast.audit.causality import blocks
+from causalcast.audit.broadcasts.causality import blocks
+from causalcast.audit.broadcasts.logs.bundles import bundle
+from causalcast.audit.broadcasts.stages import judge
 from causalcast.audit.engine import depot
 from causalcast.audit.engine.base import LocalEngine
-from causalcast.audit.logs.bundles import bundle
 from causalcast.audit.reading.quarantine import NO_BAD_ROWS
-from causalcast.audit.stages import judge
 from harness.limits import set_limits
 from tests.audit.agreement import Row, history, spoil
 from tests.audit.local import table

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from causalcast.audit.carried import stages
+from causalcast.audit.broadcasts.carried import stages
+from causalcast.audit.broadcasts.findings.outputs import to_json
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.findings.outputs import to_json
 from causalcast.trace.importers import ClockedEvent, opentelemetry, write_import
 from tests.audit.carried import breaches, executions
 from tests.audit.local import run_audit

@@ -7,10 +7,10 @@ import random
 import numpy as np
 import pytest
 
-from causalcast.audit.causality import closure
-from causalcast.audit.causality import closure_many_topics as matrices
-from causalcast.audit.causality.closure_many_origins import close_by_predecessors
-from causalcast.audit.causality.side_by_side import Messages
+from causalcast.audit.broadcasts.causality import closure
+from causalcast.audit.broadcasts.causality import closure_many_topics as matrices
+from causalcast.audit.broadcasts.causality.closure_many_origins import close_by_predecessors
+from causalcast.audit.broadcasts.causality.side_by_side import Messages
 
 
 def draw(rng: random.Random, *, cyclic: bool = False) -> tuple[np.ndarray, np.ndarray]:

@@ -11,9 +11,9 @@ import pytest
 
 from benchmarks.audit_traces import write_relay
 from benchmarks.spark_cluster import SPARK, cluster
-from causalcast.lab import grid, summary
 from causalcast.lab.experiment import load
-from causalcast.lab.task import measure
+from causalcast.lab.sweeps import grid, summary
+from causalcast.lab.sweeps.task import measure
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ DRIVER = """
 import sys
 from pathlib import Path
 from causalcast.audit import run_audit
-from causalcast.audit.causality import blocks
+from causalcast.audit.broadcasts.causality import blocks
 from causalcast.audit.engine.session import spark_session
 from causalcast.cli import main
 

@@ -19,8 +19,9 @@ import pyarrow.parquet as pq
 import pyspark
 import pytest
 
-from causalcast.audit import InputUnusable, audit_in_session, intake, run_audit
-from causalcast.audit.carried import check
+from causalcast.audit import InputUnusable, audit_in_session, run_audit
+from causalcast.audit.broadcasts import intake
+from causalcast.audit.broadcasts.carried import check
 from causalcast.audit.engine import progress
 from causalcast.audit.engine import spark as engine
 from causalcast.audit.engine.base import LocalEngine

@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING, Any
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import InputUnusable, assert_causal, audit_in_session, stages
-from causalcast.audit.causality import blocks
-from causalcast.audit.findings.outputs import to_json
-from causalcast.audit.live.window import RowWindow
-from causalcast.audit.logs.bundles import bundle, split
-from causalcast.audit.logs.subscriptions import TopicSubscriptions
-from causalcast.audit.measures.entitlements import first_rows
+from causalcast.audit import InputUnusable, assert_causal, audit_in_session
+from causalcast.audit.broadcasts import stages
+from causalcast.audit.broadcasts.causality import blocks
+from causalcast.audit.broadcasts.findings.outputs import to_json
+from causalcast.audit.broadcasts.live.window import RowWindow
+from causalcast.audit.broadcasts.logs.bundles import bundle, split
+from causalcast.audit.broadcasts.logs.subscriptions import TopicSubscriptions
+from causalcast.audit.broadcasts.measures.entitlements import first_rows
 from causalcast.audit.result import EXCUSES
 from causalcast.audit.rules import AuditRules
 from causalcast.model.properties import Entry, History, across_topics
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
 
     from pyspark.sql import SparkSession
 
-    from causalcast.audit.findings.case import ViolationCase
+    from causalcast.audit.broadcasts.findings.case import ViolationCase
     from tests.audit.conftest import Command
 
 SECOND = 10**9

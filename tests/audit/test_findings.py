@@ -9,20 +9,20 @@ from typing import TYPE_CHECKING, Any
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import stages
-from causalcast.audit.checks.violations import KINDS
-from causalcast.audit.findings import file as findings_file
-from causalcast.audit.findings.collection import SAMPLE, Collection
-from causalcast.audit.findings.file import FindingsFile
-from causalcast.audit.logs.bundles import bundle
+from causalcast.audit.broadcasts import stages
+from causalcast.audit.broadcasts.checks.violations import KINDS
+from causalcast.audit.broadcasts.findings import file as findings_file
+from causalcast.audit.broadcasts.findings.collection import SAMPLE, Collection
+from causalcast.audit.broadcasts.findings.file import FindingsFile
+from causalcast.audit.broadcasts.logs.bundles import bundle
 from tests.audit.local import judge, table
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from causalcast.audit.causality.clock import Clock
-    from causalcast.audit.checks.violations import ProcessViolations
-    from causalcast.audit.findings.case import ViolationCase
+    from causalcast.audit.broadcasts.causality.clock import Clock
+    from causalcast.audit.broadcasts.checks.violations import ProcessViolations
+    from causalcast.audit.broadcasts.findings.case import ViolationCase
 
 
 def replays(processes: int) -> tuple[Clock, list[ProcessViolations]]:

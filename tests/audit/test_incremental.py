@@ -14,9 +14,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import intake, state
+from causalcast.audit.broadcasts import intake, state
+from causalcast.audit.broadcasts.logs import bundle_file
 from causalcast.audit.errors import InputUnusable, NothingJudged
-from causalcast.audit.logs import bundle_file
 from tests.audit import steady
 from tests.audit.churn import Churn
 from tests.audit.histories import mutate

@@ -8,9 +8,9 @@ from xml.etree import ElementTree
 import pytest
 from rich.cells import cell_len
 
-from causalcast.audit import stages
-from causalcast.audit.findings.witness import Witness
-from causalcast.audit.logs.bundles import bundle
+from causalcast.audit.broadcasts import stages
+from causalcast.audit.broadcasts.findings.witness import Witness
+from causalcast.audit.broadcasts.logs.bundles import bundle
 from causalcast.audit.report.picture import NEVER, draw_svg, draw_text, shorten, visible
 from causalcast.audit.result import PictureEvent, SpaceTime
 from tests.audit.local import judge, table

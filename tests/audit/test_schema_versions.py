@@ -10,8 +10,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from causalcast.audit.broadcasts.live.watcher import FolderWatcher
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.live.watcher import FolderWatcher
 from causalcast.cli import app
 from causalcast.trace import JsonLinesWriter, ParquetWriter, TraceEvent
 from tests.audit.local import run_audit

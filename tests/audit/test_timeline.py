@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pytest
 
-from causalcast.audit.logs.bundles import bundle
-from causalcast.audit.measures.timeline import SLICES
+from causalcast.audit.broadcasts.logs.bundles import bundle
+from causalcast.audit.broadcasts.measures.timeline import SLICES
+from causalcast.audit.broadcasts.stages import judge
 from causalcast.audit.reading.quarantine import NO_BAD_ROWS
-from causalcast.audit.stages import judge
 from tests.audit.local import table
 
 if TYPE_CHECKING:

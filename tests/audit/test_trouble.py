@@ -12,12 +12,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import stages
+from causalcast.audit.broadcasts import stages
+from causalcast.audit.broadcasts.findings.outputs import to_json
+from causalcast.audit.broadcasts.logs.bundles import bundle_logs
 from causalcast.audit.columns import LogColumns
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.events import BROADCAST, DELIVER, NO_VALUE
-from causalcast.audit.findings.outputs import to_json
-from causalcast.audit.logs.bundles import bundle_logs
 from causalcast.audit.reading.reader import from_lines
 from causalcast.audit.reading.text import MAX_LINE
 from tests.audit.internals import run_command

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.audit.findings.outputs import to_json
+from causalcast.audit.broadcasts.findings.outputs import to_json
 from tests.audit.foreign_traces import shiviz_reliable_broadcast, synthetic, write_jsonl
 from tests.audit.local import judge, run_audit
 from tests.trace.public_logs import EXCERPTS, SHARED

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from causalcast.audit import watch
+from causalcast.audit.broadcasts.live import attempts, stream
+from causalcast.audit.broadcasts.live import watcher as watching
 from causalcast.audit.engine.base import LocalEngine
 from causalcast.audit.errors import EnvironmentUnusable, InputUnusable, JobFailed
-from causalcast.audit.live import attempts, stream
-from causalcast.audit.live import watcher as watching
 from causalcast.audit.reading.sources import WATCH_STATE, find_inputs
 from causalcast.audit.watching import conclude
 from tests.audit.local import run_audit

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
+from causalcast.audit.broadcasts.live.window import RowWindow
+from causalcast.audit.broadcasts.logs.bundles import split
 from causalcast.audit.errors import NothingJudged
-from causalcast.audit.live.window import RowWindow
-from causalcast.audit.logs.bundles import split
 from causalcast.audit.rules import AuditRules
 from tests.audit.churn import Churn, timed
 from tests.audit.histories import FAULTS, mutate

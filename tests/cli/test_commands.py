@@ -97,7 +97,7 @@ def test_a_reader_that_goes_away_changes_no_exit_status(monkeypatch, command, st
 def test_without_pyspark_the_audit_says_what_to_install_with_status_3(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
-    monkeypatch.setattr("causalcast.cli.audit.NEEDED", ("no_such_spark", "json"))
+    monkeypatch.setattr("causalcast.cli.auditing.audit.NEEDED", ("no_such_spark", "json"))
     assert main_in_process(monkeypatch, "audit", str(tmp_path)) == 3
     output = capsys.readouterr()
     assert output.out == ""
@@ -149,8 +149,14 @@ def test_a_server_loads_nothing_of_the_other_commands(command: str) -> None:
     loaded = set(
         subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
     )
-    assert f"causalcast.cli.{command}" in loaded
-    assert not loaded & {"rich", "causalcast.simulation", "causalcast.lab", "causalcast.audit", "causalcast.cli.lab"}
+    assert any(name.startswith("causalcast.cli.") and name.endswith(f".{command}") for name in loaded)
+    assert not loaded & {
+        "rich",
+        "causalcast.simulation",
+        "causalcast.lab",
+        "causalcast.audit",
+        "causalcast.cli.research.lab",
+    }
 
 
 @pytest.mark.parametrize("name", ["open", "protocols.stack", "runtime.limits", "trace.JsonLinesWriter"])

@@ -8,7 +8,7 @@ import typer
 from typer.testing import CliRunner
 
 from causalcast.cli.app import app
-from causalcast.cli.help_layout import COMMAND_GROUPS, FORMS
+from causalcast.cli.common.help_layout import COMMAND_GROUPS, FORMS
 
 COLUMNS = 80
 PROGRAM = typer.main.get_command(app)

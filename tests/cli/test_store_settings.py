@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from causalcast import CausalcastError
-from causalcast.cli.passwords import without_passwords
+from causalcast.cli.common.passwords import without_passwords
 from causalcast.printable import logger_named
 from tests.cli.in_process import invoke
 
@@ -153,7 +153,7 @@ def test_other_urls_stay_readable():
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process change it")
 def test_a_password_leaves_the_command_line_that_other_users_see():
     program = (
-        "import sys; from causalcast.cli.passwords import hide_from_ps; hide_from_ps(sys.argv);"
+        "import sys; from causalcast.cli.common.passwords import hide_from_ps; hide_from_ps(sys.argv);"
         "print(open('/proc/self/cmdline').read().split(chr(0))[3], sys.argv[1])"
     )
     said = subprocess.check_output([sys.executable, "-c", program, "redis://app:hunter2@host"], text=True)

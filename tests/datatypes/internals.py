@@ -6,11 +6,11 @@ A rename then changes this file and no test. Prefer a public call wherever one s
 from __future__ import annotations
 
 from causalcast.daemon import control
-from causalcast.datatypes import termination
 from causalcast.datatypes.comparing import comparison
 from causalcast.datatypes.crdts import pieces
 from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.crdts.sequence import Sequence
+from causalcast.datatypes.hosting import termination
 
 answer_request = control._answer
 STEPS_OF_A_MERGE = (Cell, "_edited"), (Sequence, "_later_sibling")

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from causalcast.datatypes.batch import parse
+from causalcast.datatypes.core.batch import parse
+from causalcast.datatypes.core.timeline import DEFAULT_CLOCKS
 from causalcast.datatypes.crdts.container import Container
 from causalcast.datatypes.crdts.items import ItemSequence
 from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.crdts.pieces import PiecedMap
 from causalcast.datatypes.documents.document import Document
-from causalcast.datatypes.timeline import DEFAULT_CLOCKS
 from causalcast.model import PayloadTooLargeError, Roster, Tag
 from tests.datatypes import internals
 from tests.datatypes.specification import Operation, value_of

@@ -6,7 +6,7 @@ import contextlib
 import os
 from typing import TYPE_CHECKING, Any
 
-from causalcast.datatypes.errors import InvalidValueError, WrongTypeError
+from causalcast.datatypes.core.errors import InvalidValueError, WrongTypeError
 
 if TYPE_CHECKING:
     import random

@@ -8,7 +8,7 @@ from contextlib import nullcontext, suppress
 import pytest
 
 from causalcast import NoRoomError
-from causalcast.datatypes.batch import VERSION_AT
+from causalcast.datatypes.core.batch import VERSION_AT
 from tests.datatypes.network import Member, Network
 
 IN_A_BATCH = pytest.mark.parametrize("in_a_batch", [False, True], ids=["alone", "in a batch"])

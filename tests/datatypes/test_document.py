@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from causalcast.datatypes.batch import parse
-from causalcast.datatypes.errors import (
+from causalcast.datatypes.core.batch import parse
+from causalcast.datatypes.core.errors import (
     BatchError,
     FormatError,
     HistoryError,
@@ -18,14 +18,14 @@ from causalcast.datatypes.errors import (
     VersionError,
     WrongTypeError,
 )
-from causalcast.datatypes.timeline import Token
+from causalcast.datatypes.core.timeline import Token
 from causalcast.model import PayloadTooLargeError
 from tests.datatypes.network import PAYLOAD_LIMIT, Member, Network
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.datatypes.changes import Change
+    from causalcast.datatypes.documents.changes import Change
 
 CYCLE: list[Any] = []
 CYCLE += [CYCLE, CYCLE]

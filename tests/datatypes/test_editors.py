@@ -9,10 +9,10 @@ import random
 import pytest
 
 from causalcast.datatypes import BatchError, DeletedItemError, HistoryError, InvalidValueError, TokenError
-from causalcast.datatypes.changes import ChangeSelection
+from causalcast.datatypes.core.errors import WrongTypeError
 from causalcast.datatypes.crdts.text import units
-from causalcast.datatypes.errors import WrongTypeError
-from causalcast.datatypes.lost import lost_batch
+from causalcast.datatypes.documents.changes import ChangeSelection
+from causalcast.datatypes.recovery.lost import lost_batch
 from causalcast.model import Dot, Lost
 from tests.datatypes.agreement import agreed
 from tests.datatypes.network import Network

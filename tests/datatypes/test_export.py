@@ -12,10 +12,10 @@ from uuid import UUID
 import pytest
 
 from causalcast import datatypes
-from causalcast.cli.keeper import Keeper
+from causalcast.cli.members.keeper import Keeper
 from causalcast.datatypes import FormatError, SyncReplica, VersionError
 from causalcast.datatypes.crdts.map import TYPES
-from causalcast.datatypes.handles import HANDLES
+from causalcast.datatypes.recovery.handles import HANDLES
 from harness.ports import free_address
 from tests.cli.command import assert_one_line
 from tests.cli.in_process import invoke

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import msgspec
 
+from causalcast.datatypes.core.timeline import Token
 from causalcast.datatypes.documents.storage import DocumentStorage
-from causalcast.datatypes.timeline import Token
 from tests.datatypes.network import Network
 
 

@@ -15,7 +15,7 @@ from uuid import UUID
 import pytest
 
 from causalcast.datatypes import CopyError, InvalidValueError, WrongTypeError
-from causalcast.datatypes.batch import VERSION_AT
+from causalcast.datatypes.core.batch import VERSION_AT
 from causalcast.testing import Cluster
 from tests.datatypes.agreement import agreed
 from tests.datatypes.network import Network

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from causalcast.datatypes.lost import lost_batch
+from causalcast.datatypes.recovery.lost import lost_batch
 from causalcast.model import Dot, Lost
 from tests.datatypes.network import Network
 from tests.datatypes.schedules import WRITES, attempt

@@ -7,8 +7,8 @@ import random
 
 import pytest
 
+from causalcast.datatypes.core.errors import FormatError
 from causalcast.datatypes.crdts import pieces
-from causalcast.datatypes.errors import FormatError
 from tests.datatypes import internals
 from tests.datatypes.network import Member, Network
 from tests.datatypes.rounds import one_round

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from causalcast.datatypes import InvalidValueError, WrongTypeError
-from causalcast.datatypes.presence import MARK
+from causalcast.datatypes.features.presence import MARK
 from tests.datatypes import internals
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from causalcast.datatypes.timeline import Token
+from causalcast.datatypes.core.timeline import Token
 from tests.datatypes import internals
 
 

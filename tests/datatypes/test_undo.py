@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from causalcast.datatypes.errors import DeletedItemError
+from causalcast.datatypes.core.errors import DeletedItemError
 from causalcast.model import PayloadTooLargeError
 from tests.datatypes.network import PAYLOAD_LIMIT, Network
 from tests.datatypes.schedules import SCHEDULES, WRITES, attempt, schedule

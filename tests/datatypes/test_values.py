@@ -12,9 +12,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from causalcast.datatypes import InvalidValueError
+from causalcast.datatypes.core.errors import WrongTypeError
+from causalcast.datatypes.core.timeline import context_of
 from causalcast.datatypes.crdts.cell import Cell
-from causalcast.datatypes.errors import WrongTypeError
-from causalcast.datatypes.timeline import context_of
 from tests.datatypes.agreement import agreed
 from tests.datatypes.internals import STEPS_OF_A_MERGE
 from tests.datatypes.network import Member, Network

@@ -13,7 +13,7 @@ import pytest
 
 import causalcast
 from causalcast import GroupClosedError, JournalError, NoRoomError, datatypes
-from causalcast.datatypes.options import OWN_OPTIONS, GroupOptions
+from causalcast.datatypes.core.options import OWN_OPTIONS, GroupOptions
 from tests.datatypes import internals
 
 

@@ -14,7 +14,7 @@ import pytest
 from rich.console import Console
 
 from causalcast.audit.pipeline import run_audit
-from causalcast.cli.audit import print_result
+from causalcast.cli.auditing.audit import print_result
 
 ROOT = Path(__file__).resolve().parents[2]
 CODE = ROOT / "examples" / "tutorial"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from causalcast.lab.experiment import Check, Experiment, ExperimentAnswer
-from causalcast.lab.summary import MeasuringMachine, Summary, SummaryCell
+from causalcast.lab.sweeps.summary import MeasuringMachine, Summary, SummaryCell
 
 MACHINE = MeasuringMachine("Linux", "x86_64", 2, "3.11.7")
 

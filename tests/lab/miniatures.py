@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from causalcast.cli.lab import RESULTS
-from causalcast.lab import grid, summary, task
+from causalcast.cli.research.lab import RESULTS
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics import metrics_of
-from causalcast.lab.spec import RunSpec
+from causalcast.lab.model.spec import RunSpec
+from causalcast.lab.sweeps import grid, summary, task
 
 if TYPE_CHECKING:
     from causalcast.lab.experiment import Experiment, Scalar
     from causalcast.lab.metrics import Measured
-    from causalcast.lab.summary import Summary
+    from causalcast.lab.sweeps.summary import Summary
 
 RECORD: Final = Path(__file__).with_name("behaviour.json")
 BUNDLED: Final = RESULTS[-1]

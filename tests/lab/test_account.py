@@ -11,12 +11,13 @@ import msgspec
 import pytest
 from matplotlib.figure import Figure
 
-from causalcast.lab import page, plots, summary, task
-from causalcast.lab.claims import claims
-from causalcast.lab.compare import compare
 from causalcast.lab.experiment import CellSelection, ExperimentAnswer, Plot, current_names, load
-from causalcast.lab.grid import runs
-from causalcast.lab.references import FORMULA, MEASUREMENT
+from causalcast.lab.model.references import FORMULA, MEASUREMENT
+from causalcast.lab.reports import page, plots
+from causalcast.lab.sweeps import summary, task
+from causalcast.lab.sweeps.grid import runs
+from causalcast.lab.verdicts.claims import claims
+from causalcast.lab.verdicts.compare import compare
 from tests.lab.made_results import experiment, results, size
 from tests.lab.miniatures import BUNDLED
 from tests.lab.tiny import write_tiny

@@ -6,10 +6,10 @@ import json
 
 from typer.testing import CliRunner
 
-from causalcast.cli.lab import RESULTS, lab
-from causalcast.lab import grid, summary
-from causalcast.lab.aliases import current_name
+from causalcast.cli.research.lab import RESULTS, lab
 from causalcast.lab.experiment import current_names, load, names
+from causalcast.lab.model.aliases import current_name
+from causalcast.lab.sweeps import grid, summary
 
 
 def printed(*arguments):

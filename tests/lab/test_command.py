@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from causalcast.lab.experiment import names
-from causalcast.lab.references import references
+from causalcast.lab.model.references import references
 from tests.cli.command import assert_one_line
 from tests.cli.in_process import invoke
 from tests.lab.tiny import write_tiny

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from causalcast.lab.compare import ComparedRow, compare
-from causalcast.lab.estimate import NotMeasuredError, estimate, interval
 from causalcast.lab.experiment import CellSelection, Check, ExperimentAnswer, expected_of, tolerance_of
-from causalcast.lab.page import to_csv
-from causalcast.lab.references import references
-from causalcast.lab.summary import Summary, SummaryCell, repeat
-from causalcast.lab.tolerance import InvalidToleranceError, accepts, check_tolerance, expected_number
+from causalcast.lab.model.references import references
+from causalcast.lab.model.tolerance import InvalidToleranceError, accepts, check_tolerance, expected_number
+from causalcast.lab.reports.page import to_csv
+from causalcast.lab.sweeps.summary import Summary, SummaryCell, repeat
+from causalcast.lab.verdicts.compare import ComparedRow, compare
+from causalcast.lab.verdicts.estimate import NotMeasuredError, estimate, interval
 from tests.lab.made_results import MACHINE, experiment, results, size
 
 

@@ -8,9 +8,9 @@ import pytest
 
 from causalcast.lab.errors import ExperimentInvalidError, UnknownExperimentError
 from causalcast.lab.experiment import load, names, parse
-from causalcast.lab.grid import cells, runs
 from causalcast.lab.histogram import reading_order
-from causalcast.lab.references import references
+from causalcast.lab.model.references import references
+from causalcast.lab.sweeps.grid import cells, runs
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from causalcast.lab.compare import compare
 from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.experiment import load, parse
-from causalcast.lab.grid import runs
 from causalcast.lab.metrics import MetricOptionsError, hypercube, probe
-from causalcast.lab.summary import summarize
-from causalcast.lab.task import measure
+from causalcast.lab.sweeps.grid import runs
+from causalcast.lab.sweeps.summary import summarize
+from causalcast.lab.sweeps.task import measure
+from causalcast.lab.verdicts.compare import compare
 
 
 @pytest.mark.parametrize(("name", "rows"), [("vcube-examples", 18), ("vcube-trees", 1)])

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from causalcast.lab import summary
 from causalcast.lab.experiment import current_names, load
+from causalcast.lab.sweeps import summary
 from causalcast.protocols.pubsub import srpt
 from tests.lab.miniatures import BUNDLED, observed, recorded
 

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.lab import latex, plots
 from causalcast.lab.errors import ExperimentInvalidError, ResultsUnusableError
 from causalcast.lab.experiment import load
-from causalcast.lab.summary import Summary, SummaryCell, this_machine
+from causalcast.lab.reports import latex, plots
+from causalcast.lab.sweeps.summary import Summary, SummaryCell, this_machine
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:

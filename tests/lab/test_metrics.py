@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.lab import records
 from causalcast.lab.experiment import load, parse
-from causalcast.lab.grid import runs
 from causalcast.lab.histogram import Histogram, InvalidStatisticError
 from causalcast.lab.metrics import metrics_of
-from causalcast.lab.task import execute, measure
+from causalcast.lab.sweeps import records
+from causalcast.lab.sweeps.grid import runs
+from causalcast.lab.sweeps.task import execute, measure
 from causalcast.protocols import stack
 from causalcast.simulation import Simulator, process_names
 from tests.lab.tiny import write_tiny

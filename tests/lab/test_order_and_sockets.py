@@ -7,8 +7,8 @@ import json
 import pytest
 
 from causalcast.lab.experiment import parse
-from causalcast.lab.grid import runs
-from causalcast.lab.task import measure
+from causalcast.lab.sweeps.grid import runs
+from causalcast.lab.sweeps.task import measure
 from tests.cli.in_process import invoke
 
 TRIANGLE = """

@@ -17,8 +17,8 @@ from causalcast.lab.metrics.overlay import (
     path_lengths,
     relative_redundancy,
 )
-from causalcast.lab.observe import prepare
-from causalcast.lab.spec import RunSpec
+from causalcast.lab.model.spec import RunSpec
+from causalcast.lab.sweeps.observe import prepare
 from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Crash, Network, Turnover
 
 if TYPE_CHECKING:

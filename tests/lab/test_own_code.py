@@ -12,14 +12,16 @@ import pyarrow.parquet as pq
 import pytest
 
 from causalcast.cli.app import _run
-from causalcast.lab import export, latex, records, spare
+from causalcast.lab import export
 from causalcast.lab.errors import ExperimentInvalidError
-from causalcast.lab.estimate import interval
 from causalcast.lab.experiment import load, parse
-from causalcast.lab.grid import LabRun, runs
 from causalcast.lab.metrics import PROBES, Histogram, metrics_of
-from causalcast.lab.sweep import Folders
-from causalcast.lab.task import execute, measure
+from causalcast.lab.reports import latex
+from causalcast.lab.sweeps import records, spare
+from causalcast.lab.sweeps.grid import LabRun, runs
+from causalcast.lab.sweeps.sweep import Folders
+from causalcast.lab.sweeps.task import execute, measure
+from causalcast.lab.verdicts.estimate import interval
 from causalcast.model import Roster, Tag
 from causalcast.protocols import STACKS
 from tests.lab.tiny import write_tiny

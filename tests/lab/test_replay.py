@@ -7,8 +7,8 @@ import pytest
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import MetricOptionsError, probe
 from causalcast.lab.metrics.replay import REPLAYED_STACKS
-from causalcast.lab.observe import prepare
-from causalcast.lab.spec import RunSpec
+from causalcast.lab.model.spec import RunSpec
+from causalcast.lab.sweeps.observe import prepare
 from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Exponential, Link, Network, Weibull
 
 WORKLOAD = Broadcasts(20, Exponential(10 * NS_PER_MS))

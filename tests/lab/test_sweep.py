@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.lab import records
 from causalcast.lab.experiment import load
-from causalcast.lab.grid import runs
-from causalcast.lab.sweep import Folders, SweepProgress, sweep, with_audits
+from causalcast.lab.sweeps import records
+from causalcast.lab.sweeps.grid import runs
+from causalcast.lab.sweeps.sweep import Folders, SweepProgress, sweep, with_audits
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:

@@ -10,8 +10,8 @@ import pytest
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics import CALCULATIONS, probe
-from causalcast.lab.observe import prepare
-from causalcast.lab.spec import RunSpec
+from causalcast.lab.model.spec import RunSpec
+from causalcast.lab.sweeps.observe import prepare
 from causalcast.simulation import (
     NS_PER_MS,
     AnyWorkload,

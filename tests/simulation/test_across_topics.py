@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.cli.script import scripts_of
+from causalcast.cli.research.script import scripts_of
 from causalcast.protocols import stack
 from causalcast.simulation import NS_PER_MS, Network, Publications, Simulator, Uniform, process_names
 from causalcast.simulation.check import check

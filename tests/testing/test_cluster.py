@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from causalcast import Delivered, EvictedError, GroupClosedError, NotAMemberError
-from causalcast.datatypes import BatchError, host
+from causalcast.datatypes import BatchError
+from causalcast.datatypes.hosting import host
 from causalcast.testing import Cluster
 
 pytest_plugins = ["pytester"]

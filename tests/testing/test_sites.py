@@ -7,7 +7,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from causalcast.cli.errors import CommandError
+from causalcast.cli.common.errors import CommandError
 from causalcast.testing import Cluster
 
 ENDLESS = "while true do end"

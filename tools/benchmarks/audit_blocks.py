@@ -20,7 +20,7 @@ from benchmarks.audit_traces import write_relay
 from benchmarks.report import Case, write
 from benchmarks.spark_cluster import cluster
 from causalcast.audit import run_audit
-from causalcast.audit.causality import blocks
+from causalcast.audit.broadcasts.causality import blocks
 from causalcast.audit.engine.session import spark_session
 
 SENDERS: Final = 1024

@@ -28,14 +28,14 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 
 from benchmarks.report import Case, write
-from causalcast.audit.live.watcher import FolderWatcher
+from causalcast.audit.broadcasts.live.watcher import FolderWatcher
 from causalcast.trace import JsonLinesWriter, TraceEvent
 from harness.processes import SyncChild
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from causalcast.audit.live.watcher import WatchProgress
+    from causalcast.audit.broadcasts.live.watcher import WatchProgress
 
 WRITERS: Final = 3
 ROWS_PER_SECOND: Final = 500

@@ -20,9 +20,10 @@ from typing import Any, Final
 
 import causalcast
 from causalcast.store.config import Config
-from causalcast.store.engine.acl import Users
+from causalcast.store.engine.access.acl import Users
 from causalcast.store.resp import encode
-from causalcast.store.server import connection, server
+from causalcast.store.server import server
+from causalcast.store.server.clients import connection
 
 SITE: Final = vars(server).get("SiteServer") or vars(server)["Server"]
 CONNECTION: Final = vars(connection).get("ClientConnection") or vars(connection)["Connection"]

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 from prometheus_client.parser import text_string_to_metric_families
 
-from causalcast.cli.errors import EXIT_EVICTED
+from causalcast.cli.common.errors import EXIT_EVICTED
 from harness.node import Node, NodeEvent
 from harness.ports import free_port
 from harness.processes import RunError

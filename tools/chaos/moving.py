@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import member_name
-from causalcast.cli.errors import EXIT_EVICTED
+from causalcast.cli.common.errors import EXIT_EVICTED
 from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_leave
 from causalcast.daemon.errors import ControlError
 from causalcast.runtime.limits import JOIN_ATTEMPTS

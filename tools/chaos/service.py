@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import member_name
-from causalcast.cli.errors import EXIT_EVICTED
+from causalcast.cli.common.errors import EXIT_EVICTED
 from causalcast.daemon.control import ask_status
 from causalcast.daemon.errors import ControlError
 from chaos.crashes import crash_amid_broadcast

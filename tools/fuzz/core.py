@@ -22,7 +22,7 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.datatypes.timeline import context_of
+from causalcast.datatypes.core.timeline import context_of
 from causalcast.store import compiled, primitives
 from causalcast.store.data.forms import counters, packed
 from causalcast.store.data.forms.key import Key

@@ -37,7 +37,8 @@ SERVERS: Final = 3
 """They take turns. A fork has its server's hash seed, and the members of a group should differ in that."""
 LONGEST_ORDER: Final = 1 << 16
 _IMPORTED: Final = (
-    *("causalcast.cli.admin", "causalcast.cli.node", "causalcast.cli.store.command", "causalcast.cli.store.migration"),
+    *("causalcast.cli.members.admin", "causalcast.cli.members.node"),
+    *("causalcast.cli.store.command", "causalcast.cli.store.migration"),
     *("causalcast.store.server.server", "causalcast.runtime.metrics", "uvloop"),
     *("typer._adapters", "pydantic.type_adapter", "encodings.idna"),
 )

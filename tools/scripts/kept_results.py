@@ -18,8 +18,8 @@ import msgspec
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from causalcast.lab import grid, summary, task
 from causalcast.lab.experiment import Experiment, current_names, load
+from causalcast.lab.sweeps import grid, summary, task
 from tests.lab.miniatures import BUNDLED, RECORD, observed, recorded
 
 

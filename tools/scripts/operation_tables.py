@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 from causalcast.runtime.metrics import GroupCollector
 from causalcast.store.config import Config
-from causalcast.store.server.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
-from causalcast.store.server.metrics import metrics_of
+from causalcast.store.server.monitoring.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
+from causalcast.store.server.monitoring.metrics import metrics_of
 from marked import keep_current, table
 
 if TYPE_CHECKING:

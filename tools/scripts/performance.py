@@ -1,4 +1,4 @@
-"""The parts of docs/reference/performance.md that follow from `tools/benchmarks/results`: summary, charts and tables."""
+"""The parts of docs/reference/performance.md that follow from the benchmarks' results: summary, charts and tables."""
 
 from __future__ import annotations
 

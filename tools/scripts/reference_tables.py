@@ -16,14 +16,14 @@ import typer
 import api_reference
 import performance
 from causalcast.cli.app import app
-from causalcast.cli.lab import RESULTS
-from causalcast.cli.stacks import StackRow, stack_rows
-from causalcast.lab import summary
-from causalcast.lab.claims import claims
-from causalcast.lab.compare import OUTCOMES, compare
+from causalcast.cli.research.lab import RESULTS
+from causalcast.cli.research.stacks import StackRow, stack_rows
 from causalcast.lab.experiment import current_names, load
 from causalcast.lab.metrics import PROBES
-from causalcast.lab.references import FORMULA, MEASUREMENT
+from causalcast.lab.model.references import FORMULA, MEASUREMENT
+from causalcast.lab.sweeps import summary
+from causalcast.lab.verdicts.claims import claims
+from causalcast.lab.verdicts.compare import OUTCOMES, compare
 from causalcast.lab.works import WORKS
 from causalcast.protocols import PROPERTIES
 from causalcast.runtime import limits

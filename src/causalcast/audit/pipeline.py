@@ -17,16 +17,16 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from causalcast.audit import state
+from causalcast.audit.broadcasts import state
+from causalcast.audit.broadcasts.findings import notes
+from causalcast.audit.broadcasts.findings.coverage import PROPERTIES
+from causalcast.audit.broadcasts.findings.outputs import FINDINGS, write_outputs
+from causalcast.audit.broadcasts.logs.further import check_names
 from causalcast.audit.engine.base import EngineName, LocalEngine, StageEngine
 from causalcast.audit.engine.frames import collected, is_frame
 from causalcast.audit.engine.progress import step
 from causalcast.audit.engine.session import is_connect, spark_session
 from causalcast.audit.errors import AuditError, InputUnusable
-from causalcast.audit.findings import notes
-from causalcast.audit.findings.coverage import PROPERTIES
-from causalcast.audit.findings.outputs import FINDINGS, write_outputs
-from causalcast.audit.logs.further import check_names
 from causalcast.audit.mapping.file import LogMapping, MappingSource, load_mapping
 from causalcast.audit.mapping.files import find_logs
 from causalcast.audit.mapping.offer import MOST_RECORDS, add_offer, offer_for, offer_for_rows
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
     from pyspark.sql import DataFrame, SparkSession
 
-    from causalcast.audit.broadcast import BroadcastAudit
+    from causalcast.audit.broadcasts.broadcast import BroadcastAudit
     from causalcast.audit.queues.run import QueueAudit
     from causalcast.audit.result import AuditResult
 
@@ -298,7 +298,7 @@ class _Audit:
 
     def of_broadcast(self) -> BroadcastAudit:
         """Return the audit of a trace, or of the logs of a broadcast."""
-        from causalcast.audit.broadcast import BroadcastAudit  # noqa: PLC0415 - slow to import, and no queue needs it
+        from causalcast.audit.broadcasts.broadcast import BroadcastAudit  # noqa: PLC0415 - slow to import, and no queue needs it
 
         return BroadcastAudit(**{each.name: getattr(self, each.name) for each in fields(self)})
 

@@ -13,18 +13,18 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
+from causalcast.audit.broadcasts.findings import notes
+from causalcast.audit.broadcasts.live.attempts import Attempts
+from causalcast.audit.broadcasts.live.follow import was_lost
+from causalcast.audit.broadcasts.live.watcher import FolderWatcher, WatchProgress
+from causalcast.audit.broadcasts.state import locked
 from causalcast.audit.engine.frames import is_frame
 from causalcast.audit.engine.session import spark_session
 from causalcast.audit.errors import InputUnusable, JobFailed
-from causalcast.audit.findings import notes
-from causalcast.audit.live.attempts import Attempts
-from causalcast.audit.live.follow import was_lost
-from causalcast.audit.live.watcher import FolderWatcher, WatchProgress
 from causalcast.audit.mapping.file import MappingSource, load_broadcast_mapping
 from causalcast.audit.pipeline import named_errors, run_audit
 from causalcast.audit.reading.sources import find_inputs
 from causalcast.audit.rules import AuditRules, Wildcards
-from causalcast.audit.state import locked
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
@@ -120,7 +120,7 @@ def _fed(
         raise InputUnusable(f"watch takes a folder or a streaming DataFrame, not a {type(frame).__name__}")
     if state is None or "://" in str(state):
         raise InputUnusable("a stream needs state=, a folder of this machine: its rows are kept there for the verdict")
-    from causalcast.audit.live.stream import TRACE, StreamFeed  # noqa: PLC0415 - needs PySpark
+    from causalcast.audit.broadcasts.live.stream import TRACE, StreamFeed  # noqa: PLC0415 - needs PySpark
 
     folder = Path(state).resolve()
     feed = StreamFeed(frame, folder, checkpoint or f"file://{folder / 'checkpoint'}", Attempts(say))

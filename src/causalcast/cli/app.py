@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from causalcast.cli.console import forget_stdout, open_standard_streams
-from causalcast.cli.errors import EXIT_NO_NODE, CommandError
-from causalcast.cli.help_layout import COMMAND_GROUPS
-from causalcast.cli.help_page import CommandWithHelp, GroupWithHelp
-from causalcast.cli.passwords import hide_from_ps, without_passwords
+from causalcast.cli.common.console import forget_stdout, open_standard_streams
+from causalcast.cli.common.errors import EXIT_NO_NODE, TRACEBACK_VARIABLE, CommandError
+from causalcast.cli.common.help_layout import COMMAND_GROUPS
+from causalcast.cli.common.help_page import CommandWithHelp, GroupWithHelp
+from causalcast.cli.common.passwords import hide_from_ps, without_passwords
 from causalcast.daemon.errors import ControlError
 from causalcast.extras import MissingExtraError
 from causalcast.model import CausalcastError
@@ -34,26 +34,24 @@ EXIT_DEFECT: Final = 70
 """The exit status for a defect of causalcast itself. It is never 1, which is an audit's verdict."""
 EXIT_INTERRUPTED: Final = 130
 
-TRACEBACK_VARIABLE: Final = "CAUSALCAST_TRACEBACK"
-
 _COMMANDS: Final = {
     "store": "store.command:store",
-    "node": "node:node",
-    "status": "admin:status",
-    "members": "admin:members",
-    "found": "admin:found",
-    "evict": "admin:evict",
-    "resync": "admin:resync",
-    "leave": "admin:leave",
-    "moved": "admin:moved",
-    "audit": "audit:audit",
-    "watch": "watch:watch",
-    "import": "importing:import_",
-    "history": "history:history",
-    "simulate": "simulate:simulate",
-    "explore": "explore:explore",
-    "lab": "lab:lab",
-    "stacks": "stacks:stacks",
+    "node": "members.node:node",
+    "status": "members.admin:status",
+    "members": "members.admin:members",
+    "found": "members.admin:found",
+    "evict": "members.admin:evict",
+    "resync": "members.admin:resync",
+    "leave": "members.admin:leave",
+    "moved": "members.admin:moved",
+    "audit": "auditing.audit:audit",
+    "watch": "auditing.watch:watch",
+    "import": "auditing.importing:import_",
+    "history": "auditing.history:history",
+    "simulate": "research.simulate:simulate",
+    "explore": "research.explore:explore",
+    "lab": "research.lab:lab",
+    "stacks": "research.stacks:stacks",
 }
 """The module in this package and the function or group of each sub-command, in the order of the help."""
 

@@ -3,23 +3,13 @@
     async with causalcast.datatypes.open("paris", listen="0.0.0.0:7400", journal="paris.journal") as replica:
         replica.counter("visits").increment()
 
-The names below are public. From the bottom: `timeline` (order and stability of batches), `base` (the contract of a
-type), `crdts` (one module for each type) and `documents` (one member's copy). Those do no I/O. `host` runs a document
-on a group, and `replica` is its interface. `workers` fits it to a web server, and `sync` to threads.
+The names below are public. From the bottom: `core` (the contract of a type, and the order and stability of batches),
+`crdts` (one module for each type) and `documents` (one member's copy). Those do no I/O. `hosting` runs a document on a
+group, with its `features` and its `recovery`, and `replica` is the interface. `workers` fits a replica to a web server,
+and `threads` to programs without an event loop.
 """
 
-from causalcast.datatypes.changes import Change
-from causalcast.datatypes.crdts.cell import SharedCell
-from causalcast.datatypes.crdts.counter import SharedCounter
-from causalcast.datatypes.crdts.flag import SharedFlag
-from causalcast.datatypes.crdts.items import SharedSequence
-from causalcast.datatypes.crdts.map import SharedMap
-from causalcast.datatypes.crdts.register import SharedMultiValueRegister, SharedRegister
-from causalcast.datatypes.crdts.sequence import Edit
-from causalcast.datatypes.crdts.sets import SharedGrowOnlySet, SharedSet
-from causalcast.datatypes.crdts.sorted_set import SharedSortedSet
-from causalcast.datatypes.crdts.text import SharedText
-from causalcast.datatypes.errors import (
+from causalcast.datatypes.core.errors import (
     BatchError,
     CopyError,
     DeletedItemError,
@@ -31,11 +21,22 @@ from causalcast.datatypes.errors import (
     VersionError,
     WrongTypeError,
 )
-from causalcast.datatypes.expiring import ExpiringMap
-from causalcast.datatypes.lost import LostBatch, LostWrite
-from causalcast.datatypes.presence import Presence
+from causalcast.datatypes.crdts.cell import SharedCell
+from causalcast.datatypes.crdts.counter import SharedCounter
+from causalcast.datatypes.crdts.expiring import ExpiringMap
+from causalcast.datatypes.crdts.flag import SharedFlag
+from causalcast.datatypes.crdts.items import SharedSequence
+from causalcast.datatypes.crdts.map import SharedMap
+from causalcast.datatypes.crdts.register import SharedMultiValueRegister, SharedRegister
+from causalcast.datatypes.crdts.sequence import Edit
+from causalcast.datatypes.crdts.sets import SharedGrowOnlySet, SharedSet
+from causalcast.datatypes.crdts.sorted_set import SharedSortedSet
+from causalcast.datatypes.crdts.text import SharedText
+from causalcast.datatypes.documents.changes import Change
+from causalcast.datatypes.features.presence import Presence
+from causalcast.datatypes.recovery.lost import LostBatch, LostWrite
 from causalcast.datatypes.replica import Replica, open
-from causalcast.datatypes.sync import SyncReplica
+from causalcast.datatypes.threads.sync import SyncReplica
 from causalcast.datatypes.workers.worker import Worker, worker
 
 __all__ = [

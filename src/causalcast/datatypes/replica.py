@@ -8,27 +8,27 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, Unpack, cast
 
-from causalcast.datatypes.catching_up import ReplicaCatchUp
-from causalcast.datatypes.changes import ChangeSelection
 from causalcast.datatypes.comparing.comparer import COMPARE_S
 from causalcast.datatypes.comparing.digests import path_of
+from causalcast.datatypes.core.errors import BatchError, HistoryError, NotHeldError
+from causalcast.datatypes.core.options import check_options, require_plain
+from causalcast.datatypes.core.shared import names
+from causalcast.datatypes.core.timeline import Token
+from causalcast.datatypes.core.values import checked_integer, refusal
+from causalcast.datatypes.crdts.expiring import ExpiringMap
 from causalcast.datatypes.crdts.map import SharedMap
+from causalcast.datatypes.documents.changes import ChangeSelection
 from causalcast.datatypes.documents.tokens import TOKEN_CHARACTERS, expanded, shortened
 from causalcast.datatypes.documents.versions import token_of
-from causalcast.datatypes.errors import BatchError, HistoryError, NotHeldError
-from causalcast.datatypes.expiring import ExpiringMap
-from causalcast.datatypes.export import ExportLoad, exported
-from causalcast.datatypes.feed import Changes
-from causalcast.datatypes.files import write_lines
-from causalcast.datatypes.holder import checked_name, names_to_hold
-from causalcast.datatypes.host import GroupHost
-from causalcast.datatypes.machines import Quorum, machine_of, machines_of
-from causalcast.datatypes.options import check_options, require_plain
-from causalcast.datatypes.presence import Presence
-from causalcast.datatypes.shared import names
-from causalcast.datatypes.termination import entering
-from causalcast.datatypes.timeline import Token
-from causalcast.datatypes.values import checked_integer, refusal
+from causalcast.datatypes.features.feed import Changes
+from causalcast.datatypes.features.presence import Presence
+from causalcast.datatypes.hosting.catching_up import ReplicaCatchUp
+from causalcast.datatypes.hosting.holder import checked_name, names_to_hold
+from causalcast.datatypes.hosting.host import GroupHost
+from causalcast.datatypes.hosting.machines import Quorum, machine_of, machines_of
+from causalcast.datatypes.hosting.termination import entering
+from causalcast.datatypes.recovery.export import ExportLoad, exported
+from causalcast.datatypes.recovery.files import write_lines
 from causalcast.model import CausalcastError, NotAMemberError
 from causalcast.runtime import member_name
 
@@ -37,10 +37,10 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
     from concurrent.futures import Future
 
-    from causalcast.datatypes.changes import Change
+    from causalcast.datatypes.core.options import GroupOptions
+    from causalcast.datatypes.documents.changes import Change
     from causalcast.datatypes.documents.document import Document
-    from causalcast.datatypes.lost import LostBatch
-    from causalcast.datatypes.options import GroupOptions
+    from causalcast.datatypes.recovery.lost import LostBatch
     from causalcast.model import Event
     from causalcast.runtime import Group, Status
 

@@ -1,6 +1,6 @@
 """The laboratory: experiments as data, swept on Spark, their results beside what the cited works report.
 
-`experiment` loads a file, `grid` makes runs of it, `task` measures one, `sweep` all of them; `summary` keeps what plots
-and answers need, `compare` gives the verdicts, `page` shows them. `metrics` holds what can be measured. Spark, Arrow
-and Matplotlib are imported only by what needs them.
+`experiment` loads a file in the terms of `model`. `sweeps` makes runs of the experiment, measures them by `metrics`,
+and keeps a summary. `verdicts` compares the summary with the cited works, and `reports` and `export` show the
+outcome. Spark, Arrow and Matplotlib are imported only by what needs them.
 """

@@ -7,6 +7,7 @@ without running anything, so that a mistake is one line that names the file and 
 from __future__ import annotations
 
 import tomllib
+from collections.abc import Mapping
 from functools import cached_property
 from importlib.resources import files
 from pathlib import Path
@@ -14,12 +15,11 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 import msgspec
 
-from causalcast.lab.aliases import current_name, first_name
 from causalcast.lab.errors import ExperimentInvalidError, UnknownExperimentError
-from causalcast.lab.estimate import matches
 from causalcast.lab.histogram import InvalidStatisticError, check_statistic
-from causalcast.lab.references import Reference, references
-from causalcast.lab.tolerance import InvalidToleranceError, check_tolerance, expected_number
+from causalcast.lab.model.aliases import current_name, first_name
+from causalcast.lab.model.references import Reference, references
+from causalcast.lab.model.tolerance import InvalidToleranceError, check_tolerance, expected_number
 from causalcast.model.loading import LoadError, load_module, search_in
 
 if TYPE_CHECKING:
@@ -33,6 +33,13 @@ QUANTILES: Final = (
     {"min": 0.0} | {f"p{each:g}": each / 100 for each in (1, *range(2, 100, 2), 99, 99.5, 99.9)} | {"max": 1.0}
 )
 """The statistics that a distribution is drawn from, and the share of values up to each."""
+
+
+def matches(parameters: Mapping[str, Scalar], where: Mapping[str, Scalar | tuple[Scalar, ...]]) -> bool:
+    """Whether a cell has the values that `where` asks for."""
+    return all(
+        parameters.get(name) in (wanted if isinstance(wanted, tuple) else (wanted,)) for name, wanted in where.items()
+    )
 
 
 class _ExperimentPart(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 
 from causalcast.extras import require
-from causalcast.lab import latex, page, plots
-from causalcast.lab.code import write_sources
-from causalcast.lab.compare import compare
 from causalcast.lab.errors import ResultsUnusableError
-from causalcast.lab.estimate import interval
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics import metrics_of
+from causalcast.lab.reports import latex, page, plots
+from causalcast.lab.sweeps.code import write_sources
+from causalcast.lab.verdicts.compare import compare
+from causalcast.lab.verdicts.estimate import interval
 
 if TYPE_CHECKING:
     import os
@@ -27,10 +27,10 @@ if TYPE_CHECKING:
 
     import pandas as pd
 
-    from causalcast.lab.code import UserModule
     from causalcast.lab.experiment import Experiment, Plot
-    from causalcast.lab.records import RunRecord
-    from causalcast.lab.summary import Summary
+    from causalcast.lab.sweeps.code import UserModule
+    from causalcast.lab.sweeps.records import RunRecord
+    from causalcast.lab.sweeps.summary import Summary
 
 __all__ = ["Results", "load"]
 

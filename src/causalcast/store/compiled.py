@@ -1,7 +1,7 @@
 """This module makes Python import the store's core in its compiled form, where that has been built.
 
-The core is plain Python, to which a `.pxd` file beside a module adds types for Cython. `tools/scripts/compile_store.py` puts
-the extension modules into a folder of their own. They call each other in C, so all of them run or none: only if they
+The core is plain Python, to which a `.pxd` file beside a module adds types for Cython. `make compile` puts the
+extension modules into a folder of their own. They call each other in C, so all of them run or none: only if they
 were built from the very sources that are installed, and unless `CAUSALCAST_PURE=1`. Standard library only.
 """
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
 
 from causalcast import datatypes, runtime
 from causalcast.datatypes import Replica, SyncReplica
-from causalcast.datatypes.options import check_seconds
+from causalcast.datatypes.core.options import check_seconds
 from causalcast.model import GroupClosedError, NoRoomError, NotAMemberError
 from causalcast.testing.disk import Disk
 from causalcast.testing.loop import VirtualLoop, VirtualTask

@@ -21,7 +21,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from causalcast.datatypes import replica_thread
+from causalcast.datatypes.threads import replica_thread
 from causalcast.runtime.journal.disk import DiskWorker
 from causalcast.runtime.journal.tail import machine_start
 from causalcast.store import primitives

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import typer
 
 from causalcast.cli.app import EXIT_DEFECT, EXIT_UNUSABLE
-from causalcast.cli.errors import CommandError
+from causalcast.cli.common.errors import CommandError
 from causalcast.cli.store.command import store
 from causalcast.daemon.health import readiness
 from causalcast.extras import require
@@ -119,7 +119,7 @@ class Site:
         The names lack the prefix `causalcast_store_`. This needs the extra `metrics`.
         """
         require("Site.metrics", "metrics", "prometheus_client")
-        from causalcast.store.server.metrics import metrics_of  # noqa: PLC0415 - needs the extra
+        from causalcast.store.server.monitoring.metrics import metrics_of  # noqa: PLC0415 - needs the extra
 
         figures = self._figures()
         return metric_values(metrics_of(figures)) if figures else {}

@@ -12,8 +12,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import InputUnusable, assert_causal, audit_in_session, intake, pipeline
-from causalcast.audit.mapping import intake as mapped
+from causalcast.audit import InputUnusable, assert_causal, audit_in_session, pipeline
+from causalcast.audit.broadcasts import intake
+from causalcast.audit.broadcasts.mapped import intake as mapped
 from causalcast.audit.reading import reader, storage
 from tests.audit.local import run_audit
 from tests.audit.mapping.logs import MAPPING, SHAPES, by_service, json_lines, logfmt, mapping, run, sheet, story, write

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from causalcast.audit import watch
-from causalcast.audit.findings.habits import HABITS
-from causalcast.audit.live import translator
-from causalcast.audit.live import watcher as watching
+from causalcast.audit.broadcasts.findings.habits import HABITS
+from causalcast.audit.broadcasts.live import translator
+from causalcast.audit.broadcasts.live import watcher as watching
 from causalcast.audit.mapping.file import load_mapping
 from tests.audit.local import run_audit
 from tests.audit.mapping.logs import MAPPING, SHAPES, by_service, json_lines, mapping, record, run, story, write

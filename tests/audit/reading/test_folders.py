@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from causalcast.audit.broadcasts.live import follow, watcher
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.live import follow, watcher
 from tests.audit.local import run_audit
 from tests.audit.logs import PAIR, log
 from tests.audit.reading.files import THIRD, parquet, read

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import pytest
 
 from causalcast.lab.metrics import probe
-from causalcast.lab.observe import prepare
-from causalcast.lab.spec import RunSpec
+from causalcast.lab.model.spec import RunSpec
+from causalcast.lab.sweeps.observe import prepare
 from causalcast.model import Roster
 from causalcast.protocols import stack
 from causalcast.protocols.dissemination.cptcast import BACKLOG

@@ -17,9 +17,9 @@ from msgspec.structs import replace
 
 from causalcast.model import Delivered, ProtocolViolationError, Roster, Stable
 from causalcast.protocols import stack
-from causalcast.protocols.tcb_dynamic.digests import Fate
 from causalcast.protocols.tcb_dynamic.forks import ForkVerdict, verdict
 from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
+from causalcast.protocols.tcb_dynamic.wire.digests import Fate
 
 STACK = stack("tcb-dynamic")
 encode, decode = msgspec.msgpack.encode, STACK.decoder().decode

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from causalcast.model import Delivered, Stable, TopicError
-from causalcast.protocols.tcb_dynamic import backlog
+from causalcast.protocols.tcb_dynamic.state import backlog
 from causalcast.simulation.world.properties import Judge
 from causalcast.simulation.world.steps import CrashStep, JoinStep, LeaveStep, Receive, Restart, Suspect, Take
 from tests.protocols.tcb_dynamic.worlds import (

@@ -7,8 +7,8 @@ import random
 import pytest
 
 from causalcast.model import Delivered, Roster, Stable
-from causalcast.protocols.tcb_dynamic.messages import DottedMessage
-from causalcast.protocols.tcb_dynamic.phantoms import PHANTOM_TIMER
+from causalcast.protocols.tcb_dynamic.state.phantoms import PHANTOM_TIMER
+from causalcast.protocols.tcb_dynamic.wire.messages import DottedMessage
 from tests.protocols.tcb_dynamic.worlds import SEEDS, STACK
 
 

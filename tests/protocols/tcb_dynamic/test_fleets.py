@@ -10,10 +10,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from causalcast.protocols.tcb_dynamic import backlog, forks
-from causalcast.protocols.tcb_dynamic.digests import DigestHistory, digest_of
+from causalcast.protocols.tcb_dynamic import forks
 from causalcast.protocols.tcb_dynamic.forks import ForkVerdict
-from causalcast.protocols.tcb_dynamic.snapshot import decode_state, encode_state
+from causalcast.protocols.tcb_dynamic.snapshots.snapshot import decode_state, encode_state
+from causalcast.protocols.tcb_dynamic.state import backlog
+from causalcast.protocols.tcb_dynamic.wire.digests import DigestHistory, digest_of
 from causalcast.simulation.world.steps import JoinStep, Receive, Restart, Suspect
 from tests.protocols import internals
 from tests.protocols.internals import CHECK_DIGEST, CHECK_EARLIER_CLAIMS

@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from causalcast.model import Delivered, MembershipChanged, ProtocolViolationError, Roster, Stable
-from causalcast.protocols.tcb_dynamic.messages import JoinRequest, Refusal
+from causalcast.protocols.tcb_dynamic.wire.messages import JoinRequest, Refusal
 from causalcast.simulation.world.steps import Broadcast, CrashStep, JoinStep, LeaveStep, Receive, Suspect, Take
 from causalcast.simulation.world.world import ImpossibleStepError, World
 from tests.protocols.tcb_dynamic.worlds import (

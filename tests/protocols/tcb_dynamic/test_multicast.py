@@ -6,12 +6,12 @@ from collections import Counter
 import msgspec
 import pytest
 
-from causalcast.protocols.tcb_dynamic import backlog
-from causalcast.protocols.tcb_dynamic.messages import Have, Payload, Transfer
 from causalcast.protocols.tcb_dynamic.multicast import payloads
 from causalcast.protocols.tcb_dynamic.multicast.holders import COMING
 from causalcast.protocols.tcb_dynamic.multicast.wants import Wants
-from causalcast.protocols.tcb_dynamic.snapshot import DynamicTCBState
+from causalcast.protocols.tcb_dynamic.snapshots.snapshot import DynamicTCBState
+from causalcast.protocols.tcb_dynamic.state import backlog
+from causalcast.protocols.tcb_dynamic.wire.messages import Have, Payload, Transfer
 from causalcast.simulation.world.steps import (
     Broadcast,
     JoinStep,

@@ -10,11 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from causalcast.model import Delivered, ProtocolViolationError, Roster, Stable
-from causalcast.protocols.tcb_dynamic import backlog
-from causalcast.protocols.tcb_dynamic.messages import DottedMessage
 from causalcast.protocols.tcb_dynamic.protocol import DynamicProtocol
-from causalcast.protocols.tcb_dynamic.snapshot import decode_state
-from causalcast.protocols.tcb_dynamic.spans import MessageSpan
+from causalcast.protocols.tcb_dynamic.snapshots.snapshot import decode_state
+from causalcast.protocols.tcb_dynamic.state import backlog
+from causalcast.protocols.tcb_dynamic.wire.messages import DottedMessage
+from causalcast.protocols.tcb_dynamic.wire.spans import MessageSpan
 from tests.protocols.tcb_dynamic.worlds import SEEDS, STACK
 
 NEVER = 10**9

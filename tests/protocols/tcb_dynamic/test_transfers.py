@@ -12,7 +12,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from causalcast.model import ProtocolViolationError
-from causalcast.protocols.tcb_dynamic.messages import Transfer
+from causalcast.protocols.tcb_dynamic.wire.messages import Transfer
 from causalcast.simulation.world.steps import CrashStep, JoinStep, LeaveStep, Receive, Suspect
 from tests.protocols.tcb_dynamic.worlds import STACK, judged, state, world
 

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 import causalcast
-from causalcast.cli.admin import moved
+from causalcast.cli.members.admin import moved
 from harness.ports import free_address
 from tests.clock import run, until
 from tests.runtime.internals import ask_control

@@ -37,7 +37,7 @@ def hosts(method):
 
 
 def renamed_timer(patch):
-    for module in ("ordering.tcb", "tcb_dynamic.phantoms"):
+    for module in ("ordering.tcb", "tcb_dynamic.state.phantoms"):
         patch.setattr(f"causalcast.protocols.{module}.PHANTOM_TIMER", "renamed")
 
 

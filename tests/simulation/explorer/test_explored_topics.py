@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from causalcast.cli.script import scripts_of
+from causalcast.cli.research.script import scripts_of
 from causalcast.protocols import stack
 from causalcast.protocols.pubsub.vcube_ps import VCubePS
 from causalcast.simulation.explorer import Case, explore

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from causalcast.lab.metrics import probe
-from causalcast.lab.observe import prepare
-from causalcast.lab.spec import RunSpec
+from causalcast.lab.model.spec import RunSpec
+from causalcast.lab.sweeps.observe import prepare
 from causalcast.model import Delivered
 from causalcast.protocols import STACKS
 from causalcast.simulation import Broadcasts, Network, Publications, Simulator, Uniform, process_names

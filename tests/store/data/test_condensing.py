@@ -9,7 +9,7 @@ import pytest
 from causalcast.store.data.exchange.digests import Digests
 from causalcast.store.data.operations import unpack
 from causalcast.store.errors import ReplyError, TooLargeError
-from causalcast.store.server.lost_commands import commands_for
+from causalcast.store.server.recovery.lost_commands import commands_for
 from tests.store.data.schedules import GROUPS, draw, worlds
 from tests.store.world import RUNS, World
 

@@ -19,10 +19,10 @@ from causalcast.store.data.keys.large import LargeKeys
 from causalcast.store.data.memory import disposal
 from causalcast.store.data.operations import Move, unpack
 from causalcast.store.data.types.values import Value
-from causalcast.store.engine import large_moves
-from causalcast.store.engine.large_moves import LargeMoves
+from causalcast.store.engine.keys import large_moves
+from causalcast.store.engine.keys.large_moves import LargeMoves
 from causalcast.store.errors import ReplyError, TooLargeError
-from causalcast.store.server.lost_writes import LostWrites
+from causalcast.store.server.recovery.lost_writes import LostWrites
 from tests.store.data.fills import FILLS
 from tests.store.data.large_schedules import (
     FIRST_SEED,

@@ -13,7 +13,7 @@ from causalcast.store.data.keys.storage import KeyStorage
 from causalcast.store.data.operations import FORMAT_3, Write, unpack
 from causalcast.store.data.rows import TRIM_MARK, name_in
 from causalcast.store.data.types.score_order import ScoreOrder
-from causalcast.store.server.lost_commands import commands_for
+from causalcast.store.server.recovery.lost_commands import commands_for
 from tests.store.data.internals import check_blocks
 from tests.store.data.large_schedules import (
     CHANGES,

@@ -21,7 +21,7 @@ from causalcast.store.config import Config
 from causalcast.store.data.exchange.digests import Digests
 from causalcast.store.data.operations import NEWEST_FORMAT, SiteProbe, key_of
 from causalcast.store.data.replication.replica import SiteReplica
-from causalcast.store.engine.acl import Users
+from causalcast.store.engine.access.acl import Users
 from causalcast.store.engine.client import Block, Client, Wait
 from causalcast.store.engine.engine import Engine
 from causalcast.store.errors import ReplyError

@@ -7,8 +7,8 @@ from unittest import mock
 from causalcast.store.engine.homes.serving import HomeServing
 from causalcast.store.engine.places.moving import Moving
 from causalcast.store.migration import following
-from causalcast.store.server import lost_writes
-from causalcast.store.server.backups import Backups
+from causalcast.store.server.recovery import lost_writes
+from causalcast.store.server.recovery.backups import Backups
 
 
 def send_table_of_homes(engine, homes, flags, seeder):

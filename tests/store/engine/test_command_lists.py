@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import causalcast.store.engine.engine  # noqa: F401 - fills the table
-from causalcast.store.engine.absent_commands import exists_elsewhere
+from causalcast.store.engine.access.absent_commands import exists_elsewhere
 from causalcast.store.engine.command_docs import documented
 from causalcast.store.table import every_command
 

@@ -17,7 +17,7 @@ from lupa.lua51 import LuaError, LuaRuntime
 import causalcast
 from causalcast.store.config import POLICIES
 from causalcast.store.data.operations import NEVER, Put, unpack
-from causalcast.store.engine.acl import Users
+from causalcast.store.engine.access.acl import Users
 from causalcast.store.engine.client import Block, Wait
 from causalcast.store.errors import AbortError, ReplyError, StoreError, TooLargeError
 from causalcast.store.numbers import INT_MAX, INT_MIN

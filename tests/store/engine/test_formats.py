@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from causalcast.store.data.operations import FORMAT_3
-from causalcast.store.engine.first_commands import FIRST_COMMANDS
+from causalcast.store.engine.access.first_commands import FIRST_COMMANDS
 from causalcast.store.errors import ReplyError
 from causalcast.store.table import every_command
 from tests.store.server.nearby import run

@@ -9,11 +9,11 @@ import pytest
 
 from causalcast import Gap, Lost
 from causalcast.model import Dot
-from causalcast.store.engine.formats import Formats
+from causalcast.store.engine.group.formats import Formats
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import words
-from causalcast.store.server import lost_replay
-from causalcast.store.server.lost_writes import LostWrites
+from causalcast.store.server.recovery import lost_replay
+from causalcast.store.server.recovery.lost_writes import LostWrites
 from tests.store.data.schedules import GROUPS, draw
 from tests.store.world import RUNS, Node, World, upgraded
 

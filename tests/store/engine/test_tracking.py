@@ -9,8 +9,8 @@ import math
 
 import pytest
 
-from causalcast.store.engine import tracking
 from causalcast.store.engine.client import Client
+from causalcast.store.engine.notifications import tracking
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import encode, words
 from causalcast.store.table import find

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from causalcast.store.engine.acl import User, Users
-from causalcast.store.engine.first_commands import FIRST_COMMANDS
+from causalcast.store.engine.access.acl import User, Users
+from causalcast.store.engine.access.first_commands import FIRST_COMMANDS
 from causalcast.store.errors import ReplyError, StoreError
 from causalcast.store.table import every_command, find
 from tests.store.world import World

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 import causalcast.store
-from causalcast.datatypes.timeline import Timeline
+from causalcast.datatypes.core.timeline import Timeline
 from causalcast.store.data.operations import Place
 from causalcast.store.engine.client import Client
-from causalcast.store.engine.pubsub import CHANNEL
+from causalcast.store.engine.notifications.pubsub import CHANNEL
 from causalcast.store.errors import ReplyError
-from causalcast.store.server.linger import LINGER_S
+from causalcast.store.server.replication.linger import LINGER_S
 from tests.store.server.nearby import run
 from tests.store.world import World
 
@@ -26,9 +26,9 @@ PIECES_OF_A_STEP = {  # each with the modules, beside the writer, that may use i
     "sites.read_clock": set(),
     "sites.soon": set(),
     "sites.flush": set(),
-    "writer.follow_up": {"server/connection.py", "engine/homes/serving.py"},
+    "writer.follow_up": {"server/clients/connection.py", "engine/homes/serving.py"},
     "writer.begin": {"engine/engine.py", "engine/homes/asking.py", "engine/places/forwarding.py"},
-    "writer.end": {"engine/places/serving.py", "server/lost_replay.py"},
+    "writer.end": {"engine/places/serving.py", "server/recovery/lost_replay.py"},
 }
 
 

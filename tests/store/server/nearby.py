@@ -15,7 +15,7 @@ import pytest
 import causalcast
 from causalcast.cli.store.migration import read_state
 from causalcast.store.config import Config
-from causalcast.store.engine.acl import Users
+from causalcast.store.engine.access.acl import Users
 from causalcast.store.resp import encode, words
 from causalcast.store.server.server import SiteServer
 from harness.network import Network

@@ -7,7 +7,7 @@ import contextlib
 import pytest
 import redis
 
-from causalcast.cli.errors import CommandError
+from causalcast.cli.common.errors import CommandError
 from causalcast.testing import Cluster
 
 NAMES = ("paris", "london", "tokyo")

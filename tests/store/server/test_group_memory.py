@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from causalcast.store.server import group_memory
+from causalcast.store.server.recovery import group_memory
 from tests.store.server.nearby import run
 
 NEAR_LIMIT = {

@@ -11,8 +11,8 @@ import pytest
 
 from causalcast.runtime.limits import JOIN_S
 from causalcast.store.engine.client import Client
-from causalcast.store.engine.large_moves import MAX_SENT_AT_ONCE
-from causalcast.store.server import probes
+from causalcast.store.engine.keys.large_moves import MAX_SENT_AT_ONCE
+from causalcast.store.server.peers import probes
 from causalcast.store.table import find
 from tests import clock
 from tests.store.data.schedules import GROUPS, draw

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from causalcast.store.server.membership import SiteMembership
+from causalcast.store.server.peers.membership import SiteMembership
 from causalcast.store.server.upkeep import IDLE_TICKS, TICK_S
 from causalcast.testing import Cluster
 

@@ -15,7 +15,7 @@ from causalcast.store.data.operations import Place
 from causalcast.store.engine.places import custody
 from causalcast.store.migration.sources import KeySelection
 from causalcast.store.rdb.reading import read_file
-from causalcast.store.server import kept_copies
+from causalcast.store.server.recovery import kept_copies
 from tests import clock, compat
 from tests.store.server.nearby import run
 from tests.store.server.placed import THREE, placed, whole

@@ -14,7 +14,7 @@ import redis
 
 from causalcast.store.config import Config
 from causalcast.store.errors import StoreError
-from causalcast.store.server.listeners import Listeners, keep_alive
+from causalcast.store.server.clients.listeners import Listeners, keep_alive
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import typing
 import pytest
 
 from causalcast.store.data import operations as ops
-from causalcast.store.server.lost_commands import commands_for
+from causalcast.store.server.recovery.lost_commands import commands_for
 from causalcast.store.table import every_command
 from tests import clock
 from tests.store.every_write import WRITES, prepared

@@ -7,8 +7,8 @@ import asyncio
 from prometheus_client import CollectorRegistry, generate_latest
 
 from causalcast.runtime.metrics import GroupCollector
-from causalcast.store.server.metrics import StoreCollector
-from causalcast.store.server.page import render
+from causalcast.store.server.monitoring.metrics import StoreCollector
+from causalcast.store.server.monitoring.page import render
 from tests import clock
 from tests.store.server.nearby import run
 

@@ -15,7 +15,7 @@ from causalcast.store.data.operations import Place
 from causalcast.store.errors import StoreError
 from causalcast.store.migration.rules import FIELD, rules_in
 from causalcast.store.migration.sources import Combined, KeySelection
-from causalcast.store.server.restoring import Restore
+from causalcast.store.server.recovery.restoring import Restore
 from harness.ports import free_port
 from harness.redis_data import contents
 from harness.store_sites import Cluster, connect, redis_server

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS
-from causalcast.store.server import settling
+from causalcast.store.server.replication import settling
 from tests.store.world import World
 
 ELEMENTS = 8 * STEP_ELEMENTS

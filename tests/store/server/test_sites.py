@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from causalcast.store.resp import flat
-from causalcast.store.server.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
+from causalcast.store.server.monitoring.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
 from harness.store_sites import Cluster, connect, until
 
 MANUAL = Path(__file__).parents[3] / "docs/store/store.md"

@@ -70,9 +70,9 @@ LIMITS: Final[dict[str, tuple[float, ...]]] = {
     "runtime.limits.IDLE_UNSAVED_ROWS": (16,),
     "runtime.limits.RESEND_FRAMES": (64,),
     "runtime.limits.RESEND_BYTES": (128 * 1024,),
-    "protocols.tcb_dynamic.backlog.MARKS": (4,),
-    "protocols.tcb_dynamic.backlog.CACHED_PAGES": (2,),
-    "protocols.tcb_dynamic.repair.SUPPLY_WEIGHT": (8 * 1024,),
+    "protocols.tcb_dynamic.state.backlog.MARKS": (4,),
+    "protocols.tcb_dynamic.state.backlog.CACHED_PAGES": (2,),
+    "protocols.tcb_dynamic.delivery.repair.SUPPLY_WEIGHT": (8 * 1024,),
     "runtime.limits.QUEUED_EVENTS": (64,),
     "runtime.limits.PENDING_MESSAGES": (64,),
     "runtime.limits.WRITE_CHUNK": (2048,),
@@ -80,10 +80,10 @@ LIMITS: Final[dict[str, tuple[float, ...]]] = {
     "runtime.limits.STATE_WINDOW_BYTES": (4096,),
     "runtime.limits.STATE_SAVE_BYTES": (4096,),
     "runtime.journal.writer.BEHIND_BYTES": (256 * 1024,),
-    "store.server.settling.KEYS_PER_TURN": (5,),
-    "store.server.connection.MAX_UNREAD_BYTES": (256 * 1024,),
-    "store.server.lost_writes.LINES_AT_ONCE": (5,),
-    "store.server.backups.MAX_ROUNDS": (0, 2),
+    "store.server.replication.settling.KEYS_PER_TURN": (5,),
+    "store.server.clients.connection.MAX_UNREAD_BYTES": (256 * 1024,),
+    "store.server.recovery.lost_writes.LINES_AT_ONCE": (5,),
+    "store.server.recovery.backups.MAX_ROUNDS": (0, 2),
     "store.data.exchange.snapshot.LARGE_ELEMENTS": (50,),
     "store.data.memory.disposal.STEP_ELEMENTS": (10,),
     "store.data.replication.trail.TRAIL_BYTES": (2048,),
@@ -95,9 +95,9 @@ LIMITS: Final[dict[str, tuple[float, ...]]] = {
 FIXED_LIMITS: Final[dict[str, float]] = {
     "runtime.limits.TAIL_BYTES": 16 * 1024,
     "runtime.journal.writer.KEPT_BYTES": 64 * 1024,
-    "protocols.tcb_dynamic.backlog.PAGE_WEIGHT": 32 * 1024,
-    "protocols.tcb_dynamic.spans.SPAN_LEAST": 1,
-    "store.engine.large_moves.MAX_SENT_AT_ONCE": 20,
+    "protocols.tcb_dynamic.state.backlog.PAGE_WEIGHT": 32 * 1024,
+    "protocols.tcb_dynamic.wire.spans.SPAN_LEAST": 1,
+    "store.engine.keys.large_moves.MAX_SENT_AT_ONCE": 20,
     "store.commands.ranges.MAX_NAMED_ELEMENTS": 2,
     "store.commands.types.lists.MAX_POSITIONED_ELEMENTS": 100,
     "store.data.keys.large.MAX_REMOVED_AT_ONCE": 8,
@@ -105,9 +105,12 @@ FIXED_LIMITS: Final[dict[str, float]] = {
 """Every run has these. A simulated sync reads the whole file, and no run could afford real pages, bursts and large
 keys.
 """
-SLOW_BACKUPS: Final = {"store.server.backups.MOST_TURN_S": 2e-4, "store.server.backups.LEAST_TURN_S": 0.03}
+SLOW_BACKUPS: Final = {
+    "store.server.recovery.backups.MOST_TURN_S": 2e-4,
+    "store.server.recovery.backups.LEAST_TURN_S": 0.03,
+}
 """Short turns and long pauses, so that clients write while a backup of a few keys is made."""
-_BEFORE_BACKLOG: Final = "runtime.limits.RESEND_BYTES", "protocols.tcb_dynamic.backlog.MARKS"
+_BEFORE_BACKLOG: Final = "runtime.limits.RESEND_BYTES", "protocols.tcb_dynamic.state.backlog.MARKS"
 """Only what is beyond these limits goes to the backlog."""
 
 

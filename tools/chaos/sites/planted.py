@@ -106,7 +106,7 @@ PLANTED: Final = (
     ),
     Planted(
         "fork-replays-twice",
-        "store/engine/replay.py",
+        "store/engine/coordination/replay.py",
         "self._replica.mark_replayed(header.lost)",
         "pass",
         faults=("evict",),
@@ -163,7 +163,7 @@ PLANTED: Final = (
     ),
     Planted(
         "place-reaches-every-site",
-        "store/server/sender.py",
+        "store/server/replication/sender.py",
         "applied=True, to=to, sealed=sealed)\n        except",
         "applied=True)\n        except",
         ("strict place",),
@@ -171,7 +171,7 @@ PLANTED: Final = (
     ),
     Planted(
         "place-ready-without-keys",
-        "store/server/readiness.py",
+        "store/server/peers/readiness.py",
         "self._place_duties.unmet_duty() or ",
         "",
         ("places",),
@@ -180,7 +180,7 @@ PLANTED: Final = (
     # Expiry
     Planted(
         "expiry-removes-nothing",
-        "store/engine/expiry.py",
+        "store/engine/keys/expiry.py",
         "                db.remove_expired(key_of(name))\n",
         "",
         ("expiry",),
@@ -237,7 +237,7 @@ PLANTED: Final = (
     ),
     Planted(
         "backup-is-torn",
-        "store/server/backups.py",
+        "store/server/recovery/backups.py",
         "            self._snapshot.record(written)",
         "            pass",
         ("backups",),

@@ -8,7 +8,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pyarrow.parquet as pq
 
-from causalcast.audit.findings.outputs import JSON_FINDINGS, lost_json, unfinished, write_quarantine, write_whole
+from causalcast.audit.broadcasts.findings.outputs import (
+    JSON_FINDINGS,
+    lost_json,
+    unfinished,
+    write_quarantine,
+    write_whole,
+)
 from causalcast.audit.queues.checks import IS_REPORTED
 from causalcast.audit.result import QueueFinding
 from causalcast.version import __version__

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from causalcast.audit.broadcasts.findings.notes import file_and_line, listed, unread_notes
+from causalcast.audit.broadcasts.mapped.account import MappingAccount
+from causalcast.audit.broadcasts.mapped.ordering import order_in
 from causalcast.audit.errors import InputUnusable, NothingJudged
-from causalcast.audit.findings.notes import file_and_line, listed, unread_notes
-from causalcast.audit.mapping.account import MappingAccount
-from causalcast.audit.mapping.ordering import order_in
 from causalcast.audit.queues import batch, findings, reading
 from causalcast.audit.queues.checks import MICROS, CheckTerms
 from causalcast.audit.queues.dates import complete_dates

@@ -14,14 +14,14 @@ from urllib.parse import quote
 import typer
 
 import causalcast
-from causalcast.cli import settings
-from causalcast.cli.errors import CommandError
+from causalcast.cli.common import settings
+from causalcast.cli.common.errors import CommandError
 from causalcast.cli.store import process, redis_conf
 from causalcast.extras import require
 from causalcast.store.config import Config, byte_count
 from causalcast.store.data.operations import Place
 from causalcast.store.data.rows import MAX_SITE_NAME_BYTES
-from causalcast.store.engine.acl import Users, read_password
+from causalcast.store.engine.access.acl import Users, read_password
 from causalcast.store.engine.homes.library_homes import PATTERNS
 from causalcast.store.engine.homes.patterns import EVERY_KEY, FREE, Patterns, with_row
 from causalcast.store.errors import ReplyError
@@ -325,6 +325,6 @@ def _client_tls(certificate: Path | None, key: Path | None, authority: Path | No
         if key or authority:
             raise CommandError("TLS for clients needs --client-tls-certificate", 2)
         return None
-    from causalcast.store.server.client_tls import renewing_context  # noqa: PLC0415 - needs the extra
+    from causalcast.store.server.clients.client_tls import renewing_context  # noqa: PLC0415 - needs the extra
 
     return renewing_context(certificate, key, authority)

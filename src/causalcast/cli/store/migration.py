@@ -14,7 +14,7 @@ from typing import NamedTuple
 from urllib.parse import parse_qs, urlencode
 
 from causalcast import Group
-from causalcast.cli.errors import CommandError
+from causalcast.cli.common.errors import CommandError
 from causalcast.runtime.hosts.state import State, StateTable
 from causalcast.runtime.journal.reading import SQLITE_MAGIC, read_rows
 from causalcast.store.data.replication.replica import BATCH_BYTES
@@ -31,7 +31,7 @@ from causalcast.store.migration.sources import (
     report_lacking,
 )
 from causalcast.store.patterns import MAX_PATTERN_BYTES
-from causalcast.store.server.restoring import Restore, check_journal
+from causalcast.store.server.recovery.restoring import Restore, check_journal
 
 
 class Migration(NamedTuple):

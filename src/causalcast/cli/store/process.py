@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from causalcast.cli.errors import CommandError
+from causalcast.cli.common.errors import CommandError
 from causalcast.daemon import health
 from causalcast.extras import require
 from causalcast.runtime.transport.address import Address
@@ -92,8 +92,8 @@ async def _serve(launch: SiteLaunch) -> None:
 
 def _metrics_port(server: SiteServer, address: str) -> contextlib.AbstractAsyncContextManager[None]:
     require("--metrics", "metrics", "prometheus_client")
-    from causalcast.store.server.metrics import StoreCollector  # noqa: PLC0415 - needs the extra
-    from causalcast.store.server.page import render  # noqa: PLC0415
+    from causalcast.store.server.monitoring.metrics import StoreCollector  # noqa: PLC0415 - needs the extra
+    from causalcast.store.server.monitoring.page import render  # noqa: PLC0415
 
     return health.serving(
         server,

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from causalcast.cli.errors import CommandError
-from causalcast.cli.settings import text_of
+from causalcast.cli.common.errors import CommandError
+from causalcast.cli.common.settings import text_of
 from causalcast.secret_files import read_private
 from causalcast.store.config import Config
 from causalcast.store.errors import ReplyError

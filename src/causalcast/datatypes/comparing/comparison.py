@@ -31,7 +31,7 @@ import msgspec
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 
-    from causalcast.datatypes.timeline import Timeline
+    from causalcast.datatypes.core.timeline import Timeline
     from causalcast.model import ProcessId, RawDot, Tag
 
     _Work = Generator[bool, None, None]  # yields whether it could go on at once

@@ -10,10 +10,10 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
-from causalcast.datatypes.base import encode
-from causalcast.datatypes.batch import parse
 from causalcast.datatypes.comparing import comparison
 from causalcast.datatypes.comparing.comparison import Written, terms_of_bytes
+from causalcast.datatypes.core.base import encode
+from causalcast.datatypes.core.batch import parse
 from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.crdts.container import Container
 from causalcast.datatypes.crdts.items import ItemSequence
@@ -24,7 +24,7 @@ from causalcast.datatypes.crdts.sequence import Sequence, Text
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from causalcast.datatypes.shared import Path
+    from causalcast.datatypes.core.shared import Path
 
 
 def _name(top: str, field: str = "") -> str:

@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 import msgspec
 
-from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
-from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.timeline import Timestamp, dot_of, epoch_of, series_of
-from causalcast.datatypes.values import checked_integer, checked_number, checked_text, refusal
+from causalcast.datatypes.core.base import PACKED_ENTRIES, DataType, encode
+from causalcast.datatypes.core.shared import Shared
+from causalcast.datatypes.core.timeline import Timestamp, dot_of, epoch_of, series_of
+from causalcast.datatypes.core.values import checked_integer, checked_number, checked_text, refusal
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
 
 ASSIGN, PATCH = range(2)
 MAX_OFFSET = 1 << 24

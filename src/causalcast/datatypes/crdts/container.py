@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 import msgspec
 
-from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode, is_sparse
+from causalcast.datatypes.core.base import PACKED_ENTRIES, DataType, encode, is_sparse
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
 
 PACKED_BYTES = 4096
 """A larger container stays unpacked, however few its entries."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import ClassVar, Self
 
+from causalcast.datatypes.core.shared import Shared
+from causalcast.datatypes.core.values import checked_integer
 from causalcast.datatypes.crdts.cell import ASSIGN, Cell
-from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.values import checked_integer
 
 
 class Counter(Cell):

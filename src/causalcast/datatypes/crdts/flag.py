@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from causalcast.datatypes.core.shared import Shared
 from causalcast.datatypes.crdts.sets import AddWinsSet, RemoveWinsSet
-from causalcast.datatypes.shared import Shared
 
 
 class EnableWinsFlag(AddWinsSet):

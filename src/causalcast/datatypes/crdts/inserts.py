@@ -7,8 +7,8 @@ from typing import TypeAlias
 
 import msgspec
 
-from causalcast.datatypes.base import encode
-from causalcast.datatypes.timeline import Context, Timestamp, epoch_of
+from causalcast.datatypes.core.base import encode
+from causalcast.datatypes.core.timeline import Context, Timestamp, epoch_of
 
 Insert: TypeAlias = tuple[int, Timestamp, bool, str, int]
 """An insert's first number, its timestamp, whether it is a right child, and its parent's identifier."""

@@ -11,8 +11,11 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeGuard
 
 import msgspec
 
-from causalcast.datatypes.base import DataType, encode
-from causalcast.datatypes.copies import check_use
+from causalcast.datatypes.core.base import DataType, encode
+from causalcast.datatypes.core.copies import check_use
+from causalcast.datatypes.core.errors import DeletedItemError, WrongTypeError
+from causalcast.datatypes.core.timeline import MAX_EPOCH
+from causalcast.datatypes.core.values import EXTENDED, MAX_DEPTH, checked_text, pack, refusal, unpack, version_of
 from causalcast.datatypes.crdts.sequence import (
     Identifier,
     Sequence,
@@ -25,17 +28,14 @@ from causalcast.datatypes.crdts.sequence import (
     position_of,
 )
 from causalcast.datatypes.crdts.text import SharedText, SharedUtf16Text
-from causalcast.datatypes.errors import DeletedItemError, WrongTypeError
-from causalcast.datatypes.timeline import MAX_EPOCH
-from causalcast.datatypes.values import EXTENDED, MAX_DEPTH, checked_text, pack, refusal, unpack, version_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
     from types import ModuleType
 
+    from causalcast.datatypes.core.shared import Path
+    from causalcast.datatypes.core.timeline import Context
     from causalcast.datatypes.crdts.map import Map, SharedMap
-    from causalcast.datatypes.shared import Path
-    from causalcast.datatypes.timeline import Context
 
 NESTED = EXTENDED * 2
 """The first bytes of an item that is a map or a text. Its key follows: the type's code and the item's position."""

@@ -6,7 +6,10 @@ from collections.abc import Mapping
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
-from causalcast.datatypes.copies import check_use
+from causalcast.datatypes.core.copies import check_use
+from causalcast.datatypes.core.errors import WrongTypeError
+from causalcast.datatypes.core.shared import Shared
+from causalcast.datatypes.core.values import MAX_DEPTH, checked_text, refusal
 from causalcast.datatypes.crdts.cell import Cell, SharedCell
 from causalcast.datatypes.crdts.container import Container
 from causalcast.datatypes.crdts.counter import Counter, SharedCounter
@@ -17,16 +20,13 @@ from causalcast.datatypes.crdts.sequence import Text
 from causalcast.datatypes.crdts.sets import AddWinsSet, GrowOnlySet, RemoveWinsSet, SharedGrowOnlySet, SharedSet
 from causalcast.datatypes.crdts.sorted_set import ScoredSet, SharedSortedSet
 from causalcast.datatypes.crdts.text import SharedText, SharedUtf16Text
-from causalcast.datatypes.errors import WrongTypeError
-from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.values import MAX_DEPTH, checked_text, refusal
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from causalcast.datatypes.base import DataType
-    from causalcast.datatypes.shared import Path
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.base import DataType
+    from causalcast.datatypes.core.shared import Path
+    from causalcast.datatypes.core.timeline import Context
 
 
 class Map(Container):

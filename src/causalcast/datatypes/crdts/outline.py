@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Annotated, Literal, Self, TypeAlias
 
 import msgspec
 
-from causalcast.datatypes.errors import HistoryError
-from causalcast.datatypes.values import checked_integer, refusal
+from causalcast.datatypes.core.errors import HistoryError
+from causalcast.datatypes.core.values import checked_integer, refusal
 
 if TYPE_CHECKING:
     from causalcast.datatypes.crdts.sequence import Identifier, Sequence, Span

@@ -17,9 +17,9 @@ from causalcast.datatypes.crdts.map import Map
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from causalcast.datatypes.base import DataType
-    from causalcast.datatypes.shared import Path
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.base import DataType
+    from causalcast.datatypes.core.shared import Path
+    from causalcast.datatypes.core.timeline import Context
 
 PIECES = 256
 """Part of the format. A name belongs to the piece of its CRC-32, with all its types."""

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 import msgspec
 
-from causalcast.datatypes.base import DataType
-from causalcast.datatypes.copies import check_use
+from causalcast.datatypes.core.base import DataType
+from causalcast.datatypes.core.copies import check_use
+from causalcast.datatypes.core.shared import Shared
+from causalcast.datatypes.core.timeline import Timestamp, epoch_of
+from causalcast.datatypes.core.values import pack, unpack, version_of
 from causalcast.datatypes.crdts.cell import Cell
-from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.timeline import Timestamp, epoch_of
-from causalcast.datatypes.values import pack, unpack, version_of
 
 if TYPE_CHECKING:
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
 
 _ADVICE = "keep the copy in a variable, change it, and pass it to set()"
 

@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Self, TypeAlias
 
 import msgspec
 
-from causalcast.datatypes.base import PACKED_ENTRIES, DataType, encode
-from causalcast.datatypes.copies import check_use
+from causalcast.datatypes.core.base import PACKED_ENTRIES, DataType, encode
+from causalcast.datatypes.core.copies import check_use
+from causalcast.datatypes.core.shared import Shared
+from causalcast.datatypes.core.timeline import MAX_EPOCH, Timestamp, epoch_of
+from causalcast.datatypes.core.values import refusal
 from causalcast.datatypes.crdts.chunks import PAGE, ChunkTree, ElementChunk
 from causalcast.datatypes.crdts.inserts import Insert, Inserts
-from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.timeline import MAX_EPOCH, Timestamp, epoch_of
-from causalcast.datatypes.values import refusal
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
 
 Identifier: TypeAlias = tuple[str, int]
 """An element's author, and its number there."""

@@ -10,17 +10,17 @@ from uuid import UUID
 
 import msgspec
 
-from causalcast.datatypes.base import PACKED_ENTRIES, DataType, is_sparse
-from causalcast.datatypes.copies import check_use
-from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.timeline import Timestamp, epoch_of
-from causalcast.datatypes.values import checked_element, is_extended, plain_element
+from causalcast.datatypes.core.base import PACKED_ENTRIES, DataType, is_sparse
+from causalcast.datatypes.core.copies import check_use
+from causalcast.datatypes.core.shared import Shared
+from causalcast.datatypes.core.timeline import Timestamp, epoch_of
+from causalcast.datatypes.core.values import checked_element, is_extended, plain_element
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from causalcast.datatypes.timeline import Context
-    from causalcast.datatypes.values import Element
+    from causalcast.datatypes.core.timeline import Context
+    from causalcast.datatypes.core.values import Element
 
 Timestamps: TypeAlias = dict[Any, Timestamp | tuple[Timestamp, ...]]
 """For each element the timestamps of concurrent operations. The usual single timestamp has no tuple around it."""

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import msgspec
 from sortedcontainers import SortedList
 
-from causalcast.datatypes.copies import check_use
+from causalcast.datatypes.core.copies import check_use
+from causalcast.datatypes.core.shared import Shared
+from causalcast.datatypes.core.values import checked_number, checked_text
 from causalcast.datatypes.crdts.cell import ASSIGN, Cell
 from causalcast.datatypes.crdts.container import Container
-from causalcast.datatypes.shared import Shared
-from causalcast.datatypes.values import checked_number, checked_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
 
 
 class ScoredSet(Container):

@@ -5,17 +5,17 @@ from __future__ import annotations
 import operator
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
+from causalcast.datatypes.core.errors import BatchError
+from causalcast.datatypes.core.shared import DocumentPort
+from causalcast.datatypes.core.values import checked_integer, checked_text, refusal
 from causalcast.datatypes.crdts.outline import Outline
 from causalcast.datatypes.crdts.sequence import Edit, SharedElements, element_at, position_of
-from causalcast.datatypes.errors import BatchError
-from causalcast.datatypes.shared import DocumentPort
-from causalcast.datatypes.values import checked_integer, checked_text, refusal
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from causalcast.datatypes.core.shared import Path
     from causalcast.datatypes.crdts.sequence import Identifier, Sequence
-    from causalcast.datatypes.shared import Path
 
 _START = ":0"
 _END = ":1"

@@ -14,25 +14,25 @@ from contextvars import ContextVar
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Protocol
 
-from causalcast.datatypes.batch import MULTICAST, VERSION_AT, Batch, parse
-from causalcast.datatypes.changes import ChangeRecorder
 from causalcast.datatypes.comparing.comparison import Comparison
 from causalcast.datatypes.comparing.digests import DocumentDigests
+from causalcast.datatypes.core.batch import MULTICAST, VERSION_AT, Batch, parse
+from causalcast.datatypes.core.errors import BatchError, FormatError, VersionError
 from causalcast.datatypes.crdts.map import Map
+from causalcast.datatypes.documents.changes import ChangeRecorder
 from causalcast.datatypes.documents.holdings import RESERVES, HeldNames
 from causalcast.datatypes.documents.storage import DocumentStorage, top_keys
 from causalcast.datatypes.documents.undo import Undo
 from causalcast.datatypes.documents.versions import Versions
-from causalcast.datatypes.errors import BatchError, FormatError, VersionError
 from causalcast.model import Dot
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, MutableMapping
 
-    from causalcast.datatypes.base import DataType
-    from causalcast.datatypes.changes import Change
-    from causalcast.datatypes.shared import Path
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.base import DataType
+    from causalcast.datatypes.core.shared import Path
+    from causalcast.datatypes.core.timeline import Context
+    from causalcast.datatypes.documents.changes import Change
     from causalcast.model import ProcessId, RawDot, Tag
 
 SETTLED_AT_ONCE = 400

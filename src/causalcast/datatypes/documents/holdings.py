@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from causalcast.datatypes.batch import Batch
 from causalcast.datatypes.comparing.comparison import Comparison
 from causalcast.datatypes.comparing.digests import DocumentDigests
+from causalcast.datatypes.core.batch import Batch
+from causalcast.datatypes.core.errors import BatchError, NotHeldError
 from causalcast.datatypes.crdts.map import TYPES
 from causalcast.datatypes.documents.storage import DocumentStorage, top_keys
-from causalcast.datatypes.errors import BatchError, NotHeldError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, MutableMapping

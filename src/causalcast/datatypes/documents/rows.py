@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 from typing import TYPE_CHECKING, NamedTuple
 
-from causalcast.datatypes.base import encode
+from causalcast.datatypes.core.base import encode
 from causalcast.datatypes.crdts.pieces import PiecedMap, merged
 
 if TYPE_CHECKING:

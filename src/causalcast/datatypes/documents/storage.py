@@ -23,19 +23,19 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from causalcast.datatypes.base import VERSION, encode
-from causalcast.datatypes.batch import ANCHOR, MULTICAST, VERSION_AT, parse
+from causalcast.datatypes.core.base import VERSION, encode
+from causalcast.datatypes.core.batch import ANCHOR, MULTICAST, VERSION_AT, parse
+from causalcast.datatypes.core.errors import FormatError, HistoryError, VersionError
+from causalcast.datatypes.core.timeline import Context, Timeline, context_of
 from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.crdts.pieces import PiecedMap
 from causalcast.datatypes.documents.rows import LARGE_BYTES, LAYER, CheckedRows, Layers, checksum_of
-from causalcast.datatypes.errors import FormatError, HistoryError, VersionError
-from causalcast.datatypes.timeline import Context, Timeline, context_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, MutableMapping
 
-    from causalcast.datatypes.batch import Batch
-    from causalcast.datatypes.timeline import Token
+    from causalcast.datatypes.core.batch import Batch
+    from causalcast.datatypes.core.timeline import Token
 
 MIN_LOG_BYTES = 1 << 18
 """A busy replica writes no checkpoint for a shorter log; one at rest always rewrites so many bytes."""

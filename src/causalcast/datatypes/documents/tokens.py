@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 if TYPE_CHECKING:
+    from causalcast.datatypes.core.timeline import Token
     from causalcast.datatypes.documents.storage import DocumentStorage
-    from causalcast.datatypes.timeline import Token
     from causalcast.model import Tag
 
 TOKEN_CHARACTERS: Final = 2048

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from causalcast.datatypes.base import DataType
+    from causalcast.datatypes.core.base import DataType
+    from causalcast.datatypes.core.shared import Path
+    from causalcast.datatypes.core.timeline import Context
     from causalcast.datatypes.crdts.map import Map
-    from causalcast.datatypes.shared import Path
-    from causalcast.datatypes.timeline import Context
 
 _PLAIN = object()
 _TAGGED = object()

@@ -15,19 +15,19 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 
-from causalcast.datatypes.base import encode
+from causalcast.datatypes.core.base import encode
+from causalcast.datatypes.core.errors import HistoryError, TokenError
+from causalcast.datatypes.core.shared import names
+from causalcast.datatypes.core.timeline import Token
 from causalcast.datatypes.crdts.outline import MAX_SPLICES, MAX_VERSION_CHARACTERS, Outline, Splice, too_far_ahead
-from causalcast.datatypes.errors import HistoryError, TokenError
-from causalcast.datatypes.shared import names
-from causalcast.datatypes.timeline import Token
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from causalcast.datatypes.core.shared import Path
     from causalcast.datatypes.crdts.map import Map
     from causalcast.datatypes.crdts.sequence import Identifier, Sequence
     from causalcast.datatypes.documents.storage import DocumentStorage
-    from causalcast.datatypes.shared import Path
     from causalcast.model import ProcessId
 
 REMEMBERED_BYTES = 1 << 24

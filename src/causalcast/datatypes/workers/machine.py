@@ -17,7 +17,7 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.datatypes.host import GroupHost
+from causalcast.datatypes.hosting.host import GroupHost
 from causalcast.datatypes.workers.reporter import Reporter
 from causalcast.datatypes.workers.slots import Slots
 from causalcast.model import CausalcastError, LastHolderError

@@ -8,14 +8,14 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Final
 
-from causalcast.datatypes.machines import machine_of
+from causalcast.datatypes.hosting.machines import machine_of
 from causalcast.printable import logger_named
 from causalcast.runtime import member_name
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from causalcast.datatypes.host import GroupHost
+    from causalcast.datatypes.hosting.host import GroupHost
 
 STUCK_S: Final = 60.0
 """The silence after which single members of a running machine are reported. Vacant slots are taken over sooner."""

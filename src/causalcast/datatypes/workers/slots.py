@@ -21,7 +21,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from causalcast.datatypes.files import write_lines
+from causalcast.datatypes.recovery.files import write_lines
 from causalcast.runtime import JournalError
 from causalcast.runtime.descriptors import close_lock, open_lock, try_lock
 from causalcast.whole_files import rename, sync_folder

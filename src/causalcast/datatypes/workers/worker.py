@@ -6,13 +6,13 @@ import asyncio
 from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, Unpack, cast
 
-from causalcast.datatypes.changes import Change
 from causalcast.datatypes.comparing.comparer import COMPARE_S
-from causalcast.datatypes.errors import TokenError
-from causalcast.datatypes.holder import names_to_hold
-from causalcast.datatypes.options import check_options
+from causalcast.datatypes.core.errors import TokenError
+from causalcast.datatypes.core.options import check_options
+from causalcast.datatypes.documents.changes import Change
+from causalcast.datatypes.hosting.holder import names_to_hold
+from causalcast.datatypes.hosting.termination import GRACE_S, entering
 from causalcast.datatypes.replica import NotEntered, Replica
-from causalcast.datatypes.termination import GRACE_S, entering
 from causalcast.datatypes.workers.machine import ATTEMPT_PAUSE_S, Caretaker, Machine
 from causalcast.model import CausalcastError, Dot, EvictedError, GroupClosedError, NoRoomError, Roster
 from causalcast.printable import logger_named
@@ -23,10 +23,10 @@ if TYPE_CHECKING:
     import os
     from collections.abc import Awaitable, Callable, Iterable, Sequence
 
+    from causalcast.datatypes.core.options import GroupOptions
     from causalcast.datatypes.documents.document import Document
-    from causalcast.datatypes.host import GroupHost
-    from causalcast.datatypes.machines import Quorum
-    from causalcast.datatypes.options import GroupOptions
+    from causalcast.datatypes.hosting.host import GroupHost
+    from causalcast.datatypes.hosting.machines import Quorum
     from causalcast.datatypes.workers.slots import Slot
     from causalcast.model import Event
     from causalcast.runtime import Group

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import causalcast
 from causalcast.lab.metrics.base import Probe
-from causalcast.lab.observe import ObservedPort, ObservedProcess, Watchers
+from causalcast.lab.sweeps.observe import ObservedPort, ObservedProcess, Watchers
 from causalcast.model import Roster
 from causalcast.model.loading import describe
 from causalcast.protocols import stack
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from multiprocessing.connection import Connection
 
-    from causalcast.lab.spec import RunSpec
+    from causalcast.lab.model.spec import RunSpec
     from causalcast.model import ProcessId, Tag
     from causalcast.protocols import Port, Stack, WireMessage
     from causalcast.simulation import Delay

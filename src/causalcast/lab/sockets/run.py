@@ -17,17 +17,17 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from causalcast.lab import records
-from causalcast.lab.code import importable
 from causalcast.lab.errors import ExperimentInvalidError, MeasurementError
 from causalcast.lab.experiment import QUANTILES, Scalar
 from causalcast.lab.histogram import reading_order
 from causalcast.lab.metrics import CALCULATIONS, ENDED, PROBES, arguments, probe
 from causalcast.lab.metrics.base import checked
 from causalcast.lab.sockets import member
-from causalcast.lab.summary import USUAL, Summary, SummaryCell
-from causalcast.lab.sweep import SweepProgress, Swept
-from causalcast.lab.task import Failure
+from causalcast.lab.sweeps import records
+from causalcast.lab.sweeps.code import importable
+from causalcast.lab.sweeps.summary import USUAL, Summary, SummaryCell
+from causalcast.lab.sweeps.sweep import SweepProgress, Swept
+from causalcast.lab.sweeps.task import Failure
 from causalcast.model import Roster
 from causalcast.model.loading import describe
 from causalcast.protocols import stack
@@ -39,9 +39,9 @@ if TYPE_CHECKING:
     from multiprocessing.connection import Connection
     from pathlib import Path
 
-    from causalcast.lab.grid import LabRun
     from causalcast.lab.metrics import Measured, Probe
-    from causalcast.lab.spec import RunSpec
+    from causalcast.lab.model.spec import RunSpec
+    from causalcast.lab.sweeps.grid import LabRun
 
 MOST_NODES: Final = 32
 """Each is an interpreter of about 50 MB."""

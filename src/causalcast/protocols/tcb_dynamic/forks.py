@@ -28,15 +28,15 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from causalcast.model import Gap
-from causalcast.protocols.tcb_dynamic.digests import Fate, parting, run_at
-from causalcast.protocols.tcb_dynamic.messages import CONTROL, Runs, member_of
+from causalcast.protocols.tcb_dynamic.wire.digests import Fate, parting, run_at
+from causalcast.protocols.tcb_dynamic.wire.messages import CONTROL, Runs, member_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from causalcast.model import ProcessId
-    from causalcast.protocols.tcb_dynamic.ledger import DotLedger
-    from causalcast.protocols.tcb_dynamic.members import MemberTable
+    from causalcast.protocols.tcb_dynamic.state.ledger import DotLedger
+    from causalcast.protocols.tcb_dynamic.state.members import MemberTable
 
 
 class ColumnSummary(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Protocol
 
 from causalcast.protocols.stack import StackProcess
 from causalcast.protocols.tcb_dynamic import forks
-from causalcast.protocols.tcb_dynamic.backlog import MARKS_WHILE_ABSENT, PAGE_WEIGHT
-from causalcast.protocols.tcb_dynamic.digests import run_at
-from causalcast.protocols.tcb_dynamic.members import INSTALLED
 from causalcast.protocols.tcb_dynamic.membership import DotMembership
-from causalcast.protocols.tcb_dynamic.messages import CONTROL, JoinDot
+from causalcast.protocols.tcb_dynamic.state.backlog import MARKS_WHILE_ABSENT, PAGE_WEIGHT
+from causalcast.protocols.tcb_dynamic.state.members import INSTALLED
+from causalcast.protocols.tcb_dynamic.wire.digests import run_at
+from causalcast.protocols.tcb_dynamic.wire.messages import CONTROL, JoinDot
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MutableMapping, Sequence
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from causalcast.model import Event, Gap, ProcessId, RawDot, Tag
     from causalcast.protocols.layers import Directory
     from causalcast.protocols.port import Process, WireMessage
-    from causalcast.protocols.tcb_dynamic.digests import Fate
-    from causalcast.protocols.tcb_dynamic.messages import DottedMessage
-    from causalcast.protocols.tcb_dynamic.spans import MessageSpan
+    from causalcast.protocols.tcb_dynamic.wire.digests import Fate
+    from causalcast.protocols.tcb_dynamic.wire.messages import DottedMessage
+    from causalcast.protocols.tcb_dynamic.wire.spans import MessageSpan
 
 
 class Gauges(Protocol):

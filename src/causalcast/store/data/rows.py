@@ -31,7 +31,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Final
 
-from causalcast.datatypes.timeline import EPOCH_AT, HORIZON_LAG, ORIGIN_AT
+from causalcast.datatypes.core.timeline import EPOCH_AT, HORIZON_LAG, ORIGIN_AT
 from causalcast.store.data.operations import NEVER, Name
 from causalcast.store.data.row_header import HAS_DEADLINE, VALUE_AT
 from causalcast.store.primitives import big_endian, joined, number

@@ -3,7 +3,7 @@ cimport cython
 from causalcast.store.data.database cimport Database
 from causalcast.store.data.replication.replica cimport Atomic, SiteReplica
 from causalcast.store.engine.client cimport Client
-from causalcast.store.engine.eviction cimport KeyEviction
+from causalcast.store.engine.keys.eviction cimport KeyEviction
 from causalcast.store.engine.statistics cimport Statistics, Usage
 from causalcast.store.engine.writer cimport SiteWriter
 from causalcast.store.primitives cimport clock

@@ -26,10 +26,10 @@ from causalcast.store.data.replication.replica import BATCH_BYTES, SiteReplica
 from causalcast.store.errors import ReplyError
 
 if TYPE_CHECKING:
-    from causalcast.store.engine.pubsub import PubSub
-    from causalcast.store.engine.sites import SiteGroup
-    from causalcast.store.engine.tracking import Tracking
-    from causalcast.store.engine.waiting import WaitingClients
+    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.notifications.pubsub import PubSub
+    from causalcast.store.engine.notifications.tracking import Tracking
+    from causalcast.store.engine.notifications.waiting import WaitingClients
 
 
 class SiteWriter:

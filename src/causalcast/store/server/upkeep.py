@@ -15,33 +15,33 @@ from causalcast import (
     member_name,
 )
 from causalcast.store.engine.places.directory import PlaceDirectory, describe
-from causalcast.store.server.probes import PROBE_S, Probes
-from causalcast.store.server.settling import KEYS_PER_TURN, Settling
+from causalcast.store.server.peers.probes import PROBE_S, Probes
+from causalcast.store.server.replication.settling import KEYS_PER_TURN, Settling
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from causalcast.store.config import Config
     from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.announcements import Announcements
     from causalcast.store.engine.client import Client
+    from causalcast.store.engine.coordination.announcements import Announcements
+    from causalcast.store.engine.coordination.sentinel import Sentinel
     from causalcast.store.engine.cursors import Cursors
     from causalcast.store.engine.databases import Databases
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.eviction import KeyEviction
-    from causalcast.store.engine.expiry import Expiry
     from causalcast.store.engine.homes.routing import Homes
-    from causalcast.store.engine.large_moves import LargeMoves
-    from causalcast.store.engine.pubsub import Outbox
-    from causalcast.store.engine.sentinel import Sentinel
+    from causalcast.store.engine.keys.eviction import KeyEviction
+    from causalcast.store.engine.keys.expiry import Expiry
+    from causalcast.store.engine.keys.large_moves import LargeMoves
+    from causalcast.store.engine.notifications.pubsub import Outbox
     from causalcast.store.engine.statistics import Statistics
     from causalcast.store.engine.writer import SiteWriter
-    from causalcast.store.server.backlog import BacklogPolicy
-    from causalcast.store.server.lost_writes import LostWrites
-    from causalcast.store.server.membership import SiteMembership
-    from causalcast.store.server.readiness import Readiness
-    from causalcast.store.server.replies import ReplyGate
-    from causalcast.store.server.unsettled_memory import UnsettledMemory
+    from causalcast.store.server.peers.backlog import BacklogPolicy
+    from causalcast.store.server.peers.membership import SiteMembership
+    from causalcast.store.server.peers.readiness import Readiness
+    from causalcast.store.server.recovery.lost_writes import LostWrites
+    from causalcast.store.server.replication.replies import ReplyGate
+    from causalcast.store.server.replication.unsettled_memory import UnsettledMemory
 
 logger = logging.getLogger("causalcast")
 

@@ -24,8 +24,8 @@ from causalcast import (
     Voided,
 )
 from causalcast.audit import assert_causal
-from causalcast.protocols.tcb_dynamic import backlog
 from causalcast.protocols.tcb_dynamic.multicast import payloads
+from causalcast.protocols.tcb_dynamic.state import backlog
 from causalcast.runtime.hosts.dynamic import admission, bootstrap
 from causalcast.runtime.links.rpc import PeerAnswer, Question
 from causalcast.testing import Cluster

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from causalcast import Group
-    from causalcast.protocols.tcb_dynamic.messages import Transfer
+    from causalcast.protocols.tcb_dynamic.wire.messages import Transfer
 
 
 def test_one_joins_under_load_and_one_leaves(tmp_path: Path) -> None:

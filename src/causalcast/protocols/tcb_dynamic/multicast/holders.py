@@ -9,16 +9,16 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from causalcast.model import TopicError
-from causalcast.protocols.tcb_dynamic.messages import HoldDot
+from causalcast.protocols.tcb_dynamic.wire.messages import HoldDot
 from causalcast.protocols.topics import MAX_TOPIC_BYTES, TOPICS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from causalcast.model import ProcessId
-    from causalcast.protocols.tcb_dynamic.ledger import DotLedger
-    from causalcast.protocols.tcb_dynamic.members import MemberTable
-    from causalcast.protocols.tcb_dynamic.messages import DotNode, MakeChange
+    from causalcast.protocols.tcb_dynamic.state.ledger import DotLedger
+    from causalcast.protocols.tcb_dynamic.state.members import MemberTable
+    from causalcast.protocols.tcb_dynamic.wire.messages import DotNode, MakeChange
 
 NONE, COMING, HOLDING, GOING = range(4)
 """Payloads are sent to all roles but the first. The last two have the topic's state."""

@@ -32,15 +32,23 @@ from causalcast.model import (
     TopicError,
     Voided,
 )
-from causalcast.protocols.tcb_dynamic.members import INSTALLED, MEMBER
-from causalcast.protocols.tcb_dynamic.membership_snapshot import KeptEvents
-from causalcast.protocols.tcb_dynamic.messages import CONTROL, Copied, Have, Payload, TransferWithRoles, Want, member_of
+from causalcast.protocols.tcb_dynamic.delivery.outbox import event_of, kept_of
+from causalcast.protocols.tcb_dynamic.delivery.repair import SUPPLY_WEIGHT
 from causalcast.protocols.tcb_dynamic.multicast.holders import COMING, GOING, HOLDING, NONE, Holders
 from causalcast.protocols.tcb_dynamic.multicast.payloads import Payloads, PayloadsState
 from causalcast.protocols.tcb_dynamic.multicast.voids import Voids
 from causalcast.protocols.tcb_dynamic.multicast.wants import WANTED_AT_ONCE, Wants, WantsState
-from causalcast.protocols.tcb_dynamic.outbox import event_of, kept_of
-from causalcast.protocols.tcb_dynamic.repair import SUPPLY_WEIGHT
+from causalcast.protocols.tcb_dynamic.state.members import INSTALLED, MEMBER
+from causalcast.protocols.tcb_dynamic.state.membership_snapshot import KeptEvents
+from causalcast.protocols.tcb_dynamic.wire.messages import (
+    CONTROL,
+    Copied,
+    Have,
+    Payload,
+    TransferWithRoles,
+    Want,
+    member_of,
+)
 from causalcast.protocols.wire import UNDECODABLE
 
 if TYPE_CHECKING:
@@ -48,9 +56,10 @@ if TYPE_CHECKING:
 
     from causalcast.model import Event, ProcessId, RawDot
     from causalcast.protocols.port import Port
-    from causalcast.protocols.tcb_dynamic.ledger import DotLedger
-    from causalcast.protocols.tcb_dynamic.members import MemberTable
-    from causalcast.protocols.tcb_dynamic.messages import (
+    from causalcast.protocols.tcb_dynamic.delivery.outbox import AnyEvent, EventOutbox
+    from causalcast.protocols.tcb_dynamic.state.ledger import DotLedger
+    from causalcast.protocols.tcb_dynamic.state.members import MemberTable
+    from causalcast.protocols.tcb_dynamic.wire.messages import (
         DotNode,
         DottedMessage,
         HoldDot,
@@ -58,7 +67,6 @@ if TYPE_CHECKING:
         PayloadId,
         Transfer,
     )
-    from causalcast.protocols.tcb_dynamic.outbox import AnyEvent, EventOutbox
 
 MARK: Final = "\0"
 """Begins the topic of a dot whose payload is a header. It also separates the parts of a stream's name."""

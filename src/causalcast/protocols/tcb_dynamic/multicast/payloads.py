@@ -13,14 +13,14 @@ from zlib import crc32
 
 import msgspec
 
-from causalcast.protocols.tcb_dynamic.backlog import PAGE_WEIGHT
-from causalcast.protocols.tcb_dynamic.messages import PayloadId
+from causalcast.protocols.tcb_dynamic.state.backlog import PAGE_WEIGHT
+from causalcast.protocols.tcb_dynamic.wire.messages import PayloadId
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from causalcast.model import ProcessId
-    from causalcast.protocols.tcb_dynamic.backlog import DotBacklog
+    from causalcast.protocols.tcb_dynamic.state.backlog import DotBacklog
 
 PAYLOAD_WEIGHT: Final = 256
 """Bytes that a payload is taken to need in memory, beyond its own."""

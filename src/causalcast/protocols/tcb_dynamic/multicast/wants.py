@@ -15,17 +15,17 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.protocols.tcb_dynamic.messages import Have, PayloadId, Want
-from causalcast.protocols.tcb_dynamic.repair import SUPPLY_WEIGHT
+from causalcast.protocols.tcb_dynamic.delivery.repair import SUPPLY_WEIGHT
+from causalcast.protocols.tcb_dynamic.wire.messages import Have, PayloadId, Want
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from causalcast.model import ProcessId
     from causalcast.protocols.port import Port
-    from causalcast.protocols.tcb_dynamic.members import MemberTable
-    from causalcast.protocols.tcb_dynamic.messages import Copied
     from causalcast.protocols.tcb_dynamic.multicast.payloads import Payloads
+    from causalcast.protocols.tcb_dynamic.state.members import MemberTable
+    from causalcast.protocols.tcb_dynamic.wire.messages import Copied
 
 WANTED_AT_ONCE: Final = 4096
 """How many of the events that wait are looked at for one `Want`."""

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from causalcast.model import Dot, Lost
-from causalcast.protocols.tcb_dynamic.digests import Fate
+from causalcast.protocols.tcb_dynamic.wire.digests import Fate
 from causalcast.runtime.transport.identity import member_name
 
 if TYPE_CHECKING:

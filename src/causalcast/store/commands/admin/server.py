@@ -8,10 +8,10 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.commands.common import choice, pairs
+from causalcast.store.engine.access.key_flags import flagged_keys
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.command_docs import documented
 from causalcast.store.engine.info import REDIS_VERSION
-from causalcast.store.engine.key_flags import flagged_keys
 from causalcast.store.errors import ReplyError, shown, wrong_arity
 from causalcast.store.numbers import integer
 from causalcast.store.patterns import matcher

@@ -1,4 +1,4 @@
-"""The ACL commands, which show and change users and their rights. `engine.acl` keeps the users."""
+"""The ACL commands, which show and change users and their rights. `engine.access.acl` keeps the users."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 import secrets
 from typing import TYPE_CHECKING, Final
 
-from causalcast.store.engine.acl import CATEGORIES, DEFAULT, Users
+from causalcast.store.engine.access.acl import CATEGORIES, DEFAULT, Users
 from causalcast.store.errors import ReplyError, StoreError, shown
 from causalcast.store.numbers import integer, natural
 from causalcast.store.resp import Arguments, Members, Reply

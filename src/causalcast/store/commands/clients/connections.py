@@ -8,7 +8,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.commands.common import Options, choice, timeout_milliseconds
-from causalcast.store.engine.acl import DEFAULT
+from causalcast.store.engine.access.acl import DEFAULT
 from causalcast.store.engine.info import REDIS_VERSION
 from causalcast.store.errors import SYNTAX, ReplyError, shown, wrong_arity
 from causalcast.store.numbers import integer

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.data.operations import Publish
-from causalcast.store.engine.pubsub import CHANNEL, PATTERN, SHARD
+from causalcast.store.engine.notifications.pubsub import CHANNEL, PATTERN, SHARD
 from causalcast.store.patterns import matcher
 from causalcast.store.resp import Arguments, Push, Reply, Several, flat
 from causalcast.store.table import NO_KEYS, command

@@ -17,7 +17,7 @@ from causalcast.store.data.keys.keyspace import DATABASES, STRING_OVERHEAD
 from causalcast.store.data.operations import NEVER, key_of
 from causalcast.store.data.types import field_deadlines
 from causalcast.store.data.types.values import Hash, List, SortedSet, StreamValue, String
-from causalcast.store.engine.large_moves import LargeMoveNeededError
+from causalcast.store.engine.keys.large_moves import LargeMoveNeededError
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.numbers import INT_MAX, INT_MIN, integer, natural
 from causalcast.store.patterns import matcher

@@ -10,8 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from causalcast import member_name
-from causalcast.datatypes.errors import TokenError
-from causalcast.datatypes.timeline import Token
+from causalcast.datatypes.core.errors import TokenError
+from causalcast.datatypes.core.timeline import Token
 from causalcast.store.commands.common import choice, timeout_milliseconds
 from causalcast.store.commands.sites.homes import change_table
 from causalcast.store.commands.sites.places import change_place, named

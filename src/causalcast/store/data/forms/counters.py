@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from causalcast.datatypes.core.timeline import EPOCH_AT, HORIZON_LAG, LABEL_MARK, ORIGIN_AT, series_of
 from causalcast.datatypes.crdts.cell import RunningSum
-from causalcast.datatypes.timeline import EPOCH_AT, HORIZON_LAG, LABEL_MARK, ORIGIN_AT, series_of
 from causalcast.store.data import rows
 from causalcast.store.data.forms import packed
 from causalcast.store.data.operations import NEVER
@@ -25,7 +25,7 @@ from causalcast.store.primitives import NO_INTEGER, big_endian, increased, joine
 if TYPE_CHECKING:
     from collections import Counter
 
-    from causalcast.datatypes.timeline import Context, Timestamp
+    from causalcast.datatypes.core.timeline import Context, Timestamp
     from causalcast.store.data.forms.key import Key
 
 _KIND: Final = String.kind

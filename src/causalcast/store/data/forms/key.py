@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from causalcast.datatypes.timeline import Context, context_of, epoch_of, label_of
+from causalcast.datatypes.core.timeline import Context, context_of, epoch_of, label_of
 from causalcast.store.data.memory.collector import hide
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS, cells_of
 from causalcast.store.data.operations import NEVER, Name

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from causalcast.datatypes.timeline import EPOCH_AT, ORIGIN_AT
+from causalcast.datatypes.core.timeline import EPOCH_AT, ORIGIN_AT
 from causalcast.store.data.forms.key import Deadline, Key
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.row_header import ELEMENT_COUNT, HAS_DEADLINE, PACKED_KIND

@@ -18,7 +18,7 @@ from gc import is_tracked
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.datatypes.timeline import HORIZON_LAG, LABEL_MARK, epoch_of
+from causalcast.datatypes.core.timeline import HORIZON_LAG, LABEL_MARK, epoch_of
 from causalcast.store.data import rows
 from causalcast.store.data.forms import counters, packed
 from causalcast.store.data.forms.counters import Adder
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from causalcast import State
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
 
 DATABASES: Final = 16
 LIBRARIES: Final = DATABASES

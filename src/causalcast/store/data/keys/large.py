@@ -13,7 +13,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.datatypes.timeline import dot_of
+from causalcast.datatypes.core.timeline import dot_of
 from causalcast.store.data import rows
 from causalcast.store.data.memory.disposal import cells_of, drained
 from causalcast.store.data.operations import NEVER
@@ -22,7 +22,7 @@ from causalcast.store.data.types.values import KINDS, List, StreamValue, Value
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
     from causalcast.store.data.forms.key import Key
     from causalcast.store.data.keys.keyspace import Keyspace
     from causalcast.store.data.operations import Move, Name, Write

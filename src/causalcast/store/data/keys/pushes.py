@@ -16,7 +16,7 @@ from causalcast.store.data.types.values import List
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
     from causalcast.store.data.forms.key import Key
     from causalcast.store.data.keys.keyspace import Keyspace
     from causalcast.store.data.operations import ListPush

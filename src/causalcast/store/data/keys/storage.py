@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from causalcast.datatypes.timeline import Context, context_of, label_of
+from causalcast.datatypes.core.timeline import Context, context_of, label_of
 from causalcast.store.data import rows
 from causalcast.store.data.keys.loading import RowLoader, ValueLoader
 from causalcast.store.data.keys.pushed_rows import PushedRows

@@ -22,7 +22,7 @@ from causalcast.store.data.keys.large import MAX_REMOVED_AT_ONCE, contested_fiel
 from causalcast.store.data.types.values import Ordered, SortedSet
 
 if TYPE_CHECKING:
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
     from causalcast.store.data.forms.key import Key
     from causalcast.store.data.keys.keyspace import Keyspace
     from causalcast.store.data.operations import Bound, Name, Trim

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING, Any
 
-from causalcast.datatypes.timeline import dot_of, label_of
+from causalcast.datatypes.core.timeline import dot_of, label_of
 from causalcast.store.data.operations import NEVER, Write
 from causalcast.store.data.types.field_deadlines import bytes_in, parts_of, timed
 from causalcast.store.data.types.pages import unpaged
@@ -18,7 +18,7 @@ from causalcast.store.numbers import integer, integer_sum
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
     from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.data.types.values import Value
 

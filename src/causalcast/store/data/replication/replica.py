@@ -4,7 +4,8 @@ A write opens a batch (`begin`). The sender calls `split` if the batch may have 
 closes the batch with `sent`. Then `save` brings the rows up to date.
 
 A `Context` here is not a message's list of predecessors. It is a batch as its operations see it: origin, counter, clock
-and epoch. `datatypes.timeline` explains contexts, epochs and the horizon, and `forms.key` explains `Key` and leases.
+and epoch. `datatypes.core.timeline` explains contexts, epochs and the horizon, and `forms.key` explains `Key` and
+leases.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
-from causalcast.datatypes.timeline import Timeline, context_of
+from causalcast.datatypes.core.timeline import Timeline, context_of
 from causalcast.store.data import rows
 from causalcast.store.data.keys.keyspace import MAX_ADDED_SINGLY, Keyspace
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS
@@ -47,7 +48,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from causalcast import State, Tag
-    from causalcast.datatypes.timeline import Context, Token
+    from causalcast.datatypes.core.timeline import Context, Token
     from causalcast.store.data.operations import LostId, Name, Operation, PushedPositions, Signal
 
 BATCH_BYTES: Final = 256 * 1024

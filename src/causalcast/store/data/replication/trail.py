@@ -10,7 +10,7 @@ from causalcast.store.data.operations import HomeEntry, Move, Name, Put, Write, 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
 
 TRAIL_BYTES: Final = 2 * 1024 * 1024
 _MESSAGE_OVERHEAD: Final = 150

@@ -20,7 +20,7 @@ from causalcast.store.numbers import decimal_sum, integer_sum
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from causalcast.datatypes.timeline import Context
+    from causalcast.datatypes.core.timeline import Context
     from causalcast.store.data.types.pages import Text
 
 APPEND, SET_RANGE, SET_BITS, ADD_FLOAT, RAISE_REGISTERS = range(5)

@@ -19,15 +19,15 @@ from typing import TYPE_CHECKING, Any, Final, Self
 import msgspec
 from sortedcontainers import SortedList
 
-from causalcast.datatypes.timeline import epoch_of
+from causalcast.datatypes.core.timeline import epoch_of
 from causalcast.store.data.operations import NEVER, Name
 from causalcast.store.data.types.cells import BytesCell
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from causalcast.datatypes.core.timeline import Context, Timestamp
     from causalcast.datatypes.crdts.cell import Cell
-    from causalcast.datatypes.timeline import Context, Timestamp
 
 EXPIRED: Final = 0
 FORMAT: Final = 2

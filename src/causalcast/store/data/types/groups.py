@@ -25,13 +25,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
+from causalcast.datatypes.core.timeline import EPOCH_AT, ORIGIN_AT, dot_of
 from causalcast.datatypes.crdts.cell import Cell
-from causalcast.datatypes.timeline import EPOCH_AT, ORIGIN_AT, dot_of
 from causalcast.store.data.types.chunks import ChunkedMap
 from causalcast.store.primitives import big_endian, joined, number
 
 if TYPE_CHECKING:
-    from causalcast.datatypes.timeline import Timestamp
+    from causalcast.datatypes.core.timeline import Timestamp
 
 ID_BYTES: Final = 16
 NO_ID: Final = bytes(ID_BYTES)

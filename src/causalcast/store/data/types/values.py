@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple
 import msgspec
 from sortedcontainers import SortedList
 
-from causalcast.datatypes.timeline import Timestamp, dot_of, epoch_of
+from causalcast.datatypes.core.timeline import Timestamp, dot_of, epoch_of
 from causalcast.store.data.operations import NEVER, SERIAL_BYTES, PushedPositions
 from causalcast.store.data.types import groups
 from causalcast.store.data.types.cells import BytesCell, ScoreCell
@@ -35,8 +35,8 @@ from causalcast.store.primitives import number, total_length
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from causalcast.datatypes.core.timeline import Context
     from causalcast.datatypes.crdts.cell import Cell
-    from causalcast.datatypes.timeline import Context
 
 FIELD_OVERHEAD: Final = 150
 """Estimated bytes of memory for a field beside its data."""

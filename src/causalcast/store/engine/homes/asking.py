@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.engine import Engine
+    from causalcast.store.engine.group.peers import Peers
     from causalcast.store.engine.homes.direct import DirectRequests
-    from causalcast.store.engine.peers import Peers
     from causalcast.store.engine.statistics import Statistics
     from causalcast.store.engine.writer import SiteWriter
 

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from causalcast.store.config import Config
     from causalcast.store.data.operations import Forward
     from causalcast.store.data.replication.replica import SiteReplica
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.remote.calls import SiteCalls
-    from causalcast.store.engine.sites import SiteGroup
 
 REMEMBERED_MS: Final = 10_000
 """A request is remembered for so long after its last moment, in case the clock is set back."""

@@ -15,8 +15,8 @@ from causalcast.store.commands.common import timeout_seconds
 from causalcast.store.commands.types.stream_groups import Awaited, awaited
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward
 from causalcast.store.data.types.values import List, SortedSet
+from causalcast.store.engine.access.first_commands import FIRST_COMMANDS
 from causalcast.store.engine.client import Block, Wait
-from causalcast.store.engine.first_commands import FIRST_COMMANDS
 from causalcast.store.engine.remote.requests import Requests, drop, send_with_scripts
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError
 from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, Several
@@ -27,13 +27,13 @@ if TYPE_CHECKING:
     from causalcast.store.data.operations import Name
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.formats import Formats
+    from causalcast.store.engine.group.formats import Formats
     from causalcast.store.engine.homes.asking import HomeAsking
     from causalcast.store.engine.homes.placement import Placement
+    from causalcast.store.engine.notifications.tracking import Tracking
+    from causalcast.store.engine.notifications.waiting import WaitingClients
     from causalcast.store.engine.places.directory import PlaceDirectory
     from causalcast.store.engine.remote.draining import Draining
-    from causalcast.store.engine.tracking import Tracking
-    from causalcast.store.engine.waiting import WaitingClients
     from causalcast.store.engine.writer import SiteWriter
     from causalcast.store.table import Command
 

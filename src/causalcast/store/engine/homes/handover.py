@@ -13,13 +13,13 @@ from causalcast.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from causalcast.store.config import Config
-    from causalcast.store.engine.announcements import Announcements
+    from causalcast.store.engine.coordination.announcements import Announcements
+    from causalcast.store.engine.group.peers import Peers
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.homes.placement import Placement
     from causalcast.store.engine.homes.routing import Homes
     from causalcast.store.engine.homes.terms import HomeTerms
     from causalcast.store.engine.homes.witnesses import Witnesses
-    from causalcast.store.engine.peers import Peers
-    from causalcast.store.engine.sites import SiteGroup
     from causalcast.store.engine.writer import SiteWriter
 
 logger = logging.getLogger("causalcast")

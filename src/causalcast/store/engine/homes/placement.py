@@ -37,11 +37,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.formats import Formats
+    from causalcast.store.engine.group.formats import Formats
+    from causalcast.store.engine.group.peers import Peers
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.homes.witnesses import Witnesses
-    from causalcast.store.engine.peers import Peers
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.engine.sites import SiteGroup
     from causalcast.store.engine.writer import SiteWriter
     from causalcast.store.resp import Arguments
     from causalcast.store.table import Command

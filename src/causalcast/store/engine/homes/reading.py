@@ -31,9 +31,9 @@ if TYPE_CHECKING:
     from causalcast.store.config import Config
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.engine import Engine
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.homes.placement import Placement
     from causalcast.store.engine.homes.terms import HomeTerms
-    from causalcast.store.engine.sites import SiteGroup
     from causalcast.store.lua.runner import Scripts
     from causalcast.store.resp import Arguments, Reply
     from causalcast.store.table import Command

@@ -28,14 +28,14 @@ if TYPE_CHECKING:
     from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.engine import Engine
+    from causalcast.store.engine.group.peers import Peers
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.homes.asking import HomeAsking
     from causalcast.store.engine.homes.direct import DirectRequests
     from causalcast.store.engine.homes.forwarding import HomeForwarding
     from causalcast.store.engine.homes.pending import PendingRequests
     from causalcast.store.engine.homes.terms import HomeTerms
     from causalcast.store.engine.homes.witnesses import Witnesses
-    from causalcast.store.engine.peers import Peers
-    from causalcast.store.engine.sites import SiteGroup
     from causalcast.store.engine.writer import SiteWriter
     from causalcast.store.resp import Arguments, Reply
     from causalcast.store.table import Command

@@ -33,11 +33,11 @@ if TYPE_CHECKING:
     from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.databases import Databases
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.eviction import KeyEviction
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.homes.pending import PendingRequests
     from causalcast.store.engine.homes.placement import Placement
     from causalcast.store.engine.homes.terms import HomeTerms
-    from causalcast.store.engine.sites import SiteGroup
+    from causalcast.store.engine.keys.eviction import KeyEviction
     from causalcast.store.engine.writer import SiteWriter
     from causalcast.store.lua.runner import Scripts
     from causalcast.store.lua.trial import Trials

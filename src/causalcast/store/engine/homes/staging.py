@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
-from causalcast.datatypes.timeline import context_of
+from causalcast.datatypes.core.timeline import context_of
 from causalcast.store.data.keys.keyspace import DATABASES, LIBRARIES
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS
 from causalcast.store.data.operations import (
@@ -50,10 +50,10 @@ if TYPE_CHECKING:
     from causalcast.store.data.database import Database
     from causalcast.store.data.operations import HomeEntry
     from causalcast.store.engine.databases import Databases
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.homes.placement import Placement
     from causalcast.store.engine.homes.terms import HomeTerms
-    from causalcast.store.engine.pubsub import PubSub
-    from causalcast.store.engine.sites import SiteGroup
+    from causalcast.store.engine.notifications.pubsub import PubSub
     from causalcast.store.engine.writer import SiteWriter
 
 logger = logging.getLogger("causalcast")

@@ -21,8 +21,8 @@ from causalcast import member_name
 if TYPE_CHECKING:
     from causalcast import Tag
     from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.neighbours import Neighbours
-    from causalcast.store.engine.sites import SiteGroup
+    from causalcast.store.engine.group.neighbours import Neighbours
+    from causalcast.store.engine.group.sites import SiteGroup
 
 logger = logging.getLogger("causalcast")
 

@@ -84,7 +84,7 @@ class Label(msgspec.Struct, array_like=True):
 
 
 class KeptCopyFiles(Protocol):
-    """What the engine needs of `server.kept_copies`, which describes each method."""
+    """What the engine needs of `server.recovery.kept_copies`, which describes each method."""
 
     def labels(self) -> dict[str, Label | None]: ...
     def keep(self, replica: SiteReplica, claims: Sequence[KeyClaim]) -> None: ...

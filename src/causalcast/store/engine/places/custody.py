@@ -38,10 +38,10 @@ if TYPE_CHECKING:
     from causalcast.store.config import Config
     from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.peers import Peers
+    from causalcast.store.engine.group.peers import Peers
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.places.directory import PlaceDirectory
     from causalcast.store.engine.places.table import PlaceTable
-    from causalcast.store.engine.sites import SiteGroup
     from causalcast.store.engine.writer import SiteWriter
 
 logger = logging.getLogger("causalcast")

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.sites import SiteGroup
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.resp import Arguments
     from causalcast.store.table import Command
 

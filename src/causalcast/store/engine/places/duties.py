@@ -12,9 +12,9 @@ if TYPE_CHECKING:
         Place,
     )
     from causalcast.store.data.replication.replica import SiteReplica
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.places.custody import Custody
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.engine.sites import SiteGroup
 
 
 class PlaceDuties:

@@ -26,13 +26,13 @@ if TYPE_CHECKING:
     from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.peers import Peers
+    from causalcast.store.engine.group.peers import Peers
+    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.notifications.tracking import Tracking
+    from causalcast.store.engine.notifications.waiting import WaitingClients
     from causalcast.store.engine.places.directory import PlaceDirectory
     from causalcast.store.engine.remote.draining import Draining
-    from causalcast.store.engine.sites import SiteGroup
     from causalcast.store.engine.statistics import Statistics
-    from causalcast.store.engine.tracking import Tracking
-    from causalcast.store.engine.waiting import WaitingClients
     from causalcast.store.engine.writer import SiteWriter
     from causalcast.store.resp import Arguments, Reply
     from causalcast.store.table import Command

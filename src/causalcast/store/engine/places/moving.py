@@ -45,11 +45,11 @@ if TYPE_CHECKING:
     from causalcast.store.config import Config
     from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.formats import Formats
-    from causalcast.store.engine.peers import Peers
+    from causalcast.store.engine.group.formats import Formats
+    from causalcast.store.engine.group.peers import Peers
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.places.custody import Custody
     from causalcast.store.engine.places.routing import PlaceRouter
-    from causalcast.store.engine.sites import SiteGroup
     from causalcast.store.engine.writer import SiteWriter
 
 

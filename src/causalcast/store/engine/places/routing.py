@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.engine import Engine
+    from causalcast.store.engine.notifications.tracking import Tracking
     from causalcast.store.engine.places.directory import PlaceDirectory
     from causalcast.store.engine.places.table import PlaceTable
-    from causalcast.store.engine.tracking import Tracking
     from causalcast.store.resp import Arguments, Reply
     from causalcast.store.table import Command
 

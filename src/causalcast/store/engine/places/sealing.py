@@ -21,8 +21,8 @@ from causalcast.store.engine.places.ciphers import KEY_BYTES, Opener, Sealer
 
 if TYPE_CHECKING:
     from causalcast.store.data.replication.replica import SiteReplica
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.places.table import PlaceTable
-    from causalcast.store.engine.sites import SiteGroup
 
 PRIVATE_KEY_ROW: Final = "!private-key"
 _PUBLIC_KEYS_ROW: Final = "!public-keys"

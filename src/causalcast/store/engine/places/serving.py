@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from causalcast.store.config import Config
     from causalcast.store.engine.databases import Databases
     from causalcast.store.engine.engine import Engine
+    from causalcast.store.engine.notifications.waiting import WaitingClients
     from causalcast.store.engine.remote.draining import Draining
-    from causalcast.store.engine.waiting import WaitingClients
     from causalcast.store.engine.writer import SiteWriter
     from causalcast.store.lua.runner import Scripts
     from causalcast.store.resp import Arguments, Reply

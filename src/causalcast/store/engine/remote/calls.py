@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from causalcast.store.config import Config
     from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.sites import SiteGroup
+    from causalcast.store.engine.group.sites import SiteGroup
     from causalcast.store.engine.writer import SiteWriter
 
 

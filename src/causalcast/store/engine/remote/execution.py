@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from typing import TYPE_CHECKING
 
-from causalcast.store.engine.acl import User
+from causalcast.store.engine.access.acl import User
 from causalcast.store.engine.client import Client
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.formats import Formats
+    from causalcast.store.engine.group.formats import Formats
     from causalcast.store.engine.statistics import Statistics
     from causalcast.store.lua.runner import Scripts
     from causalcast.store.table import Command

@@ -1,0 +1,1 @@
+"""The audit of a broadcast: happens-before from the logs, and the properties judged by that order."""

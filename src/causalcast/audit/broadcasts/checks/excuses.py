@@ -1,0 +1,105 @@
+"""Why a process may lack the messages that it does not owe, counted by reason; see `result.EXCUSES`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from causalcast.audit.broadcasts.logs.membership import FOREVER
+from causalcast.audit.events import NO_VALUE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from numpy.typing import NDArray
+
+    from causalcast.audit.broadcasts.checks.view import ProcessView
+    from causalcast.audit.result import Excuse
+
+    Bools = NDArray[np.bool_]
+
+
+def account(view: ProcessView) -> None:
+    """Count what a process delivered, missed and was excused from in one topic, and add that to `view.sums`.
+
+    Nothing needs an excuse in a topic that the process had nothing to do with.
+    """
+    topic = view.topic
+    delivered = view.position > 0
+    absent = ~delivered
+    if view.own >= 0:
+        # Its own messages count only where it logs their delivery.
+        block = topic.block(view.own)
+        absent[block] &= topic.logged[block] & view.explicit
+        delivered[block] &= view.explicit
+    missing = 0
+    excused = {}
+    is_involved = view.spans or view.shared or view.first_delivery
+    if is_involved and absent.any():
+        lost = _lost(view, absent)
+        missing = int(np.count_nonzero(lost))
+        left = absent & ~lost
+        for reason, applies in _reasons(view, delivered):
+            if number := int(np.count_nonzero(left & applies)):
+                excused[reason] = number
+                left &= ~applies
+                if not left.any():
+                    break
+    view.sums.entitlements.add(view.process, topic.topic, int(np.count_nonzero(delivered)), missing, excused)
+
+
+def _lost(view: ProcessView, absent: Bools) -> Bools:
+    """Mark the absent messages that are findings: undelivered, or the cause of something that the process has."""
+    topic = view.topic
+    lost = absent & view.owed
+    unseen = np.flatnonzero(lost & view.owed_to_the_end & ~topic.owed)
+    if unseen.size:
+        reached = topic.past[:, topic.maximal(np.flatnonzero(view.position))].max(axis=1, initial=0)
+        needed = unseen - topic.starts[topic.owner[unseen]] < reached[topic.owner[unseen]]
+        if view.across is not None:
+            needed |= view.across.first_effects(topic.topic, lost)[unseen] < FOREVER
+        lost[unseen] = needed
+    return lost
+
+
+def _reasons(view: ProcessView, delivered: Bools) -> Iterator[tuple[Excuse, Bools | np.bool_]]:
+    """Yield each excuse with the messages that it applies to. A message counts under the first excuse that applies."""
+    topic = view.topic
+    member = view.member
+    yield "incomplete-log", np.bool_(member.holes)
+    yield "sender-crashed", ~topic.owed
+    yield "shared-subscription", np.bool_(view.shared)
+    if (grace := view.clock.rules.grace_ns) is not None:
+        yield "not-a-member", _outside(view, 0)
+    earlier, later = _neighbours(view, delivered)
+    evicted = bool(member.evictions or (view.spans and view.spans[-1].evicted)) and not member.returned
+    if member.crashed or evicted:
+        yield "crashed" if member.crashed else "evicted", ~(earlier & later)
+    # However long the grace time is, it does not explain a subscription that brought nothing.
+    if grace is not None and view.first_delivery:
+        yield "grace-time", _outside(view, grace)
+    yield "gap", earlier & later
+    yield "before-first", later
+    yield "after-last", earlier
+    yield "none-delivered", np.True_
+
+
+def _outside(view: ProcessView, margin: int) -> Bools:
+    """Mark the messages that the clock puts outside every interval, each shortened by `margin` at both ends."""
+    time = view.topic.time
+    outside: Bools = time != NO_VALUE
+    for span in view.spans:
+        before = time < span.start_ns + margin if span.start_ns != NO_VALUE else np.False_
+        after = time > span.end_ns - margin if span.end != FOREVER and span.end_ns != NO_VALUE else np.False_
+        outside &= before | after
+    return outside
+
+
+def _neighbours(view: ProcessView, delivered: Bools) -> tuple[Bools, Bools]:
+    """Mark the messages of whose sender the process delivered an earlier one, and those with a later one."""
+    starts = view.topic.starts
+    count = np.cumsum(delivered, dtype=np.int32)
+    before = np.append(np.int32(0), count)[starts]
+    sizes = np.diff(starts)
+    return count > np.repeat(before[:-1], sizes), count < np.repeat(before[1:], sizes)

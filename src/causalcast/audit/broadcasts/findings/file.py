@@ -1,0 +1,101 @@
+"""The Parquet file with all findings: those of the logs, then process by process, by topic, kind and row."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Final
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from causalcast.audit.broadcasts.checks.violations import PROPERTY
+from causalcast.audit.broadcasts.findings.outputs import unfinished
+from causalcast.whole_files import put_in_place
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from pathlib import Path
+    from types import TracebackType
+
+    from causalcast.audit.broadcasts.findings.case import ViolationCase
+    from causalcast.audit.result import Finding
+
+SCHEMA: Final = pa.schema(
+    [
+        ("property", pa.string()),
+        ("kind", pa.string()),
+        ("process", pa.string()),
+        ("topic", pa.string()),
+        ("message", pa.string()),
+        ("cause", pa.string()),
+        ("seq", pa.int64()),
+        ("cause_seq", pa.int64()),
+        ("root", pa.bool_()),
+        ("culprit", pa.string()),
+        ("detail", pa.string()),
+        ("file", pa.string()),
+        ("line", pa.int64()),
+    ]
+)
+AT_ONCE: Final = 20_000
+"""Rows that are written at once."""
+NAMED_AT_ONCE: Final = 250_000
+"""Rows that are written at once for mapped logs. Each lookup of ids and lines takes a pass over those logs."""
+
+
+def as_table(cases: Sequence[ViolationCase]) -> pa.Table:
+    """Return the rows of some findings."""
+    rows = {
+        "property": [PROPERTY[case.kind] for case in cases],
+        "kind": [case.kind for case in cases],
+        "process": [case.process for case in cases],
+        "topic": [case.topic or None for case in cases],
+        "message": [case.message for case in cases],
+        "cause": [case.cause for case in cases],
+        "seq": [case.at or None for case in cases],
+        "cause_seq": [case.cause_at or None for case in cases],
+        "root": [case.root for case in cases],
+        "culprit": [case.culprit for case in cases],
+        "detail": [case.detail for case in cases],
+    }
+    return pa.table(rows | {"file": pa.nulls(len(cases)), "line": pa.nulls(len(cases))}, schema=SCHEMA)
+
+
+class FindingsFile:
+    """A context manager that writes the file whole or not at all. `named` adds the ids and lines of mapped logs."""
+
+    def __init__(self, path: Path, named: Callable[[pa.Table], pa.Table] | None = None) -> None:
+        self._named = named
+        self._path = path
+        self._unwritten: list[ViolationCase] = []
+        self._writer = pq.ParquetWriter(unfinished(path), SCHEMA, compression="zstd")
+
+    def __enter__(self) -> FindingsFile:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        with self._writer:
+            if kind is not None:
+                return
+            self._write_out()
+        put_in_place(unfinished(self._path), self._path)
+
+    def add(self, cases: Sequence[ViolationCase]) -> None:
+        """Add findings, in their order."""
+        self._unwritten += cases
+        if len(self._unwritten) >= (AT_ONCE if self._named is None else NAMED_AT_ONCE):
+            self._write_out()
+
+    def add_plain(self, findings: Sequence[Finding]) -> None:
+        """Add findings that have no topic and no rows, such as those of carried clocks."""
+        self._write_out()
+        if findings:
+            self._writer.write_table(pa.Table.from_pylist([asdict(finding) for finding in findings], SCHEMA))
+
+    def _write_out(self) -> None:
+        cases = self._unwritten
+        self._unwritten = []
+        if cases:
+            self._writer.write_table(as_table(cases) if self._named is None else self._named(as_table(cases)))

@@ -1,0 +1,192 @@
+"""What a mapping left out or could not use, as refusals, findings and notes. Nothing is skipped in silence."""
+
+from __future__ import annotations
+
+import difflib
+import itertools
+from collections import Counter
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from causalcast.audit.broadcasts.findings.notes import listed
+from causalcast.audit.broadcasts.logs.faults import LogFinding
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.mapping.extraction import EXPECTED_TIME
+from causalcast.audit.mapping.presets import LEVELS
+from causalcast.audit.reading import rotation
+from causalcast.audit.reading.quarantine import bad_rows
+from causalcast.audit.reading.values import shown
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from causalcast.audit.broadcasts.mapped.numbering import Odd
+    from causalcast.audit.mapping.extraction import SpanTally
+    from causalcast.audit.mapping.file import LogMapping
+
+
+@dataclass(frozen=True)
+class MappingAccount:
+    """How well a mapping fits all logs.
+
+    `spans` has, for each span, the index of its file in `paths`, the number of lines before the span, and its tally.
+    """
+
+    mapping: LogMapping
+    paths: Sequence[str]
+    spans: Sequence[tuple[int, int, SpanTally]]
+
+    @cached_property
+    def _tallies(self) -> list[SpanTally]:
+        return [tally for _, _, tally in self.spans]
+
+    @cached_property
+    def _skipped(self) -> Counter[str]:
+        return _total(tally.skipped for tally in self._tallies)
+
+    @cached_property
+    def _unseen(self) -> list[str]:
+        """The words of the mapping that no line has."""
+        seen = _total(tally.words for tally in self._tallies)
+        return [word for word in self.mapping.events if word not in seen]
+
+    @cached_property
+    def events_seen(self) -> set[str]:
+        """The events that any line means."""
+        return {event for word, event in self.mapping.events.items() if word not in self._unseen}
+
+    def refuse_misfit(self) -> None:
+        """Raise `InputUnusable` if the mapping finds no usable broadcast, or misspells the word for a main event."""
+        mapping = self.mapping
+        bad = bad_rows((self.paths[file], tally.facts) for file, _, tally in self.spans)
+        field = mapping.spelled("event")
+        misfit = f"{mapping.name} does not fit the logs"
+        if bad.count and not any("id" in tally.present for tally in self._tallies):
+            raise InputUnusable(f"{misfit}: {bad.rows[0].file}:{bad.rows[0].line}: {bad.rows[0].reason}")
+        if mapping.patterns and not self.events_seen:
+            advice = LEVELS.get(mapping.preset or "", "compare the patterns with a line of the logs")
+            raise InputUnusable(f"{misfit}: no line of {listed(self.paths)} matches a pattern: {advice}")
+        if not any(self._skipped) and len(self._unseen) == len(mapping.events):
+            keys = next((tally.keys for tally in self._tallies if tally.keys), None)
+            found = f"the fields are {', '.join(keys)}" if keys else "none is JSON, logfmt or a row below a CSV header"
+            needed = f"the field {field}" if keys else f"{field} and {mapping.spelled('id')}"
+            raise InputUnusable(f"{misfit}: no line of {listed(self.paths)} has {needed}; {found}")
+        for event in ("broadcast", "deliver") if mapping.promise is None else ("published", "acknowledged"):
+            words = [word for word, meant in mapping.events.items() if meant == event]
+            is_needed = event == "broadcast" or (event == "acknowledged" and not self.events_seen)
+            if event not in self.events_seen and (is_needed or any(map(self._close, words))):
+                others = f"the other events are {self._others()}" if any(self._skipped) else "are all logs there?"
+                raise InputUnusable(f"{misfit}: no line has {mapping.words(event)} in {field}; {others}")
+
+    def findings(self, odd: Iterable[Odd]) -> Iterator[LogFinding]:
+        """Yield findings for files that seem to have unrecognised events, and for unpublished or reused ids."""
+        for file, line in self._without_events().items():
+            if line:
+                detail = (
+                    f"{self.paths[file]}:{line} seems to be an event, but no line of the file has one in "
+                    f"{self.mapping.spelled('event')}: add its field to the mapping, or move the file away"
+                )
+                yield LogFinding("absent-log", None, None, None, "", detail)
+        for first in _merged(odd):
+            location = f"{self.paths[first.file]}:{first.line}"
+            message = called(first.id, first.topic)
+            more = f", and {first.count - 1} more such" if first.count > 1 else ""
+            if first.kind == "unpublished":
+                detail = (
+                    f"{first.process} got {message} ({location}), which no log shows as published{more}. "
+                    "Is the publisher's log missing? If the logs are cut at both ends, set window = true and a grace"
+                )
+                yield LogFinding("not-broadcast", first.process, None, None, first.topic, detail)
+            elif first.kind == "reused":
+                detail = (
+                    f"{first.process} published {message} ({location}), "
+                    f"as {self.paths[first.other[0]]}:{first.other[1]} "
+                    f"does{more}. Deliveries count for the latter, so other findings may follow from this one"
+                )
+                yield LogFinding("reused-identifier", first.process, None, None, first.topic, detail)
+
+    def skipped_notes(self) -> Iterator[str]:
+        """Yield notes on the lines that were skipped, and on the words and fields of the mapping that no line has."""
+        mapping = self.mapping
+        tallies = self._tallies
+        if any(self._skipped):
+            yield f"Skipped, since the mapping does not name these events: {self._others()}."
+        if self._skipped[""]:
+            yield f"Skipped as no event: {self._skipped['']} lines."
+        # A preset names all that a system can log, and few logs have it all.
+        if not mapping.preset and (unseen := [f"{word!r}{self._close(word)}" for word in self._unseen]):
+            yield f"No line has the event {listed(unseen)}."
+        present = set().union(*(tally.present for tally in tallies))
+        untimed = next(((file, before, t.untimed) for file, before, t in self.spans if t.untimed), None)
+        if untimed is not None:
+            file, before, (line, value) = untimed
+            yield f"Times were ignored, the first at {self.paths[file]}:{before + line}: {value}; {EXPECTED_TIME}."
+        absent = mapping.fields.keys() - present - ({"time"} if untimed else set())
+        for name in () if mapping.preset else sorted(absent):
+            yield f"No event has the field {mapping.spelled(name)}, which the mapping gives for its {name}."
+        if mapping.promise is not None and (files := [self.paths[file] for file in self._without_events()]):
+            yield f"No mapped event in {listed(files)}."
+
+    def notes(self, odd: Sequence[Odd]) -> Iterator[str]:
+        """Yield the `skipped_notes`, and notes on what the numbering of a broadcast's messages left out."""
+        mapping = self.mapping
+        tallies = self._tallies
+        yield from self.skipped_notes()
+        logged = {process for tally in tallies for process in tally.periods}
+        if others := sorted(set().union(*(tally.bystanders for tally in tallies)) - logged):
+            yield f"Not judged, since they log no mapped event: {listed(others)}. If they should, give --processes."
+        if files := [self.paths[file] for file, line in self._without_events().items() if not line]:
+            yield f"No mapped event in {listed(files)}."
+        if mapping.options.order == "lines" and (back := [(f, t.backward) for f, _, t in self.spans if t.backward]):
+            yield (
+                f"Times step back within a process in {self.paths[back[0][0]]} (steps in all files: "
+                f'{sum(n for _, n in back)}). The lines gave the order; if they were sorted, set order = "time".'
+            )
+        if at_edge := sum(each.count for each in odd if each.kind == "at-edge"):
+            yield (
+                f"Not judged, since they lie within {mapping.options.grace:g} s of the start or end of the logs: "
+                f"{at_edge:,} messages."
+            )
+        if retried := [first for first in _merged(odd) if first.kind == "retried"]:
+            yield (
+                f"Lines that publish an id again count as retries ({sum(first.count for first in retried)}, the first "
+                f"at {self.paths[retried[0].file]}:{retried[0].line}). If they are new messages, map a unique id."
+            )
+
+    def _others(self) -> str:
+        ranked = sorted(self._skipped.items(), key=lambda item: (-item[1], item[0]))
+        return listed([f"{shown(word)} ({number})" for word, number in ranked if word])
+
+    def _close(self, word: str) -> str:
+        """Return a hint with the skipped event that is spelt most like `word`, or empty text if none is close."""
+        close = difflib.get_close_matches(word, [other.casefold() for other in self._skipped], 1, 0.8)
+        return f" (but {close[0]!r})" if close else ""
+
+    def _without_events(self) -> dict[int, int]:
+        """Return the files of logs that gave no event, each with its first line that has the word of one, or 0."""
+        given = {rotation.log_of(self.paths[file]) for file, _, t in self.spans if t.facts.rows or t.facts.bad}
+        files: dict[int, int] = {}
+        for file, before, tally in self.spans:
+            if rotation.log_of(self.paths[file]) not in given:
+                files[file] = files.get(file) or (tally.mention and before + tally.mention)
+        return files
+
+
+def called(id_: str | None, topic: str | None) -> str:
+    """Return a message as a sentence names it."""
+    return f"{id_} on {topic}" if topic else str(id_)
+
+
+def _total(counters: Iterable[Counter[str]]) -> Counter[str]:
+    total = Counter[str]()
+    for counter in counters:
+        total.update(counter)
+    return total
+
+
+def _merged(odd: Iterable[Odd]) -> Iterator[Odd]:
+    """Yield the first entry of each kind and process, with the summed count of all such entries."""
+    for _, group in itertools.groupby(sorted(odd), lambda each: (each.kind, each.process)):
+        alike = list(group)
+        yield replace(alike[0], count=sum(each.count for each in alike))

@@ -1,0 +1,1 @@
+"""The commands `audit`, `watch`, `history` and `import`."""

@@ -1,0 +1,249 @@
+"""`causalcast audit`: judge traces."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import time
+from typing import TYPE_CHECKING, Annotated, Final, Literal
+
+import msgspec
+import typer
+from rich.text import Text
+
+from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
+from causalcast.cli.common.errors import EXIT_PASS, EXIT_VIOLATED, CommandError
+from causalcast.extras import require
+from causalcast.model.properties import UNTRACED
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from rich.console import Console
+
+    from causalcast.audit.result import AuditResult
+
+EXIT_ENVIRONMENT: Final = 3
+
+NEEDED: Final = ("pyarrow", "numpy", "jinja2")
+"""The libraries that both engines need."""
+MASTER: Final = re.compile(r"local(\[.+\]|-cluster\[.+\])?$|spark://.+|sc://.+|k8s://.+|yarn$")
+ROOTS_SHOWN: Final = 3
+QUARANTINED_SHOWN: Final = 5
+
+EngineOption = Annotated[
+    Literal["spark", "local"],
+    typer.Option(help="local judges in this process, without Java: quicker for traces that fit this machine's memory."),
+]
+ProcessesOption = Annotated[
+    list[str] | None,
+    typer.Option(metavar="N|NAMES", help="The number of processes, or their names with commas: each must have a log."),
+]
+MappingOption = Annotated[
+    str | None,
+    typer.Option(
+        metavar="FILE",
+        help="Read logs in their own shape: this file says what their fields mean. Or a preset: celery, rq, sidekiq, "
+        "dramatiq, opentelemetry.",
+    ),
+]
+ThroughoutOption = Annotated[
+    bool,
+    typer.Option("--members-throughout", help="All were members, and subscribers of their topics, from start to end."),
+]
+GraceOption = Annotated[
+    float | None,
+    typer.Option(
+        metavar="SECONDS",
+        help="The logs have one clock: what was sent this long after a join and before a leave is owed. "
+        "For a queue: the time within which a message must be handled.",
+    ),
+]
+AcrossOption = Annotated[
+    bool | None,
+    typer.Option("--across-topics/--no-across-topics", help="Judge causal order between topics too."),
+]
+WildcardsOption = Annotated[
+    Literal["auto", "nats", "mqtt", "amqp", "glob", "none"],
+    typer.Option(help="The syntax of subscriptions to patterns; auto tells it from each."),
+]
+
+
+def audit(  # noqa: PLR0913, PLR0917 - the options of the command
+    traces: Annotated[list[str], typer.Argument(metavar="TRACE...", help="Trace files or folders, as paths or URIs.")],
+    json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
+    out: Annotated[
+        str | None, typer.Option(metavar="DIR", help="Write report.html, audit.json and all findings there.")
+    ] = None,
+    master: Annotated[
+        str | None,
+        typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077, sc://HOST"),
+    ] = None,
+    crashed: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PROCESS", help="This process crashed: it owes nothing after its log. Repeatable."),
+    ] = None,
+    processes: ProcessesOption = None,
+    gaps: Annotated[
+        bool, typer.Option("--gaps", help="Imported logs with clocks hold only some events: judge the order of these.")
+    ] = False,
+    engine: EngineOption = "spark",
+    stack_name: Annotated[
+        str | None, typer.Option("--stack", help="Judge what this stack promises; your own is module:NAME.")
+    ] = None,
+    properties: Annotated[
+        str,
+        typer.Option(metavar="P,...", help="Judge these: P1 to P6, fifo, total-order, across-topics, module:function."),
+    ] = "",
+    members_throughout: ThroughoutOption = False,
+    grace: GraceOption = None,
+    across_topics: AcrossOption = None,
+    wildcards: WildcardsOption = "auto",
+    mapping: MappingOption = None,
+) -> None:
+    """Check the logs of a queue or a broadcast for lost, repeated and misordered messages, and measure them.
+
+    Exit status: 0 pass, 1 at least one finding, 2 the input cannot be used or has nothing to judge,
+    3 the environment cannot run Spark (no Java, no PySpark).
+
+    Examples:
+
+    - `causalcast audit build/traces`
+
+    - `causalcast audit paris.jsonl london.jsonl --crashed london --out build/audit`
+
+    - `causalcast audit logs --mapping mapping.toml`
+
+    - `causalcast audit worker-logs --mapping celery --engine local`
+
+    - `causalcast audit build/traces --grace 0.5 --across-topics`
+
+    - `causalcast audit build/traces --engine local --processes 5 --json | jq .counts`
+    """
+    require("the audit", "audit", *NEEDED)
+    if master is not None and not MASTER.match(master):
+        raise CommandError(
+            f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT, sc://HOST or yarn", 2
+        )
+    if engine == "local":
+        from causalcast.audit.engine.imports import spare_pandas  # noqa: PLC0415 - needs pyarrow
+
+        spare_pandas()
+
+    from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark
+    from causalcast.audit.pipeline import run_audit  # noqa: PLC0415
+
+    wanted = {word.strip() for word in properties.split(",") if word.strip()}
+    if stack_name is not None:
+        from causalcast.protocols import stack  # noqa: PLC0415 - for a quick start
+
+        wanted |= stack(stack_name).promises - UNTRACED
+        if across_topics is None:
+            across_topics = stack(stack_name).orders_topics
+    try:
+        with showing_progress(stderr_console()) as progress:
+            result = run_audit(
+                traces,
+                out=out,
+                master=master,
+                crashed=crashed or (),
+                processes=expected(processes),
+                engine=engine,
+                properties=wanted if wanted or stack_name else None,
+                report=True,
+                gaps=gaps,
+                members_throughout=members_throughout,
+                grace=grace,
+                across_topics=across_topics,
+                mapping=mapping,
+                wildcards=wildcards,
+                progress=progress,
+            )
+    except AuditError as error:
+        raise CommandError(str(error), error.exit_code, error.offer) from error
+    except MemoryError as error:
+        other = "--engine spark" if engine == "local" else "a cluster (--master)"
+        raise CommandError(f"the traces do not fit in memory; give this process more, or use {other}", 2) from error
+    # Whoever reads the output may stop early (`| head`); the verdict is still the exit status.
+    try:
+        if json:
+            print(_as_json(result), flush=True)
+        else:
+            print_result(result, out, stdout_console())
+    except BrokenPipeError:
+        forget_stdout()
+    raise typer.Exit(EXIT_PASS if result.verdict == "pass" else EXIT_VIOLATED)
+
+
+def _as_json(result: AuditResult) -> str:
+    from causalcast.audit.broadcasts.findings import outputs  # noqa: PLC0415 - see audit
+    from causalcast.audit.queues import outputs as of_queue  # noqa: PLC0415
+
+    return msgspec.json.encode(outputs.to_json(result) if result.queue is None else of_queue.to_json(result)).decode()
+
+
+def expected(processes: list[str] | None) -> int | list[str] | None:
+    """Return the value of `--processes`: a number if it is one, else names."""
+    if not processes:
+        return None
+    if len(processes) == 1 and re.fullmatch(r"[+-]?[0-9]{1,18}", processes[0]):
+        if int(processes[0]) > 0:
+            return int(processes[0])
+    elif names := [name.strip() for text in processes for name in text.split(",") if name.strip()]:
+        return names
+    raise CommandError(f"--processes: {processes[0]!r} names no process; write a number from 1, or paris,london", 2)
+
+
+@contextlib.contextmanager
+def showing_progress(console: Console) -> Iterator[Callable[[str], None]]:
+    """A function that shows what is being done: in place on a terminal, a line each elsewhere."""
+    started = time.monotonic()
+    if not console.is_terminal:
+
+        def tell(step: str) -> None:
+            console.print(f"{time.monotonic() - started:5.1f} s  {step}", markup=False, highlight=False)
+
+        yield tell
+        return
+    with console.status("Starting") as status:
+        yield lambda step: status.update(Text(f"{step} ..."))
+
+
+def print_result(result: AuditResult, out: str | None, console: Console) -> None:
+    """Print the table of results, then the first findings, then where the rest is."""
+    from causalcast.audit.report import entitlement_table, queue, summary_table  # noqa: PLC0415 - see audit
+
+    def line(text: str = "") -> None:
+        console.print(text, markup=False, highlight=False, soft_wrap=True)
+
+    if result.queue is not None:
+        console.print(queue.group_table(result.queue))
+        below = queue.terminal_lines(result, result.queue)
+    else:
+        console.print(summary_table(result, title="Audit of " + ", ".join(result.sources)))
+        if result.entitlements:
+            console.print(entitlement_table(result))
+        below = _root_lines(result, console.width)
+    for text in below:
+        line(text)
+    for row in result.quarantine[:QUARANTINED_SHOWN]:
+        location = row.file if row.line is None else f"{row.file}:{row.line}"
+        line(f"Set aside: {location}: {row.reason}")
+    for note in result.notes:
+        line(f"Note: {note}")
+    if out is not None:
+        line(f"Report: {os.path.join(out, 'report.html')}")
+    elif result.findings:
+        line("All findings and a report: repeat with --out DIR")
+
+
+def _root_lines(result: AuditResult, width: int) -> Iterator[str]:
+    from causalcast.audit.report import finding_lines  # noqa: PLC0415 - see audit
+
+    for finding in [finding for finding in result.findings if finding.root][:ROOTS_SHOWN]:
+        yield ""
+        yield from finding_lines(finding, width=width)
+    if result.findings:
+        yield ""
+        yield "Findings: " + ", ".join(f"{number} {kind}" for kind, number in sorted(result.counts.items()))

@@ -1,0 +1,1 @@
+"""What all commands share: consoles, errors, settings and the pages of help."""

@@ -1,0 +1,1 @@
+"""The command `node`, and the commands that ask a running node."""

@@ -1,0 +1,404 @@
+"""`causalcast node`: one member of a group, driven by lines."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import logging
+import math
+import os
+import signal
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, cast
+
+import msgspec
+import typer
+
+import causalcast
+from causalcast.cli.common.errors import EXIT_EVICTED, CommandError
+from causalcast.cli.common.settings import Config
+from causalcast.cli.common.tolerance import Tolerance, tolerating
+from causalcast.cli.members.keeper import Keeper, check_files
+from causalcast.daemon.control import answering
+from causalcast.daemon.health import notifying, serving
+from causalcast.daemon.lines import LineError, PublishLine, SubscribeLine, UnsubscribeLine, parse_line
+from causalcast.daemon.pipes import LineReader, LineWriter
+from causalcast.model import (
+    CausalcastError,
+    Delivered,
+    Dropped,
+    EvictedError,
+    Held,
+    Lost,
+    MembershipChanged,
+    NotAMemberError,
+    PayloadTooLargeError,
+    Skipped,
+    Stable,
+    Subscribed,
+    TopicError,
+    Unsubscribed,
+    UnsupportedByStackError,
+    Voided,
+)
+from causalcast.protocols import stack
+from causalcast.protocols.topics import MAX_TOPIC_BYTES
+from causalcast.runtime import Tls
+from causalcast.runtime.api.launch import PRODUCTION_STACK
+from causalcast.runtime.journal.journal import DURABILITIES
+from causalcast.runtime.limits import BACKLOG_BYTES, GRACE_S
+from causalcast.runtime.transport.address import Address
+
+if TYPE_CHECKING:
+    from causalcast.datatypes import Replica
+    from causalcast.model import Dot, Event, Tag
+    from causalcast.runtime import Durability, Group
+
+STDIN = 0
+STDOUT = 1
+
+LONGEST_COMMAND: Final = len("pub  ") + MAX_TOPIC_BYTES
+"""What a line about a topic adds to its payload."""
+
+
+LAST_WORDS_SECONDS: Final = 2.0
+"""How long a node that ends waits for the reader of its output."""
+
+
+def node(  # noqa: PLR0913, PLR0917 - the options of the command
+    name: Annotated[str, typer.Argument(metavar="NAME", help="This member's name, unique in the group.")],
+    listen: Annotated[str, typer.Option(metavar="HOST:PORT", help="Where the other members reach this one.")],
+    peers: Annotated[
+        str, typer.Option(metavar="NAME=HOST:PORT,...", help="The other founders and where they listen.")
+    ] = "",
+    join: Annotated[
+        str,
+        typer.Option(metavar="HOST:PORT,...", help="Members to join through; replicas can all have the same list."),
+    ] = "",
+    advertise: Annotated[
+        str,
+        typer.Option(
+            metavar="HOST:PORT", help="Where others reach this member if not at --listen; not with fixed members."
+        ),
+    ] = "",
+    evict_after: Annotated[
+        float | None,
+        typer.Option(
+            metavar="SECONDS",
+            help="Evict a member that is silent for so long, without a vote. This can split a group.",
+        ),
+    ] = None,
+    grace_period: Annotated[
+        float,
+        typer.Option(
+            metavar="SECONDS",
+            help="Silence after which a majority evicts a member without journal or --peers; `inf`: never.",
+        ),
+    ] = GRACE_S,
+    backlog_limit: Annotated[
+        int, typer.Option(metavar="BYTES", min=1, help="What is kept for absent members at most.")
+    ] = BACKLOG_BYTES,
+    stack_name: Annotated[
+        str | None,
+        typer.Option("--stack", help="One of `causalcast stacks`; tcb-dynamic, or tcb for a journal of that."),
+    ] = None,
+    f: Tolerance = None,
+    topics: Annotated[
+        bool, typer.Option("--topics", help="Lines are `sub TOPIC`, `unsub TOPIC` and `pub TOPIC TEXT`.")
+    ] = False,
+    group: Annotated[str, typer.Option(help="Members of different groups do not talk.")] = "default",
+    trace: Annotated[Path | None, typer.Option(metavar="DIR", help="Write this member's trace there.")] = None,
+    tls_certificate: Annotated[
+        Path | None, typer.Option(metavar="PEM", help="This member's certificate, which names it.")
+    ] = None,
+    tls_key: Annotated[Path | None, typer.Option(metavar="PEM", help="The certificate's key.")] = None,
+    tls_authority: Annotated[
+        Path | None, typer.Option(metavar="PEM", help="Who signs the members' certificates.")
+    ] = None,
+    secret_file: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="A secret that all members share; others are refused.")
+    ] = None,
+    compression: Annotated[
+        Literal["auto", "always", "never"], typer.Option(help="`auto` compresses links of 1 ms or more.")
+    ] = "auto",
+    journal: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="What this member comes back with when it is started again."),
+    ] = None,
+    durability: Annotated[
+        str,
+        typer.Option(
+            help="`every-message`: sync for each message; `interval`: sync less often, which delays messages; "
+            "`none`: no journal, even with --journal (the store's `none` keeps one)."
+        ),
+    ] = "every-message",
+    control: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="PATH",
+            help="A socket for `causalcast status`, `members`, `evict` and their like; only this user may ask.",
+        ),
+    ] = None,
+    metrics: Annotated[
+        str, typer.Option(metavar="HOST:PORT", help="Serve Prometheus metrics at /metrics, and the health checks.")
+    ] = "",
+    health: Annotated[str, typer.Option(metavar="HOST:PORT", help="Serve the health checks /livez and /readyz.")] = "",
+    log_level: Annotated[
+        Literal["debug", "info", "warning", "error"],
+        typer.Option(case_sensitive=False, help="What standard error gets."),
+    ] = "warning",
+    config: Config = None,
+    *,
+    pin_address: Annotated[
+        bool,
+        typer.Option("--pin-address", help="At a new address, the journal reaches no member until `causalcast moved`."),
+    ] = False,
+    replica: Annotated[
+        bool, typer.Option("--replica", help="Keep the values of a group of replicas, and read and print no lines.")
+    ] = False,
+    hold: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="As a replica, hold this top-level name. It may be given several times."),
+    ] = None,
+    load: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="As a replica, write the values of an export, and end.")
+    ] = None,
+    export: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="As a replica, save all values with their types, and end.")
+    ] = None,
+) -> None:
+    """Take part in a group: lines on standard input are broadcast, events leave on standard output as JSON lines.
+
+    With `--topics`, and always on `vcube-ps`, `srpt-s` and `srpt-b`, a line is `sub TOPIC`, `unsub TOPIC` or
+    `pub TOPIC TEXT`.
+
+    An event is an object a line:
+    `{"event": "delivered", "origin": "london", "counter": 1, "payload": "hello", "context": []}`.
+    Others are `broadcast` (a line of this member), `stable`, `membership` and `lost`. A payload that is not UTF-8 comes
+    as `payload_base64`. At the end of its input the node goes on delivering; SIGINT or SIGTERM ends it.
+
+    Examples, one terminal each:
+
+    - `causalcast node paris --listen 127.0.0.1:7401 --peers london=127.0.0.1:7402`
+
+    - `causalcast node london --listen 127.0.0.1:7402 --peers paris=127.0.0.1:7401`
+
+    Others join through any member:
+
+    - `causalcast node rome --listen 127.0.0.1:7403 --join 127.0.0.1:7401`
+
+    A member that crashed is evicted by a majority, see `--grace-period`, or by `causalcast evict`. One that is evicted
+    although it is alive ends with status 4; started again, it joins anew.
+
+    With `--journal` a node that is killed or ended goes on where it was when it is started again, without joining
+    again; `causalcast leave` has it leave for good.
+    """
+    if f is not None:
+        stack_name = tolerating(stack_name or PRODUCTION_STACK, f)
+    chosen = stack(stack_name or PRODUCTION_STACK)
+    if topics and not chosen.topics:
+        raise CommandError(f"--topics: {stack_name!r} has no topics; `causalcast stacks` says which stacks have", 2)
+    logging.basicConfig(level=log_level.upper(), format="causalcast: %(message)s")
+    given = (tls_certificate, tls_key, tls_authority)
+    if any(given) and not all(given):
+        raise CommandError("TLS takes all three of --tls-certificate, --tls-key and --tls-authority", 2)
+    tls = Tls(*filter(None, given)) if all(given) else None
+    if durability not in DURABILITIES:
+        raise CommandError(f"--durability: {durability!r} is none of {', '.join(DURABILITIES)}", 2)
+    options: dict[str, Any] = {
+        "listen": listen,
+        "peers": parse_peers(peers),
+        "join": tuple(filter(None, map(str.strip, join.split(",")))),
+        "stack": stack_name,
+        "group": group,
+        "trace": trace,
+        "tls": tls,
+        "journal": journal,
+        "durability": cast("Durability", durability),
+        "advertise": advertise or None,
+        "evict_after": evict_after,
+        "grace_period": None if grace_period == math.inf else grace_period,
+        "backlog_limit": backlog_limit,
+        "pin_address": pin_address,
+        "secret_file": secret_file,
+        "compression": compression,
+    }
+    keeper = None
+    is_replica = replica or hold or load or export
+    if is_replica:
+        if topics:
+            raise CommandError("--topics: a replica reads no lines; leave it out", 2)
+        kept = None if durability == "none" else journal
+        check_files(load, export, kept, has_others=bool(join or peers))
+        is_guest = (load or export) and (join or peers) and kept is None
+        holds = [] if is_guest else hold or []
+        copied = hold or [] if is_guest else []
+        keeper = Keeper(causalcast.datatypes.open(name, holds=holds, **options), load, export, copied)
+    member = causalcast.open(name, **options) if keeper is None else keeper.replica.group
+    # Where topics are all that there is, nobody is subscribed to the group itself.
+    by_topic = topics or (chosen.topics and chosen.topic_message is None and not chosen.one_order)
+    servers = {Address.parse(text): full for text, full in ((health, False), (metrics, True)) if text}
+    asyncio.run(_run(member, listen, control, servers, keeper, by_topic=by_topic))
+
+
+def parse_peers(text: str) -> dict[str, str]:
+    """Return `NAME=HOST:PORT,...` as a dictionary. Raises `CommandError` for any other text."""
+    peers: dict[str, str] = {}
+    for part in filter(None, text.split(",")):
+        name, equals, address = part.partition("=")
+        if not (name and equals and address):
+            raise CommandError(f"--peers: {part!r} is not NAME=HOST:PORT", 2)
+        if name in peers:
+            raise CommandError(f"--peers: {name!r} is given twice", 2)
+        peers[name] = address
+    return peers
+
+
+async def _run(  # noqa: PLR0912 - the ways in which a node ends
+    member: Group,
+    listen: str,
+    control: Path | None,
+    servers: dict[Address, bool],
+    keeper: Keeper | None,
+    *,
+    by_topic: bool,
+) -> None:
+    """Serve until a signal, a leave or an eviction. `servers` are the HTTP addresses, and whether each has metrics."""
+    stop = asyncio.Event()
+    leave = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        loop.add_signal_handler(number, stop.set)
+    output = LineWriter(STDOUT)
+    async with contextlib.AsyncExitStack() as exits:
+        # Before the group: a node that waits to join is alive, and can say what it waits for.
+        if control is not None:
+            await exits.enter_async_context(answering(member, control, leave))
+        for address, metrics in servers.items():
+            await exits.enter_async_context(serving(member, address, metrics=metrics))
+        await exits.enter_async_context(notifying(member))
+        try:
+            entered = await _enter(member if keeper is None else keeper.replica, exits, stop, leave)
+        except CausalcastError:
+            raise
+        except OSError as error:
+            raise CommandError(f"cannot open {member.name} on {listen}: {_reason(error)}", 2) from error
+        if not entered:
+            if keeper is not None:
+                keeper.check_ended_early()
+            return
+        group = member
+        work = [keeper.work()] if keeper else [_tell(group, output), _speak(group, output, stop, by_topic=by_topic)]
+        leaving = keeper.wait_to_leave(leave) if keeper else leave.wait()
+        tasks = [asyncio.create_task(task) for task in (*work, stop.wait(), output.broken.wait(), leaving)]
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        for task in tasks:
+            task.cancel()
+        for task in done:
+            await task
+        if tasks[-1] in done:
+            await (group if keeper is None else keeper.replica).leave()
+        if keeper is not None and tasks[0] not in done:
+            keeper.check_ended_early()
+    await output.close(LAST_WORDS_SECONDS)
+    if group.evicted:
+        raise CommandError(
+            f"{group.name} was evicted, or has given way to another member; start it again to have it join anew",
+            EXIT_EVICTED,
+        )
+    if output.error is not None:
+        raise CommandError(f"cannot write to standard output: {output.error.strerror}", 2)
+
+
+async def _enter(member: Group | Replica, exits: contextlib.AsyncExitStack, *ends: asyncio.Event) -> bool:
+    """Enter the group, and return true. Return false if one of `ends` is set first, since a join may wait for long."""
+    entering = asyncio.create_task(exits.enter_async_context(member))
+    stopping = [asyncio.create_task(end.wait()) for end in ends]
+    await asyncio.wait((entering, *stopping), return_when=asyncio.FIRST_COMPLETED)
+    for task in stopping:
+        task.cancel()
+    if any(end.is_set() for end in ends):
+        entering.cancel()
+        await asyncio.gather(entering, return_exceptions=True)
+        return False
+    await entering
+    return True
+
+
+def _reason(error: OSError) -> str:
+    """Return the reason in `error`, without the text that asyncio puts around it."""
+    if error.errno is not None and error.errno > 0:
+        reason = os.strerror(error.errno)
+        return f"{error.filename}: {reason}" if error.filename else reason
+    return error.strerror or str(error)
+
+
+async def _speak(group: Group, output: LineWriter, stop: asyncio.Event, *, by_topic: bool) -> None:
+    """Do what every line of standard input asks for; at its end go on listening."""
+    number = 0
+    async for line in LineReader(STDIN, group.payload_limit + (LONGEST_COMMAND if by_topic else 0)):
+        number += 1
+        try:
+            match parse_line(line, group.payload_limit, topics=by_topic):
+                case SubscribeLine(topic):
+                    group.subscribe(topic)
+                case UnsubscribeLine(topic):
+                    group.unsubscribe(topic)
+                case PublishLine(payload, topic):
+                    tag = await group.broadcast(payload, topic)
+                    await output.write(_message_line("broadcast", tag, payload, topic))
+        except PayloadTooLargeError as error:
+            print(f"causalcast: not sent: {error}", file=sys.stderr)
+        except (LineError, TopicError, NotAMemberError, UnsupportedByStackError) as error:
+            print(f"causalcast: line {number}: {error}", file=sys.stderr)
+    await stop.wait()
+
+
+async def _tell(group: Group, output: LineWriter) -> None:
+    """Print every event as a line, and after an eviction the messages that may be lost."""
+    try:
+        async for event in group:
+            await output.write(event_line(event))
+    except EvictedError as error:
+        for lost in error.unconfirmed:
+            await output.write(event_line(lost))
+
+
+def event_line(event: Event) -> bytes:
+    """Return an event as one JSON object."""
+    match event:
+        case Delivered(message):
+            return _message_line("delivered", message.tag, message.payload, message.topic)
+        case Stable(tag, topic):
+            return msgspec.json.encode(_fields("stable", tag, topic))
+        case MembershipChanged(joined, left, evicted):
+            changes = {"event": "membership", "joined": joined, "left": left, "evicted": evicted}
+            more = {key: getattr(event, key) for key in ("silent", "back", "lagging", "alone", "missed")}
+            return msgspec.json.encode(changes | {key: value for key, value in more.items() if value})
+        case Lost(dot, payload, topic, certain):
+            proof = {"certain": certain, "stamp": event.stamp}
+            return msgspec.json.encode(_fields("lost", dot, topic) | _payload(payload) | proof)
+        case Skipped(tag, topic) | Voided(tag, topic):
+            return msgspec.json.encode(_fields(type(event).__name__.lower(), tag, topic))
+        case Subscribed(topic) | Unsubscribed(topic) | Held(topic) | Dropped(topic):
+            return msgspec.json.encode({"event": type(event).__name__.lower(), "topic": topic})
+
+
+def _fields(event: str, tag: Tag | Dot, topic: str) -> dict[str, object]:
+    fields: dict[str, object] = {"event": event, "origin": tag.origin, "counter": tag.counter}
+    if topic:
+        fields["topic"] = topic
+    return fields
+
+
+def _message_line(event: str, tag: Tag, payload: bytes, topic: str = "") -> bytes:
+    return msgspec.json.encode(_fields(event, tag, topic) | _payload(payload) | {"context": tag.context})
+
+
+def _payload(payload: bytes) -> dict[str, object]:
+    try:
+        return {"payload": payload.decode()}
+    except UnicodeDecodeError:
+        return {"payload_base64": base64.b64encode(payload).decode()}

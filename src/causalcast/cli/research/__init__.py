@@ -1,0 +1,1 @@
+"""The commands `simulate`, `explore`, `lab` and `stacks`."""

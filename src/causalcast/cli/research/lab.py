@@ -1,0 +1,555 @@
+"""`causalcast lab`: experiments as data, swept on Spark, compared with what the cited works report."""
+
+from __future__ import annotations
+
+import functools
+import re
+import time
+from pathlib import Path
+from statistics import fmean
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import msgspec
+import typer
+from rich.table import Table
+from rich.text import Text
+
+from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
+from causalcast.cli.common.errors import EXIT_FAILED, CommandError
+from causalcast.cli.common.progress import showing, time_left
+from causalcast.extras import require
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.lab.experiment import Experiment
+    from causalcast.lab.sockets.run import Beside
+    from causalcast.lab.sweeps.summary import Repetition, Summary
+    from causalcast.lab.sweeps.sweep import SweepProgress, Swept
+    from causalcast.lab.verdicts.compare import PaperComparison
+
+OUT: Final = Path("build/lab")
+RESULTS: Final = (Path("results"), Path(__file__).parents[2] / "lab" / "results")
+"""Where summaries are looked for without `--results`: the user's own, then those in the package."""
+NEEDED: Final = ("pyspark", "pyarrow", "numpy", "pandas")
+"""What a sweep takes of the extra `lab`."""
+NEEDED_FOR_PAGES: Final = ("jinja2", "matplotlib")
+LISTED: Final = 5
+"""How many failures, and how many differences, are shown."""
+MOST_SEEDS: Final = 10_000
+MOST_CPU_SECONDS: Final = 10**8
+
+lab = typer.Typer(
+    help="""Experiments as data: run them on Spark, and see their results beside what the cited works report.
+
+    Start with `causalcast lab list`, then `causalcast lab run NAME --quick`.""",
+    no_args_is_help=True,
+    rich_markup_mode="markdown",
+)
+
+Results = Annotated[
+    Path | None,
+    typer.Option(metavar="DIR", help="Summaries of full runs. Default: ./results, then those in the package."),
+]
+Json = Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")]
+
+
+@lab.command("list")
+def list_(results: Results = None, json: Json = False) -> None:
+    """The experiments that come with causalcast, and what there is of their results.
+
+    Example:
+
+    - `causalcast lab list`
+    """
+    from causalcast.lab.experiment import load, names  # noqa: PLC0415
+    from causalcast.lab.model.aliases import current_name  # noqa: PLC0415 - the other commands do without the laboratory
+    from causalcast.lab.sweeps.grid import cells  # noqa: PLC0415
+
+    found: list[dict[str, Any]] = []
+    for name in names():
+        experiment = load(name)
+        kept = _kept(results, name)
+        found.append(
+            {
+                "name": name,
+                "current_name": current_name(name),
+                "title": experiment.title,
+                "source": experiment.source,
+                "runs": len(cells(experiment)) * experiment.repetitions,
+                "quick": len(cells(experiment, quick=True)) * experiment.quick.repetitions,
+                "answers": len(experiment.answers),
+                "results": kept.version if kept is not None else None,
+            }
+        )
+    if json:
+        print(msgspec.json.encode({"experiments": found}).decode())
+        return
+    width = max(len(row["current_name"]) for row in found)
+    print(f"{'name':{width}}  runs  results  title")
+    for row in sorted(found, key=lambda row: row["current_name"]):
+        print(f"{row['current_name']:{width}} {row['runs']:5}  {'yes' if row['results'] else 'no':7}  {row['title']}")
+
+
+@lab.command("run")
+def run(  # noqa: PLR0913, PLR0917 - the options of the command
+    experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="Of `lab list`, or a file (.toml).")],
+    quick: Annotated[bool, typer.Option("--quick", help="The reduced grid; its figures must repeat.")] = False,
+    seeds: Annotated[
+        str | None, typer.Option(metavar="LIST", help="1-5 or 1,2,7, in place of the file's repetitions.")
+    ] = None,
+    master: Annotated[
+        str | None,
+        typer.Option(metavar="URL", help="A Spark master instead of this machine: spark://HOST:7077, sc://HOST"),
+    ] = None,
+    out: Annotated[Path, typer.Option(metavar="DIR", help="Where finished runs are kept, and found again.")] = OUT,
+    traces: Annotated[bool, typer.Option("--traces", help="Keep the trace of each run, and audit it.")] = False,
+    save: Annotated[Path | None, typer.Option(metavar="DIR", help="Write the summary there too: results")] = None,
+    results: Results = None,
+    json: Json = False,
+    cpu_limit: Annotated[
+        int, typer.Option(min=0, max=MOST_CPU_SECONDS, metavar="SECONDS", help="A run fails after so long; 0: never.")
+    ] = 3600,
+    all_probes: Annotated[
+        bool | None,
+        typer.Option(
+            "--all-probes/--named-probes",
+            help="Keep all probes that fit, so naming one later repeats no run. Your own files do, unless you give "
+            "--named-probes.",
+            show_default=False,
+        ),
+    ] = None,
+    sockets: Annotated[
+        bool, typer.Option("--sockets", help="Run a small experiment on real processes, beside the simulator.")
+    ] = False,
+) -> None:
+    """Run an experiment: one Spark task for each combination of its grid and seed.
+
+    A sweep that was stopped goes on where it was. Exit status: 0 done, 1 a run failed, the audit found a violation, or
+    a figure of `--quick` does not repeat, 2 the experiment cannot be used, 3 Spark cannot run here.
+
+    Examples:
+
+    - `causalcast lab run tcb-formulas`
+
+    - `causalcast lab run tcb-constant-rate --quick --traces`
+
+    - `causalcast lab run mine.toml --seeds 1-30 --master spark://host:7077 --out /shared/lab`
+    """
+    require("lab run", "lab", *NEEDED)
+    from causalcast.audit.errors import AuditError  # noqa: PLC0415 - see `list_`
+    from causalcast.cli.auditing.audit import MASTER  # noqa: PLC0415
+    from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
+    from causalcast.lab.sweeps import code, grid, records, summary, sweep  # noqa: PLC0415
+
+    if master is not None and not MASTER.match(master):
+        raise CommandError(
+            f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT, sc://HOST or yarn", 2
+        )
+    if save is not None and quick:
+        raise CommandError("--save keeps the summary of a full run: leave out --quick", 2)
+    chosen = load(experiment)
+    name = name_of(experiment)
+    numbers = _seeds(seeds) if seeds is not None else grid.seeds_of(chosen, quick=quick)
+    if sockets:
+        _refuse_on_sockets({"--master": master, "--traces": traces, "--save": save, "--all-probes": all_probes})
+        _run_on_sockets(experiment, chosen, quick, numbers, out / "sockets", json)
+        return
+    tasks = grid.runs(chosen, experiment, quick=quick, seeds=numbers, all_probes=all_probes)
+    folders = sweep.Folders.under(out, name)
+    wants_traces = traces or chosen.traces
+    began: dict[str, float] = {}
+    try:
+        with showing(name) as show:
+
+            def tell(step: SweepProgress) -> None:
+                left = time_left(began.setdefault(step.what, time.monotonic()), step.done / max(step.of, 1))
+                show(f"{step.what.lower()}, {step.done} of {step.of} runs done{left}")
+
+            swept = sweep.sweep(tasks, folders, master=master, traces=wants_traces, progress=tell, cpu_limit=cpu_limit)
+    except AuditError as error:
+        raise CommandError(str(error), error.exit_code) from error
+    failed = {failure.run.key for failure in swept.failures}
+    kept = [records.read(folders.runs, task.key, task.marks.values()) for task in tasks if task.key not in failed]
+    found = summary.summarize(
+        chosen,
+        sweep.with_audits(kept, swept.audits),
+        numbers,
+        name=name,
+        command=_command(experiment, quick, seeds, traces),
+        version=code.code_version(),
+        digest=grid.experiment_digest(tasks),
+    )
+    found = msgspec.structs.replace(found, failed=len(failed))
+    if stopped := sum(record.measured.get("ended") in {"idle", "endless"} for record in kept):
+        note = f"{stopped} runs never came to rest and were stopped; set until_ns where traffic is measured"
+        stderr_console().print(Text(note), soft_wrap=True)
+    files = [summary.write(found, out / "quick" if quick else out)]
+    if save is not None and not failed:
+        files.append(summary.write(found, save))
+    before = _kept(results, name) if quick else None
+    repetition = summary.repeat(chosen, before, found) if before is not None else None
+    if json:
+        print(msgspec.json.encode(_run_report(name, swept, repetition, files)).decode())
+    else:
+        _show_run(name, swept, repetition, files, quick)
+    differs = repetition is not None and bool(repetition.different)
+    if differs and before is not None and before.version != found.version:
+        note = f"The kept summary is from {before.version}, not {found.version}; a full run with --save renews it."
+        stderr_console().print(Text(note), soft_wrap=True)
+    violated = any(each.verdict != "pass" for each in swept.audits)
+    if swept.failures or violated or differs:
+        raise typer.Exit(EXIT_FAILED)
+
+
+def _refuse_on_sockets(options: dict[str, object]) -> None:
+    for given in filter(options.get, options):
+        raise CommandError(f"--sockets runs the named probes on this machine, into --out: leave out {given}", 2)
+
+
+def _run_on_sockets(file: str, chosen: Experiment, quick: bool, seeds: Sequence[int], out: Path, json: bool) -> None:
+    from causalcast.lab.experiment import name_of  # noqa: PLC0415
+    from causalcast.lab.sockets import run as on_sockets  # noqa: PLC0415
+    from causalcast.lab.sweeps import code, grid, records, summary, task  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.sweeps.sweep import Folders  # noqa: PLC0415
+
+    name = name_of(file)
+    tasks = grid.runs(chosen, file, quick=quick, seeds=seeds, all_probes=False)
+    on_sockets.check(tasks, file)
+    folder = Folders.under(out, name).runs
+    with showing(name) as show:
+        swept = on_sockets.sweep(tasks, folder, lambda step: show(f"on sockets, {step.done} of {step.of} runs done"))
+    failed = {failure.run.key for failure in swept.failures}
+    done = [each for each in tasks if each.key not in failed]
+    summarize = functools.partial(
+        summary.summarize,
+        chosen,
+        seeds=seeds,
+        name=name,
+        command=_command(file, quick, ",".join(map(str, seeds)), traces=False) + " --sockets",
+        version=code.code_version(),
+        digest=grid.experiment_digest(tasks),
+    )
+    real = summarize(records.read(folder, each.key, each.marks.values()) for each in done)
+    rows = on_sockets.beside(summarize(map(task.measure, done)), real)
+    files = [summary.write(msgspec.structs.replace(real, failed=len(failed)), out / "quick" if quick else out)]
+    if json:
+        print(msgspec.json.encode(_run_report(name, swept, None, files) | {"beside": rows}).decode())
+    else:
+        _show_beside(chosen, rows)
+        _show_run(name, swept, None, files, quick=False)
+    if failed:
+        raise typer.Exit(EXIT_FAILED)
+
+
+def _show_beside(experiment: Experiment, rows: Sequence[Beside]) -> None:
+    from causalcast.lab.reports.page import number  # noqa: PLC0415 - see `list_`
+
+    telling = [name for name in sorted(experiment.names) if len({row.parameters[name] for row in rows}) > 1]
+    table = Table(*telling, "metric", "of", "simulator", "sockets", "ratio", title=Text(experiment.title))
+    for row in rows:
+        ratio = f"{row.sockets / row.simulator:.2f}" if row.simulator and row.sockets is not None else ""
+        where = (str(row.parameters[name]) for name in telling)
+        table.add_row(
+            *map(Text, (*where, row.metric, row.statistic, number(row.simulator), number(row.sockets), ratio))
+        )
+    if rows:
+        stdout_console().print(table)
+
+
+@lab.command("show")
+def show(
+    experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="Of `lab list`, or a file (.toml).")],
+    results: Results = None,
+    json: Json = False,
+) -> None:
+    """The figures of one experiment: of each cell of its grid, what was measured, a mean over the seeds.
+
+    Examples:
+
+    - `causalcast lab show overlay-churn`
+
+    - `causalcast lab show mine.toml --results build/lab`
+    """
+    from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
+
+    chosen = load(experiment)
+    name = name_of(experiment)
+    found = _latest(results, experiment)
+    if found is None:
+        folder = results or RESULTS[0]
+        raise CommandError(f"{folder} has no results of {name}: causalcast lab run {experiment} --save {folder}", 2)
+    try:
+        if json:
+            print(msgspec.json.encode(found).decode(), flush=True)
+        else:
+            _show_figures(chosen, found)
+    except BrokenPipeError:
+        forget_stdout()
+    _warn_if_unsound(experiment, chosen, found)
+
+
+@lab.command("compare")
+def compare(
+    experiments: Annotated[
+        list[str] | None, typer.Argument(metavar="[NAME|FILE]...", help="Which experiments' reference values.")
+    ] = None,
+    everything: Annotated[bool, typer.Option("--all", help="All reference values, answered or not.")] = False,
+    results: Results = None,
+    out: Annotated[Path | None, typer.Option(metavar="DIR", help="Write compare.html and compare.csv there.")] = None,
+    json: Json = False,
+) -> None:
+    """Reference values of the cited works beside ours: expected, measured with its interval, tolerance, verdict.
+
+    Exit status 0, whatever the verdicts; 2 if an experiment or a summary cannot be used.
+
+    Examples:
+
+    - `causalcast lab compare tcb-constant-rate`
+
+    - `causalcast lab compare --all --out build/compare`
+
+    - `causalcast lab compare --all --json | jq .summary`
+    """
+    from causalcast.lab.experiment import current_names, load, name_of, names  # noqa: PLC0415
+    from causalcast.lab.reports import page  # noqa: PLC0415
+    from causalcast.lab.verdicts import compare as comparing  # noqa: PLC0415 - see `list_`
+
+    if bool(experiments) == everything:
+        raise CommandError("name experiments (`causalcast lab list`), or give --all, not both", 2)
+    if results is not None and not results.is_dir():
+        raise CommandError(f"there is no folder {results}: give --results DIR, where the summaries are", 2)
+    if out is not None:
+        require("lab compare --out", "lab", *NEEDED_FOR_PAGES)
+    # Programs that read the JSON know experiments by their first names.
+    asked = experiments or (names() if json else current_names())
+    chosen = {name_of(each): load(each) for each in asked}
+    summaries = {name_of(each): found for each in asked if (found := _latest(results, each))}
+    comparison = comparing.compare(chosen, summaries, everything=everything)
+    if out is not None:
+        out.mkdir(parents=True, exist_ok=True)
+        (out / "compare.csv").write_text(page.to_csv(comparison), encoding="utf-8")
+        (out / "compare.html").write_text(page.to_html(comparison, chosen, summaries), encoding="utf-8")
+    try:
+        if json:
+            print(msgspec.json.encode(comparison).decode(), flush=True)
+        else:
+            _show_comparison(comparison, out)
+    except BrokenPipeError:
+        forget_stdout()
+    for each in asked:
+        if (name := name_of(each)) in summaries:
+            _warn_if_unsound(each, chosen[name], summaries[name])
+
+
+@lab.command("export")
+def export(
+    experiment: Annotated[str, typer.Argument(metavar="NAME|FILE", help="Of `lab list`, or a file (.toml).")],
+    out: Annotated[Path, typer.Option(metavar="DIR", help="Where to write.")],
+    results: Results = None,
+) -> None:
+    """Results for a paper: CSV, Parquet and LaTeX tables, SVG and PDF figures, and a manifest of what made them.
+
+    Exit status 2 if there are no results, if runs failed, or if the experiment or its protocol has changed since.
+
+    Examples:
+
+    - `causalcast lab export mine.toml --out paper`
+
+    - `causalcast lab export tcb-constant-rate --out build/figures`
+    """
+    require("lab export", "lab", "pyarrow", "matplotlib")
+    from causalcast.lab import export as exporting  # noqa: PLC0415 - see `list_`
+    from causalcast.lab.experiment import EXPERIMENTS, load, name_of  # noqa: PLC0415
+    from causalcast.lab.model.aliases import current_name  # noqa: PLC0415
+    from causalcast.lab.sweeps import grid, sweep  # noqa: PLC0415
+    from causalcast.lab.sweeps.summary import summarize  # noqa: PLC0415
+
+    chosen = load(experiment)
+    name = name_of(experiment)
+    again = f"run `causalcast lab run {experiment}`"
+    found = _latest(results, experiment)
+    if found is None:
+        raise CommandError(f"there are no results of {name}: {again}, or give its --out as --results", 2)
+    if found.failed or not found.cells:
+        raise CommandError(f"runs of {name} have failed, and the others alone would be biased: {again}", 2)
+    tasks = grid.runs(chosen, experiment, seeds=found.seeds) if found.digest else []
+    if tasks and grid.experiment_digest(tasks) != found.digest:
+        raise CommandError(f"{_changed(experiment)}: {again}", 2)
+    kept = sweep.finished(tasks, results or OUT, name)
+    if kept:
+        whole = summarize(chosen, kept, found.seeds, name=name, command="", version="", everything=True)
+        found = msgspec.structs.replace(found, cells=whole.cells)
+    file = EXPERIMENTS / f"{current_name(name)}.toml" if name == experiment else Path(experiment)
+    own = {source for task in tasks for source in task.own}
+    for written in exporting.export(chosen, file.read_bytes(), found, kept, own, out):
+        print(out / written)
+    for path, content in grid.input_files(chosen, str(file)).items():
+        (out / "source" / path).parent.mkdir(parents=True, exist_ok=True)
+        (out / "source" / path).write_bytes(content)
+    if not kept:
+        note = "The single runs of this version are not here, so only the statistics in the summary were exported."
+        stderr_console().print(note, soft_wrap=True)
+
+
+def _warn_if_unsound(experiment: str, chosen: Experiment, found: Summary) -> None:
+    """Say so if runs are missing from `found`, or if it is of an earlier state of the user's file or code."""
+    from causalcast.lab.errors import ExperimentInvalidError  # noqa: PLC0415
+    from causalcast.lab.experiment import name_of  # noqa: PLC0415
+    from causalcast.lab.sweeps import grid  # noqa: PLC0415 - see `list_`
+
+    def warn(text: str) -> None:
+        stderr_console().print(Text(f"Warning: {text}"), soft_wrap=True)
+
+    if found.older:
+        warn(f"the results of {experiment} were made by an older model: {found.older}")
+    if found.failed:
+        warn(f"{found.failed} runs of {experiment} have failed, and the others alone may be biased")
+    if found.digest and name_of(experiment) != experiment:
+        try:
+            tasks = grid.runs(chosen, experiment, seeds=found.seeds[:1], all_probes=False)
+        except ExperimentInvalidError as error:
+            warn(f"these results may be out of date: {error}")
+            return
+        if grid.experiment_digest(tasks) != found.digest:
+            warn(f"{_changed(experiment)}: run `causalcast lab run {experiment}`")
+
+
+def _changed(experiment: str) -> str:
+    return f"{experiment} or its code has changed since these results were made"
+
+
+def _latest(results: Path | None, experiment: str) -> Summary | None:
+    """Return the summary of an experiment. For the user's own file, that of its last sweep counts if it is newer."""
+    from causalcast.lab.experiment import name_of  # noqa: PLC0415
+    from causalcast.lab.sweeps import summary  # noqa: PLC0415 - see `list_`
+
+    name = name_of(experiment)
+    if results is None and name != experiment:
+        files = [file for folder in (RESULTS[0], OUT) if (file := summary.file_of(folder, name)).exists()]
+        results = max(files, key=lambda file: file.stat().st_mtime).parent if files else RESULTS[0]
+    return _kept(results, name)
+
+
+def _kept(results: Path | None, name: str) -> Summary | None:
+    from causalcast.lab.sweeps import summary  # noqa: PLC0415 - see `list_`
+
+    for folder in RESULTS if results is None else (results,):
+        if (found := summary.read(folder, name)) is not None:
+            return found
+    return None
+
+
+def _seeds(text: str) -> tuple[int, ...]:
+    """Return the seeds that a text such as `1-5` or `1,2,7` names."""
+    if span := re.fullmatch(r"(\d{1,9})-(\d{1,9})", text):
+        found = tuple(range(int(span[1]), min(int(span[2]), int(span[1]) + MOST_SEEDS) + 1))
+    elif re.fullmatch(r"\d{1,9}(,\d{1,9})*", text):
+        found = tuple(dict.fromkeys(map(int, text.split(","))))
+    else:
+        found = ()
+    if not found:
+        raise CommandError(f"--seeds: {text!r} is no list of seeds such as 1-5 or 1,2,7", 2)
+    if len(found) > MOST_SEEDS:
+        raise CommandError(f"--seeds: {text!r} are more than {MOST_SEEDS:,} seeds", 2)
+    return found
+
+
+def _command(experiment: str, quick: bool, seeds: str | None, traces: bool) -> str:
+    options = [("--quick", quick), (f"--seeds {seeds}", seeds is not None), ("--traces", traces)]
+    return " ".join(["causalcast lab run", experiment, *(text for text, given in options if given)])
+
+
+def _run_report(name: str, swept: Swept, repetition: Repetition | None, files: Sequence[Path]) -> dict[str, Any]:
+    return {
+        "experiment": name,
+        "ran": swept.ran,
+        "skipped": swept.skipped,
+        "failures": [
+            {"parameters": each.run.parameters, "seed": each.run.seed, "reason": each.reason} for each in swept.failures
+        ],
+        "audited": len(swept.audits),
+        "violated": [each for each in swept.audits if each.verdict != "pass"],
+        "repetition": repetition,
+        "summary": str(files[-1]),
+    }
+
+
+def _show_run(name: str, swept: Swept, repetition: Repetition | None, files: Sequence[Path], quick: bool) -> None:
+    line = functools.partial(stdout_console().print, markup=False, highlight=False, soft_wrap=True)
+    line(f"{name}: {swept.ran} runs done, {swept.skipped} were done before, {len(swept.failures)} failed")
+    for failure in swept.failures[:LISTED]:
+        line(f"  {_cell(failure.run.parameters)}, seed {failure.run.seed}: {failure.reason}")
+    if swept.audits:
+        bad = [each for each in swept.audits if each.verdict != "pass"]
+        line(f"Audit: {len(swept.audits) - len(bad)} of {len(swept.audits)} traces pass")
+        for each in bad[:LISTED]:
+            line(f"  run {each.key}: {', '.join(f'{number} {kind}' for kind, number in sorted(each.counts.items()))}")
+    if repetition is not None:
+        line(f"Repeated: {repetition.same} figures are as in the kept summary, {len(repetition.different)} are not")
+        for one in repetition.different[:LISTED]:
+            what = f"{one.statistic} of {one.metric}"
+            line(f"  {_cell(one.parameters)}, seed {one.seed}: {what} is {one.found}, was {one.was}")
+    elif quick:
+        line("There is no kept summary to repeat.")
+    line("Summary: " + ", ".join(map(str, files)))
+
+
+def _cell(parameters: dict[str, Any]) -> str:
+    return ", ".join(f"{name} {value}" for name, value in parameters.items())
+
+
+def _show_figures(experiment: Experiment, found: Summary) -> None:
+    from causalcast.lab.histogram import reading_order  # noqa: PLC0415
+    from causalcast.lab.metrics import metrics_of  # noqa: PLC0415
+    from causalcast.lab.reports.page import number, span  # noqa: PLC0415
+    from causalcast.lab.verdicts.estimate import interval  # noqa: PLC0415 - see `list_`
+
+    values: dict[str, set[Any]] = {}
+    for cell in found.cells:
+        for name, value in cell.parameters.items():
+            values.setdefault(name, set()).add(value)
+    telling = [name for name, different in values.items() if len(different) > 1]
+    metrics = metrics_of(experiment.probes, experiment.calculate)
+    table = Table(*telling, "metric", "of", "unit", "mean", "95 % interval", title=Text(experiment.title))
+    for cell in found.cells:
+        rows = [(metric, each) for metric, kept in cell.measured.items() for each in sorted(kept, key=reading_order)]
+        for index, (metric, statistic) in enumerate(rows):
+            measured = cell.measured[metric][statistic]
+            numbers = [float(value) for value in measured if isinstance(value, int | float)]
+            texts = sorted({value for value in measured if isinstance(value, str)})
+            mean: float | str | None = fmean(numbers) if numbers else " or ".join(texts) or None
+            told = [str(cell.parameters[name]) if not index else "" for name in telling]
+            known = metrics.find(metric)
+            row = (*told, metric, statistic, known.unit if known else "", number(mean), span(interval(numbers)))
+            table.add_row(*map(Text, row))
+        table.add_section()
+    stdout_console().print(table)
+    line = functools.partial(stdout_console().print, markup=False, highlight=False, soft_wrap=True)
+    seeds = ", ".join(map(str, found.seeds))
+    line(f"By {found.command}; seeds {seeds}; {found.cpu_seconds:,.0f} CPU s; version {found.version}")
+
+
+_STYLES: Final = {"agree": "green", "differ": "bold red", "not tried": "dim"}
+
+
+def _show_comparison(comparison: PaperComparison, out: Path | None) -> None:
+    from causalcast.lab.reports.page import number, span  # noqa: PLC0415 - see `list_`
+
+    console = stdout_console()
+    table = Table("id", "where", "expected", "measured", "95 % interval", "tolerance", "verdict")
+    for row in comparison.rows:
+        table.add_row(
+            *map(Text, (row.id, row.where, row.expected, number(row.measured), span(row.interval), row.tolerance)),
+            Text(row.outcome, style=_STYLES.get(row.outcome, "yellow")),
+        )
+    console.print(table)
+    line = functools.partial(console.print, markup=False, highlight=False, soft_wrap=True)
+    for row in comparison.rows:
+        if row.verdict in {"missed", "explained"}:
+            line(f"{row.id} ({row.outcome}): {row.account}")
+    line(", ".join(f"{number} {outcome}" for outcome, number in comparison.outcomes.items()))
+    if any(row.document for row in comparison.rows):
+        line(comparison.agreement)
+    if out is not None:
+        line(f"Page: {out / 'compare.html'}, table: {out / 'compare.csv'}")

@@ -1,0 +1,111 @@
+"""This module refuses a write to a copy that nobody keeps, as in `replica["cart"]["tea"] = 5`.
+
+Reads give plain dicts, lists and sets, which programs may keep and change. So the copy cannot object; the read does,
+when its caller's next instructions do nothing with the copy but change it. Instructions that are not known here mean
+an ordinary read. Each place in a program is examined once.
+"""
+
+from __future__ import annotations
+
+import dis
+import sys
+import warnings
+from functools import lru_cache
+from typing import TYPE_CHECKING, Literal
+
+from causalcast.datatypes.core.errors import CopyError
+
+if TYPE_CHECKING:
+    from types import CodeType
+
+REMEMBERED_PLACES = 4096
+
+_IS_KNOWN_PYTHON = sys.implementation.name == "cpython" and sys.version_info < (3, 15)
+"""Any version may give an instruction another meaning. Add one once `test_handles.py` passes there."""
+_ATTRIBUTE = ("LOAD_METHOD", "LOAD_ATTR")
+_CHANGING = frozenset(
+    {"add", "append", "clear", "discard", "extend", "insert", "remove", "reverse", "sort", "update"}
+    | {"difference_update", "intersection_update", "symmetric_difference_update"}
+)
+_CHANGING_AND_READING = frozenset({"pop", "popitem", "setdefault"})
+_KEY_PARTS = {"STORE_SUBSCR": 1, "DELETE_SUBSCR": 1, "STORE_SLICE": 2}
+"""Instructions that change a container, and how many entries lie above it on the stack."""
+
+
+def check_use(value: object, advice: str, reader: str = "value") -> None:
+    """Raise `CopyError` if the caller's caller is about to change `value` and drop it.
+
+    `reader` is the name of the property or method that calls this. A method such as `pop`, whose result may be what the
+    program wants, gets a warning instead.
+    """
+    if type(value) in (dict, list, set) and _IS_KNOWN_PYTHON:
+        try:
+            frame = sys._getframe(2)
+            use = _next_use(frame.f_code, frame.f_lasti, reader)
+        except Exception:  # there is no caller, or a tool has rewritten its code
+            return
+        if use:
+            message = f"this changes a copy, not the replicated value; {advice}"
+            if use == "write":
+                raise CopyError(message)
+            warnings.warn(message, RuntimeWarning, stacklevel=3)
+
+
+@lru_cache(REMEMBERED_PLACES)
+def _next_use(code: CodeType, offset: int, reader: str) -> Literal["write", "both"] | None:
+    """Follow the result of the instruction at `offset` on the stack, through further subscripts, to its use."""
+    instructions = [each for each in dis.get_instructions(code) if each.opname != "EXTENDED_ARG"]
+    done = [each for each in instructions if each.offset <= offset]
+    if not _reads(done, reader):
+        return None
+    above = 0
+    for each in instructions[len(done) :]:
+        name = each.opname
+        if name in _ATTRIBUTE and not above:
+            return "write" if each.argval in _CHANGING else "both" if each.argval in _CHANGING_AND_READING else None
+        is_augmented_assignment = name == "COPY" and above and each.arg == above + 1
+        if above == _KEY_PARTS.get(name) or is_augmented_assignment:
+            return "write"
+        if above == 1 and _is_subscript(each):
+            above = 0
+        else:
+            above += dis.stack_effect(each.opcode, each.arg)
+            if above <= 0 or not _may_make_a_key(name):
+                return None
+    return None
+
+
+def _reads(done: list[dis.Instruction], reader: str) -> bool:
+    """Return whether the last of `done` calls `reader` itself.
+
+    What a built-in such as `max` returns is not the copy.
+    """
+    last = done[-1]
+    if reader == "__getitem__":
+        return _is_subscript(last) or last.opname == "BINARY_SLICE"
+    if reader == "value":
+        return last.opname == "LOAD_ATTR" and last.argval == reader
+    if last.opname not in ("CALL", "CALL_KW"):
+        return False
+    earlier = reversed(done)
+    effect = 0
+    for each in earlier:  # back to the first argument; a call leaves one entry for the two that name its function
+        effect += dis.stack_effect(each.opcode, each.arg)
+        if not _may_make_a_key(each.opname):
+            return False
+        if effect >= -1 and each is not last:
+            break
+    function = next(each for each in earlier if each.opname != "PUSH_NULL")
+    return function.opname in _ATTRIBUTE and function.argval == reader
+
+
+def _is_subscript(each: dis.Instruction) -> bool:
+    return each.opname == "BINARY_SUBSCR" or (each.opname == "BINARY_OP" and each.argrepr == "[]")
+
+
+def _may_make_a_key(name: str) -> bool:
+    return name.startswith(("LOAD_", "BUILD_", "BINARY_", "UNARY_", "FORMAT_", "CONVERT_", "CALL")) or name in (
+        "KW_NAMES",
+        "PRECALL",
+        "PUSH_NULL",
+    )

@@ -1,0 +1,201 @@
+"""This module checks and packs what users pass in. It runs at the author, so that applying cannot fail elsewhere."""
+
+from __future__ import annotations
+
+import math
+import reprlib
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from uuid import UUID
+
+import msgspec
+
+from causalcast.datatypes.core.errors import InvalidValueError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+MAX_DEPTH = 64
+"""Levels of maps within maps, and of lists and dicts within one value."""
+MIN_INTEGER = -(2**63)
+MAX_INTEGER = 2**63 - 1
+
+EXTENDED = b"\xc1"
+"""The first byte of a packed value that needs format 2.
+
+No MessagePack begins so, so an earlier release cannot misread it.
+"""
+
+Element: TypeAlias = str | bytes | int | UUID | date | tuple[str | bytes | int, ...]
+
+
+class _Extension(NamedTuple):
+    """A type that is stored as text in a MessagePack extension."""
+
+    kind: type
+    write: Callable[[Any], str]
+    read: Callable[[str], Any]
+
+
+_EXTENSIONS = (  # the index is the extension's code; a datetime is a date too
+    _Extension(datetime, datetime.isoformat, datetime.fromisoformat),
+    _Extension(date, date.isoformat, date.fromisoformat),
+    _Extension(time, time.isoformat, time.fromisoformat),
+    _Extension(
+        timedelta,
+        lambda span: str(span // timedelta.resolution),
+        lambda text: timedelta(microseconds=int(text)),
+    ),
+    _Extension(UUID, lambda value: value.hex, UUID),
+    _Extension(Decimal, Decimal.__str__, Decimal),
+)
+_EXTENSION_TYPES = tuple(each.kind for each in _EXTENSIONS)
+_decode = msgspec.msgpack.Decoder(ext_hook=lambda code, text: _EXTENSIONS[code].read(str(text, "ascii"))).decode
+
+
+def _plain(value: Any) -> Any:
+    """Return the plain value of an instance of a subclass, without calling any method that the subclass defines."""
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, int):
+        return int.__int__(value)
+    if isinstance(value, float):
+        return float.__float__(value)
+    return bytes(memoryview(value))
+
+
+def _is_integer(value: object) -> bool:
+    return isinstance(value, int) and not isinstance(value, bool)
+
+
+_encode = msgspec.msgpack.Encoder(enc_hook=_plain).encode
+
+
+def refusal(value: object, role: str, wanted: str) -> InvalidValueError:
+    """Return the error for a value that cannot play `role`."""
+    huge = isinstance(value, int) and value.bit_length() > 128  # Python refuses to print very long integers
+    shown = "an integer of more than 128 bits" if huge else reprlib.repr(value)
+    return InvalidValueError(f"{shown} cannot be {role}; use {wanted}")
+
+
+def checked_text(value: object, role: str) -> str:
+    """Return a string that UTF-8 can encode; of a subclass such as `StrEnum`, the plain string."""
+    if type(value) is str and value.isascii():
+        return value
+    if not isinstance(value, str):
+        raise refusal(value, role, "a str")
+    try:
+        return str.encode(value).decode()
+    except UnicodeEncodeError:
+        raise refusal(value, role, "a str without lone surrogates") from None
+
+
+def checked_integer(value: object, role: str) -> int:
+    """Return a signed integer of 64 bits; of a subclass such as `IntEnum`, the plain integer. A bool is refused."""
+    if type(value) is int and MIN_INTEGER <= value <= MAX_INTEGER:
+        return value
+    if _is_integer(value) and MIN_INTEGER <= (plain := _plain(value)) <= MAX_INTEGER:
+        return int(plain)
+    raise refusal(value, role, "an int of at most 64 bits")
+
+
+def checked_number(value: object, role: str) -> float:
+    """Return a signed integer of 64 bits, or a float other than NaN."""
+    if _is_integer(value):
+        return checked_integer(value, role)
+    if isinstance(value, float) and not math.isnan(value):
+        return float.__float__(value)
+    raise refusal(value, role, "an int or a float other than NaN")
+
+
+def checked_element(value: object) -> Any:
+    """Return an element of a set as it is stored: a UUID or a date becomes `(None, code, text)`.
+
+    Floats, booleans, decimals and datetimes are refused: members would differ on which of 1 and 1.0 they hold.
+    """
+    if type(value) is str and value.isascii():
+        return value
+    if isinstance(value, UUID | date) and not isinstance(value, datetime):
+        return None, *_extension(value)
+    return tuple(map(_atom, value)) if isinstance(value, tuple) else _atom(value)
+
+
+def is_extended(element: Any) -> bool:
+    """Return whether a stored element is a UUID or a date."""
+    return type(element) is tuple and len(element) == 3 and element[0] is None
+
+
+def plain_element(element: Any) -> Any:
+    """Return an element of a set as the application gave it to `checked_element`."""
+    return _EXTENSIONS[element[1]].read(element[2]) if is_extended(element) else element
+
+
+def pack(value: object) -> bytes:
+    """Return a plain value as bytes, out of reach of later changes by the caller. Tuples become lists.
+
+    An instance of a subclass of `str`, `bytes`, `int` or `float` becomes its plain value.
+    """
+    waiting: list[tuple[Any, int]] = [(value, 0)]
+    extended = False
+    while waiting:
+        item, depth = waiting.pop()
+        if depth > MAX_DEPTH:
+            raise refusal(value, "a value", f"at most {MAX_DEPTH} levels of lists and dicts")
+        if isinstance(item, dict):
+            waiting += [(part, depth + 1) for entry in item.items() for part in entry]
+        elif isinstance(item, (list, tuple)):
+            waiting += [(part, depth + 1) for part in item]
+        elif item is not None and not isinstance(item, (int, float, str, bytes)):
+            if not isinstance(item, _EXTENSION_TYPES):
+                wanted = "None, bool, int, float, str, bytes, dates, times, UUID, Decimal, or lists and dicts of these"
+                raise refusal(item, "a value", wanted)
+            extended = True
+    try:
+        return _pack_extended(value) if extended else _encode(value)
+    except (TypeError, OverflowError, UnicodeEncodeError) as error:
+        raise InvalidValueError(f"the value cannot be sent ({error}); use plain types, and ints of 64 bits") from None
+
+
+def unpack(packed: bytes) -> Any:
+    """Return a new plain value from what `pack` has made."""
+    return _decode(packed.removeprefix(EXTENDED))
+
+
+def version_of(packed: bytes) -> int:
+    """Return the first format that has a packed value."""
+    return 2 if packed.startswith(EXTENDED) else 1
+
+
+def _pack_extended(value: object) -> bytes:
+    """Pack a value with the types of format 2. The encoder has no hook for these, and would write them as strings."""
+    parts = [EXTENDED]
+    waiting = [value]
+    while waiting:
+        item = waiting.pop()
+        if isinstance(item, dict):
+            parts.append(b"\xdf" + len(item).to_bytes(4))  # map 32
+            waiting += reversed([part for entry in item.items() for part in entry])
+        elif isinstance(item, (list, tuple)):
+            parts.append(b"\xdd" + len(item).to_bytes(4))  # array 32
+            waiting += reversed(item)
+        elif isinstance(item, _EXTENSION_TYPES):
+            code, text = _extension(item)
+            parts.append(_encode(msgspec.msgpack.Ext(code, text.encode())))
+        else:
+            parts.append(_encode(item))
+    return b"".join(parts)
+
+
+def _extension(value: object) -> tuple[int, str]:
+    return next((code, each.write(value)) for code, each in enumerate(_EXTENSIONS) if isinstance(value, each.kind))
+
+
+def _atom(value: object) -> str | bytes | int:
+    if _is_integer(value):
+        return checked_integer(value, "an element")
+    if isinstance(value, str):
+        return checked_text(value, "an element")
+    if isinstance(value, bytes):
+        return bytes(memoryview(value))
+    raise refusal(value, "an element", "a str, bytes, an int, a tuple of these, a UUID or a date")

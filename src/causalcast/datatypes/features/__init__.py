@@ -1,0 +1,1 @@
+"""What a replica offers beside its values: presence, and the feed of changes."""

@@ -1,0 +1,1 @@
+"""A replica for programs with threads and no event loop."""

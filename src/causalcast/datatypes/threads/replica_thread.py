@@ -1,0 +1,323 @@
+"""The thread in which the event loop of a `SyncReplica` runs, and what becomes of it at a fork and at exit.
+
+A forked child has its parent's replica, but not the thread that serves it, and SQLite's own locks may be held by a
+thread that the child lacks. So a worker is closed before each fork, and either side can open it again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import concurrent.futures.thread  # noqa: F401 - see the end of the module
+import os
+import threading
+import time
+import weakref
+from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, wait
+from contextlib import ExitStack, contextmanager, suppress
+from queue import SimpleQueue
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+
+from causalcast.datatypes.core.errors import BatchError
+from causalcast.datatypes.hosting.termination import on_termination, told_to_stop
+from causalcast.datatypes.workers.worker import Worker
+from causalcast.model import EvictedError, GroupClosedError, NoRoomError
+from causalcast.printable import logger_named
+from causalcast.waiting import SLOW_POLL_S
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterator
+
+    from causalcast.datatypes.replica import Replica
+
+_T = TypeVar("_T")
+_Calls: TypeAlias = "SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None]"
+
+
+_log = logger_named("causalcast.datatypes")
+
+
+class _LoopRun:
+    """One run enters the replica once, on an event loop in a thread of its own."""
+
+    def __init__(self, replica: Replica) -> None:
+        self.opened: Future[None] = Future()
+        self.loop = asyncio.SelectorEventLoop()
+        self._ended: Future[None] = Future()
+        self._finish: asyncio.Future[Callable[[], Awaitable[None]]] = self.loop.create_future()
+        self.thread = threading.Thread(target=self._serve, args=(replica,), name="causalcast replica", daemon=True)
+
+    def end(self, finish: Callable[[], Awaitable[None]]) -> None:
+        """Run `finish` if the replica has opened, and wait for the thread. Raises what `finish` raises."""
+        self.loop.call_soon_threadsafe(self._finish.set_result, finish)
+        self.thread.join()
+        self._ended.result()
+
+    def _serve(self, replica: Replica) -> None:
+        try:
+            self._ended.set_result(self.loop.run_until_complete(self._live(replica)))
+        except BaseException as error:
+            self._ended.set_exception(error)
+        finally:
+            while tasks := asyncio.all_tasks(self.loop):
+                for task in tasks:
+                    task.cancel()
+                self.loop.run_until_complete(asyncio.wait(tasks))
+            self.loop.run_until_complete(asyncio.sleep(0))  # the last results reach their callers
+            self.loop.close()
+
+    async def _live(self, replica: Replica) -> None:
+        entering = asyncio.create_task(replica.__aenter__())
+        await asyncio.wait((entering, self._finish), return_when=asyncio.FIRST_COMPLETED)
+        entering.cancel()
+        try:
+            await entering
+        except asyncio.CancelledError:
+            self.opened.set_exception(GroupClosedError(f"{replica!r} was closed before it had entered its group"))
+        except Exception as error:
+            _log.error("%r cannot open: %s", replica, error)  # no call may be waiting, and a server may hide its error
+            self.opened.set_exception(error)
+            await self._finish
+        else:
+            self.opened.set_result(None)
+            await (await self._finish)()
+
+
+class ReplicaThread:
+    """The `Runner` of a replica in production."""
+
+    def __init__(self, replica: Replica, timeout: float) -> None:
+        self._replica = replica
+        self._timeout = timeout
+        self._run: _LoopRun | None = None
+        self._closed = False
+        self._parent = 0
+        """In a child that was forked while the replica ran: the process that it belongs to."""
+        self._lock = threading.RLock()
+        """The lock that is taken to begin or end a run, to hand work to it, and across a fork."""
+        self._local = threading.local()
+        _threads.add(self)
+
+    def begin(self) -> None:
+        if not self._is_inside() and self._calls is None:
+            self._check_free()
+            self._begin_run()
+
+    def call(self, function: Callable[[], _T], *, until_room: bool = True, while_opening: bool = False) -> _T:
+        if self._is_inside():
+            return function()
+        if (calls := self._calls) is not None:
+            result: Future[_T] = Future()
+            calls.put((function, result))
+            return result.result()
+
+        async def attempts() -> _T:
+            end = time.monotonic() + self._timeout
+            while True:
+                try:
+                    return function()
+                except NoRoomError:
+                    if not (until_room and await self._room(end - time.monotonic())):
+                        raise
+
+        return self.wait(attempts, while_opening=while_opening)
+
+    def wait(
+        self, work: Callable[[], Awaitable[_T]], early: Future[_T] | None = None, *, while_opening: bool = False
+    ) -> _T:
+        """See `Runner`. `work` may give its result through `early`, and go on.
+
+        With `while_opening` it does not wait for the replica to open. It still raises what entering has raised.
+        """
+        self._check_free()
+
+        async def awaited() -> _T:
+            return await work()
+
+        while True:
+            run = self._begin_run()
+            if run.opened.done() or not while_opening:
+                run = self._opened()
+            with self._lock:
+                if run is not self._run:
+                    continue
+                result = asyncio.run_coroutine_threadsafe(awaited(), run.loop)
+            try:
+                if early is not None and early in wait((early, result), return_when=FIRST_COMPLETED).done:
+                    return early.result()
+                return result.result()
+            except (CancelledError, GroupClosedError):
+                with self._lock:  # after the end of a run, the next round opens again or says that it is closed
+                    if run is self._run:
+                        raise
+            finally:
+                result.cancel()
+
+    @contextmanager
+    def alone(self) -> Iterator[None]:
+        if self._is_inside() or self._calls is not None:
+            yield
+            return
+        calls: _Calls = SimpleQueue()
+        held: Future[None] = Future()
+
+        async def hold() -> None:
+            if not self._replica._host.group.has_room:
+                await self._room(self._timeout)
+            held.set_result(None)
+            _serve_calls(calls)
+
+        try:
+            self.wait(hold, held)
+            self._local.calls = calls
+            yield
+        finally:
+            self._local.calls = None
+            calls.put(None)
+
+    def close(self, finish: Callable[[], Awaitable[None]]) -> None:
+        if self._parent:
+            return
+        self._check_free()
+        with self._lock:
+            self._closed = True
+            self._end_run(finish)
+
+    # ------------------------------------------------------------------ inside
+
+    @property
+    def _calls(self) -> _Calls | None:
+        """The way to the loop for a thread that is in a batch."""
+        return None if self._parent else getattr(self._local, "calls", None)
+
+    def _is_inside(self) -> bool:
+        return threading.current_thread() is getattr(self._run, "thread", None) and not self._parent
+
+    def _check_free(self) -> None:
+        if self._parent:
+            raise RuntimeError(
+                f"{self._replica!r} runs in process {self._parent}, and a fork copies no threads: start a replica "
+                "after the fork, or use SyncReplica(worker(...)) and fork outside its batches and subscribers"
+            )
+        if self._is_inside():
+            raise RuntimeError(f"a subscriber of {self._replica!r} cannot wait for its own thread; do that elsewhere")
+        if self._calls is not None:
+            raise BatchError("nothing can be waited for inside a batch, which is not sent yet; do that afterwards")
+
+    async def _room(self, seconds: float) -> bool:
+        with suppress(TimeoutError, EvictedError):
+            async with asyncio.timeout(seconds):
+                await self._replica.wait_for_room()
+                return True
+        return False
+
+    def _begin_run(self) -> _LoopRun:
+        with self._lock:
+            if self._closed:
+                raise GroupClosedError(f"{self._replica!r} is closed; open another")
+            if self._run is None:
+                self._run = _LoopRun(self._replica)
+                self._run.thread.start()
+                _running.add(self)
+            return self._run
+
+    def _end_run(self, finish: Callable[[], Awaitable[None]]) -> None:
+        try:
+            if self._run is not None:
+                self._run.end(finish)
+        finally:
+            self._run = None
+            _running.discard(self)
+
+    def _opened(self) -> _LoopRun:
+        """Return a run that has opened, or that has ended meanwhile. Raises what entering raises."""
+        run = self._begin_run()
+        if not run.opened.done():
+            end = time.monotonic() + self._timeout
+            signals = list[float]()
+            with on_termination(lambda: signals.append(time.monotonic())):
+                # The wait ends now and then, so that a signal to stop is noticed.
+                while not wait([run.opened], SLOW_POLL_S).done:
+                    if signals and time.monotonic() >= signals[0] + self._replica._grace_s:
+                        raise told_to_stop(repr(self._replica))
+                    if time.monotonic() >= end:
+                        raise self._too_late(run)
+        if (error := run.opened.exception()) is not None:
+            with self._lock:
+                if run is self._run:
+                    if isinstance(self._replica, Worker):  # the next call tries again
+                        self._end_run(self._replica.close)
+                    raise error.with_traceback(None)
+        return run
+
+    def _too_late(self, run: _LoopRun) -> TimeoutError:
+        reason: Future[str] = Future()
+        with suppress(RuntimeError):  # the run has just ended
+            run.loop.call_soon_threadsafe(lambda: reason.set_result(self._replica._waiting()))
+        waiting = reason.result() if wait([reason], SLOW_POLL_S).done else ""
+        return TimeoutError(
+            f"{self._replica!r} has not opened after {self._timeout:g} s: {waiting or 'it is starting'}"
+        )
+
+    # ------------------------------------------------------------------ at a fork and at exit
+
+    def before_fork(self, afterwards: ExitStack) -> None:
+        """Close a worker, unless the forking thread is inside it. The parent then closes `afterwards`."""
+        if self._parent or self._is_inside() or self._calls is not None:
+            return
+        afterwards.enter_context(self._lock)
+        if self._run is not None and isinstance(self._replica, Worker):
+            self._end_run(self._replica._suspend)
+            if self._replica._is_needed():
+                afterwards.callback(self._begin_run)
+
+    def after_fork_in_child(self) -> None:
+        """Drop what belongs to the parent."""
+        self._lock = threading.RLock()
+        if self._run is not None:
+            self._parent = self._parent or os.getppid()
+        elif isinstance(self._replica, Worker):
+            self._replica._forget_presence()
+
+    def at_exit(self) -> None:
+        """Close in order."""
+        self.close(self._replica.close)
+
+
+def _serve_calls(calls: _Calls) -> None:
+    for function, result in iter(calls.get, None):
+        try:
+            result.set_result(function())
+        except BaseException as error:
+            result.set_exception(error)
+
+
+_threads: Final[weakref.WeakSet[ReplicaThread]] = weakref.WeakSet()
+_running: Final[set[ReplicaThread]] = set()
+"""The threads that have a run. Each is closed at exit, even if the program has dropped its replica."""
+_forking: Final = threading.local()
+
+
+def _before_fork() -> None:
+    _forking.afterwards = ExitStack()
+    for each in sorted(_threads, key=id):
+        each.before_fork(_forking.afterwards)
+
+
+def _after_fork_in_parent() -> None:
+    _forking.afterwards.close()
+
+
+def _after_fork_in_child() -> None:
+    for each in _threads:
+        each.after_fork_in_child()
+
+
+def _at_exit() -> None:
+    for each in list(_running):
+        each.at_exit()
+
+
+# The hook that is registered last runs first. Those of `logging` and of executors take locks that closing needs.
+os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)
+atexit.register(_at_exit)

@@ -1,0 +1,1 @@
+"""Results as people read them: a page, figures and LaTeX tables."""

@@ -1,0 +1,179 @@
+"""The code that decides a run's results: its digest for the run's key, and the user's part of it for the workers."""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import functools
+import hashlib
+import importlib
+import sys
+import tempfile
+from importlib.machinery import PathFinder
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from causalcast.version import __version__
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+_PACKAGE: Final = Path(__file__).parents[2]
+SIMULATING: Final = (
+    "model",
+    "protocols",
+    "simulation",
+    "lab/histogram.py",
+    "lab/sweeps/observe.py",
+    "lab/sweeps/task.py",
+    "lab/metrics/base.py",
+)
+"""The parts of causalcast that decide every run, whatever is measured of it."""
+MEASURING: Final = ("lab/metrics",)
+_LIBRARIES: Final = ("causalcast", "msgspec")
+"""Never the user's code, although every wire type has base classes in both."""
+
+
+class UserModule(NamedTuple):
+    """One module of the user's."""
+
+    module: str
+    file: Path
+    text: bytes
+
+    @property
+    def root(self) -> Path:
+        """The entry of Python's path under which it is found."""
+        return self.file.parents[self.module.count(".") + (self.file.name == "__init__.py")]
+
+    @property
+    def installed(self) -> bool:
+        """Whether it belongs to an installed package, which workers must have installed too."""
+        return self.root.name in {"site-packages", "dist-packages"}
+
+
+@functools.lru_cache(maxsize=1024)
+def _meaning(text: bytes) -> bytes:
+    """A digest of Python source without its comments, docstrings and layout."""
+    tree = _parsed(text)
+    for node in ast.walk(tree):
+        for block in ("body", "orelse", "finalbody"):
+            if isinstance(statements := getattr(node, block, None), list):
+                statements[:] = [
+                    each for each in statements if not (isinstance(each, ast.Expr) and type(each.value) is ast.Constant)
+                ]
+    return hashlib.sha256(ast.dump(tree).encode()).digest()
+
+
+def _parsed(text: bytes) -> ast.Module:
+    try:
+        return ast.parse(text)
+    except (SyntaxError, ValueError):  # a module that cannot be imported decides nothing
+        return ast.Module([], [])
+
+
+def digest_of(texts: Iterable[bytes]) -> str:
+    """A digest of these sources in their order."""
+    return hashlib.sha256(b"".join(map(_meaning, texts))).hexdigest()
+
+
+@functools.cache
+def library_digest(parts: tuple[str, ...]) -> str:
+    """The digest of these files and folders of causalcast."""
+    paths = [_PACKAGE / part for part in parts]
+    return digest_of(file.read_bytes() for path in paths for file in sorted(path.rglob("*.py")) or [path])
+
+
+def code_version() -> str:
+    """The version of causalcast and a digest of its code that decides what a run yields."""
+    return f"{__version__.partition('+')[0]}+{library_digest(SIMULATING + MEASURING)[:8]}"
+
+
+def modules_of(parts: Iterable[object]) -> set[str]:
+    """The modules that define these classes and functions, and the bases of the classes."""
+    plain = [part.func if isinstance(part, functools.partial) else part for part in parts]
+    return {each.__module__ for part in plain for each in getattr(part, "__mro__", (part,))}
+
+
+def sources(modules: Iterable[str]) -> tuple[UserModule, ...]:
+    """These modules and all that their import statements lead to, without Python, causalcast and other libraries."""
+    todo = list(modules)
+    packages = {name.partition(".")[0] for name in todo}
+    found: dict[str, UserModule | None] = {}
+    while todo:
+        name = todo.pop()
+        top = name.partition(".")[0]
+        is_library = top in _LIBRARIES or top in sys.stdlib_module_names
+        if not top or name in found or is_library:
+            continue
+        file = _file_of(name)
+        source = None if file is None else UserModule(name, file, file.read_bytes())
+        if source is not None and source.installed and top not in packages:
+            source = None
+        found[name] = source
+        if source is not None:
+            todo += [name.rpartition(".")[0], *_imports(source)]
+    return tuple(sorted(filter(None, found.values())))
+
+
+def _file_of(module: str) -> Path | None:
+    """The source of a module, found without importing anything."""
+    origin = getattr(sys.modules.get(module), "__file__", None)
+    if origin is None:
+        top, *rest = module.split(".")
+        spec = PathFinder.find_spec(top)
+        if spec is not None and rest:
+            locations = [Path(folder, *rest) for folder in spec.submodule_search_locations or ()]
+            files = (file for location in locations for file in (location / "__init__.py", location.with_suffix(".py")))
+            return next((file.absolute() for file in files if file.is_file()), None)
+        origin = spec and spec.origin
+    return Path(origin).absolute() if origin and origin.endswith(".py") and Path(origin).is_file() else None
+
+
+def _imports(source: UserModule) -> Iterator[str]:
+    package = source.file.parent.relative_to(source.root).parts
+    for node in ast.walk(_parsed(source.text)):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            above = package[: len(package) - node.level + 1] if node.level else ()
+            base = ".".join(filter(None, (*above, node.module)))
+            yield from (base, *(f"{base}.{alias.name}" for alias in node.names))
+
+
+def write_sources(own: Iterable[UserModule], folder: Path) -> None:
+    """Write the modules so that they can be imported from `folder`."""
+    for source in own:
+        file = folder / source.file.relative_to(source.root)
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(source.text)
+
+
+@contextlib.contextmanager
+def importable(own: Sequence[UserModule]) -> Iterator[None]:
+    """Let exactly this code be imported afresh: from its location if it is there unchanged, otherwise from a copy.
+
+    A worker is used again for later runs, so nothing of the code stays behind.
+    """
+    own = [source for source in own if not source.installed]
+    tops = {source.module.partition(".")[0] for source in own}
+
+    def loaded() -> list[str]:
+        return [name for name in sys.modules if name.partition(".")[0] in tops]
+
+    path = list(sys.path)
+    before = {name: sys.modules.pop(name) for name in loaded()}
+    with contextlib.ExitStack() as stack:
+        if all(source.file.is_file() and source.file.read_bytes() == source.text for source in own):
+            sys.path += sorted({str(source.root) for source in own})
+        else:
+            sys.path.insert(0, stack.enter_context(tempfile.TemporaryDirectory(prefix="causalcast-code-")))
+            write_sources(own, Path(sys.path[0]))
+        importlib.invalidate_caches()
+        try:
+            yield
+        finally:
+            sys.path[:] = path
+            for name in loaded():
+                del sys.modules[name]
+            sys.modules.update(before)

@@ -1,0 +1,282 @@
+"""From an experiment to its runs: one for each cell of the grid and each seed, with all values filled in.
+
+In the table `run` of an experiment file `"$name"` stands for a parameter, of whatever type it is, `"weibull:$name"` for
+one inside of a text, and `"@3"` for the name of process number 3. Where a time is drawn a short form will do, as on the
+command line: `"exponential:10"`, in milliseconds.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import inspect
+import itertools
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import msgspec
+
+from causalcast.lab.errors import ExperimentInvalidError
+from causalcast.lab.experiment import current_names, rooted
+from causalcast.lab.metrics import MetricOptionsError, arguments, probe, probe_class
+from causalcast.lab.metrics.base import is_timed
+from causalcast.lab.model.aliases import current_name
+from causalcast.lab.model.spec import RunSpec
+from causalcast.lab.sweeps import code, lint
+from causalcast.lab.sweeps.observe import prepare
+from causalcast.lab.sweeps.spare import spare_names
+from causalcast.model import CausalcastError
+from causalcast.protocols import stack
+from causalcast.protocols.parameters import split
+from causalcast.simulation import parse_delay, process_names, read_churn, read_matrix, read_regions
+from causalcast.simulation.simulator.failure import failure_text
+from causalcast.simulation.simulator.topology import parse_overlay
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from causalcast.lab.experiment import Experiment, Scalar
+
+DELAY_FIELDS: Final = frozenset({"across", "delay", "interval", "phase", "wait", "thinking"})
+"""The fields in which a text is the short form of a random time."""
+_PROCESS: Final = re.compile(r"@(\d+)")
+
+
+class LabRun(NamedTuple):
+    """One task of a sweep."""
+
+    key: str
+    """Of everything that decides its course, which probes do not: what was finished under this key is not run again."""
+    parameters: dict[str, Scalar]
+    seed: int
+    spec: RunSpec | None
+    """`None` where there is nothing to simulate, only to calculate."""
+    probes: dict[str, dict[str, Any]]
+    """The options of each probe, by the probe's name."""
+    calculate: tuple[str, ...]
+    marks: dict[str, str]
+    """For each probe, a digest of its options and code, under which the record keeps what it measured."""
+    standard: dict[str, str]
+    """The same for probes that are not asked for and are measured in case they will be."""
+    own: tuple[code.UserModule, ...]
+    """The user's modules that a worker needs."""
+
+
+def cells(experiment: Experiment, *, quick: bool = False) -> list[dict[str, Scalar]]:
+    """The parameters of each combination, in the order of the file."""
+    groups: list[list[dict[str, Scalar]]] = [[{name: value} for value in v] for name, v in experiment.grid.items()]
+    for group in experiment.together:
+        groups.append([dict(zip(group, values, strict=True)) for values in zip(*group.values(), strict=True)])
+    found = []
+    for combination in itertools.product(*groups):
+        cell = dict(experiment.parameters)
+        for part in combination:
+            cell |= part
+        if not quick or all(cell[name] in values for name, values in experiment.quick.grid.items()):
+            found.append(cell)
+    return found
+
+
+def seeds_of(experiment: Experiment, *, quick: bool = False) -> tuple[int, ...]:
+    """1, 2, ... as many as there are repetitions."""
+    return tuple(range(1, (experiment.quick.repetitions if quick else experiment.repetitions) + 1))
+
+
+def runs(
+    experiment: Experiment,
+    file: str,
+    *,
+    quick: bool = False,
+    seeds: Sequence[int] | None = None,
+    all_probes: bool | None = None,
+) -> list[LabRun]:
+    """All tasks of a sweep. Raises `ExperimentInvalidError`, naming `file`, if one of them cannot be run.
+
+    `all_probes`: whether spare probes watch the runs; by default they do in the user's own experiments.
+    """
+    made = code.library_digest(code.SIMULATING + code.MEASURING * bool(experiment.calculate))
+    possible = bool(experiment.run) and not any(is_timed(probe_class(name)) for name in experiment.probes)
+    if all_probes and not possible:
+        raise ExperimentInvalidError(file, "--all-probes needs a [run] without the probe cpu, which it would disturb")
+    if all_probes is None:  # published experiments have the probes they need
+        all_probes = possible and current_name(file) not in current_names()
+    spare_mark = functools.cache(lambda name: _mark(name, {}))
+    tasks = []
+    for cell in cells(experiment, quick=quick):
+        spec, probes = _resolve(experiment, cell, file)
+        marks = {name: _mark(name, options) for name, options in probes.items()}
+        protocol = _protocol(spec)
+        own = set(protocol if spec is not None and ":" in spec.stack else ())
+        own.update(source for name in probes if ":" in name for source in _probe_code(name))
+        names = spare_names(sorted(source.module for source in own)) if all_probes else ()
+        spare = {name: spare_mark(name) for name in names if spare_mark(name) != marks.get(name)}
+        course = _digest(made, code.digest_of(each.text for each in protocol), cell, spec, experiment.calculate)
+        most = experiment.repetitions_of(cell)
+        for seed in (seeds if seeds is not None else seeds_of(experiment, quick=quick))[:most]:
+            key = _digest(course, seed)
+            tasks.append(LabRun(key, cell, seed, spec, probes, experiment.calculate, marks, spare, tuple(sorted(own))))
+    for mistake in lint.of_experiment(experiment):
+        raise ExperimentInvalidError(file, mistake)
+    return tasks
+
+
+def experiment_digest(tasks: Sequence[LabRun]) -> str:
+    """A digest of all that the user decides of these runs but their seeds: cells, input files, probes, own code."""
+    described = []
+    for run in tasks:
+        if run.seed == tasks[0].seed:
+            own = code.digest_of(each.text for each in run.own)
+            described.append((run.parameters, _given(run.spec), run.probes, run.calculate, own))
+    return _digest(described)
+
+
+def _given(value: Any) -> Any:
+    """`value` without fields that have their defaults, so that a field added in a later release changes no digest."""
+    if isinstance(value, msgspec.Struct):
+        fields = [(field, getattr(value, field.name)) for field in _fields(type(value))]
+        return type(value).__name__, {field.name: _given(each) for field, each in fields if each != field.default}
+    if isinstance(value, tuple) and value and isinstance(value[0], msgspec.Struct):
+        return [_given(each) for each in value]
+    return value
+
+
+_fields: Final[Any] = functools.cache(msgspec.structs.fields)
+
+
+def _digest(*parts: object) -> str:
+    return hashlib.sha256(msgspec.json.encode(parts, order="sorted")).hexdigest()[:24]
+
+
+def _mark(name: str, options: Mapping[str, Any]) -> str:
+    own = code.digest_of(each.text for each in _probe_code(name))
+    defaults = {each.name: each.default for each in inspect.signature(probe_class(name)).parameters.values()}
+    given = {option: value for option, value in options.items() if repr(value) != repr(defaults.get(option))}
+    return _digest(name, given, own, code.library_digest(code.MEASURING))
+
+
+def _probe_code(name: str) -> tuple[code.UserModule, ...]:
+    return code.sources({name.rpartition(":")[0], *code.modules_of([probe_class(name)])})
+
+
+def _protocol(spec: RunSpec | None) -> tuple[code.UserModule, ...]:
+    """The user's code in the stack of a run, and in the properties that it promises."""
+    if spec is None:
+        return ()
+    chosen = stack(spec.stack)
+    parts = (type(chosen), chosen.membership, chosen.dissemination, chosen.ordering, *chosen.wire_types)
+    named = {reference.rpartition(":")[0] for reference in (split(spec.stack)[0], *chosen.promises)}
+    return code.sources(named | code.modules_of(parts))
+
+
+def filled_in(experiment: Experiment, cell: Mapping[str, Scalar], file: str) -> tuple[dict[str, Any], dict[str, Any]]:
+    """The tables `run` and `probes` with the values of one cell and the content of the files that they name."""
+    values = _Values(experiment, cell)
+    nodes = values.put(experiment.run.get("nodes"))
+    names = process_names(nodes) if isinstance(nodes, int) and nodes > 0 else ()
+    table = _with_files(_Values(experiment, cell, names).put(experiment.run), Path(file).parent)
+    return table, values.put(experiment.probes)
+
+
+def _resolve(
+    experiment: Experiment, cell: Mapping[str, Scalar], file: str
+) -> tuple[RunSpec | None, dict[str, dict[str, Any]]]:
+    try:
+        table, options = filled_in(experiment, cell, file)
+        probes = [probe(name, chosen) for name, chosen in options.items()]
+        for name in experiment.calculate:
+            arguments(name, cell)
+        if not experiment.run:
+            return None, options
+        spec = msgspec.convert(table, RunSpec, strict=True)
+        for mistake in (*lint.of_run(spec, options), *lint.of_senders(experiment, spec)):
+            raise ExperimentInvalidError(file, mistake)
+        prepare(spec, 0, probes)
+    except ExperimentInvalidError:
+        raise
+    except MetricOptionsError as error:
+        raise ExperimentInvalidError(file, str(error)) from None
+    except Exception as error:
+        text = (
+            str(error)
+            if isinstance(error, msgspec.ValidationError | CausalcastError | OSError)
+            else failure_text(error)
+        )
+        if text is None:
+            raise
+        where = ", ".join(f"{name} {value}" for name, value in cell.items())
+        raise ExperimentInvalidError(file, f"run: {text}" + (f" (in the cell {where})" if where else "")) from None
+    return spec, options
+
+
+def input_files(experiment: Experiment, file: str) -> dict[Path, bytes]:
+    """The data files that the runs read from the experiment's folder or below it, by their relative paths."""
+    names: list[Any] = []
+    for cell in cells(experiment):
+        nodes = _Values(experiment, cell).put(experiment.run.get("nodes", 1))
+        run = _Values(experiment, cell, process_names(nodes) if isinstance(nodes, int) else ()).put(experiment.run)
+        tables = [(run.get("network") or {}).get(field) for field in ("regions", "matrix")]
+        names += [each.get("file") if isinstance(each, dict) else each for each in tables]
+        names += [run.get("overlay"), *run.get("faults", ())]
+    folder = Path(file).parent
+    paths = {Path(name) for name in names if isinstance(name, str)}
+    below = (path for path in paths if not path.is_absolute() and ".." not in path.parts)
+    return {path: (folder / path).read_bytes() for path in below if (folder / path).is_file()}
+
+
+def _with_files(run: dict[str, Any], folder: Path) -> dict[str, Any]:
+    """The table `run` with the content of the files that it names, which lie relative to `folder`."""
+    if isinstance(run.get("stack"), str):
+        name = split(run["stack"])[0]
+        run["stack"] = rooted(name, folder) + run["stack"].removeprefix(name)
+    if isinstance(run.get("overlay"), str):
+        run["overlay"] = parse_overlay(run["overlay"], folder)
+    if isinstance(run.get("faults"), list):
+        run["faults"] = [read_churn(folder / each) if isinstance(each, str) else each for each in run["faults"]]
+    if isinstance(network := run.get("network"), dict):
+        for field, read in (("regions", read_regions), ("matrix", read_matrix)):
+            table = {"file": network[field]} if isinstance(network.get(field), str) else network.get(field)
+            if isinstance(table, dict) and isinstance(table.get("file"), str):
+                network[field] = msgspec.to_builtins(read(folder / table.pop("file"))) | table
+    plain: dict[str, Any] = msgspec.to_builtins(run)
+    return plain
+
+
+class _Values:
+    """What stands for a parameter and for a process in one cell."""
+
+    def __init__(self, experiment: Experiment, cell: Mapping[str, Scalar], names: Sequence[str] = ()) -> None:
+        self._cell = cell
+        self._names = names
+        self._meanings = experiment.values
+
+    def put(self, value: Any, field: str = "") -> Any:
+        """`value` with all parameters filled in. Nesting is bounded by what a TOML parser accepts."""
+        if isinstance(value, dict):
+            return {key: self.put(each, key) for key, each in value.items()}
+        if isinstance(value, list | tuple):
+            return [self.put(each, field) for each in value]
+        if not isinstance(value, str):
+            return value
+        whole = lint.PARAMETER.fullmatch(value)
+        if whole is not None:
+            meaning = self._meaning(whole[1])
+            return meaning if meaning == value else self.put(meaning, field)
+        text = lint.PARAMETER.sub(lambda found: str(self._meaning(found[1])), value)
+        text = _PROCESS.sub(lambda found: self._process(int(found[1])), text)
+        return msgspec.to_builtins(parse_delay(text)) if field in DELAY_FIELDS else text
+
+    def _meaning(self, name: str) -> Any:
+        if name not in self._cell:
+            raise UnknownParameterError(f"${name}: no parameter is called {name!r}")
+        value = self._cell[name]
+        return self._meanings[name][str(value)] if name in self._meanings else value
+
+    def _process(self, number: int) -> str:
+        if number >= len(self._names):
+            raise UnknownParameterError(f"@{number}: there are {len(self._names)} processes, the first is @0")
+        return self._names[number]
+
+
+class UnknownParameterError(CausalcastError, ValueError):
+    """A `$parameter` or `@process` that there is not."""

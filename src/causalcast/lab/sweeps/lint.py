@@ -1,0 +1,94 @@
+"""Parts of an experiment that are well formed and can have no effect. A sweep refuses them before it runs anything."""
+
+from __future__ import annotations
+
+import math
+import re
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.lab.metrics import arguments, metrics_of, probe_class
+from causalcast.simulation import NS_PER_MS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from causalcast.lab.experiment import Experiment
+    from causalcast.lab.model.spec import RunSpec
+
+PARAMETER: Final = re.compile(r"\$(\w+)")
+
+
+def of_experiment(experiment: Experiment) -> Iterator[str]:
+    """A sentence for each parameter without effect, metric of two probes, and statistic that its metric lacks."""
+    for name in _unused(experiment):
+        yield f'the parameter {name!r} has no effect: use "${name}" in [run], or remove it'
+    if isinstance(network := experiment.run.get("network"), dict):
+        yield from _of_network(network)
+    owners: dict[str, str] = {}
+    for name in experiment.probes:
+        for each in probe_class(name).metrics:
+            if owners.setdefault(each.name, name) != name:
+                yield f"the probes {owners[each.name]} and {name} both have the metric {each.name!r}: rename yours"
+    metrics = metrics_of(experiment.probes, experiment.calculate)
+    for name, statistics in experiment.statistics.items():
+        metric = metrics.find(name)
+        if metric is not None and metric.distribution and "value" in statistics:
+            yield f'{name!r} is a distribution: give its plots and checks a statistic, such as "mean" or "p99"'
+        if metric is not None and not metric.distribution and (wrong := statistics - {"value", "mean"}):
+            yield f"{name!r} is one value for each run, so it has no {min(wrong)!r}"
+
+
+def _of_network(network: Mapping[str, Any]) -> Iterator[str]:
+    swept = {field for field, value in network.items() if PARAMETER.search(repr(value))}
+    for field in sorted(network.keys() & {"regions", "matrix"}) if "delay" in swept else ():
+        yield f"run.network.delay has no effect, since `{field}` gives the delay of every link: remove one of them"
+    if not (network.get("loss") or network.get("conditions")):
+        for field in sorted(swept & {"loss_burst_ns", "retransmit_ns"}):
+            yield f"run.network.{field} has no effect, since nothing is lost: set `loss`, or remove it"
+
+
+def _unused(experiment: Experiment) -> list[str]:
+    """Parameters that nothing refers to. Of those that move together one is enough: the others are its labels."""
+    todo = PARAMETER.findall(repr((experiment.run, experiment.probes)))
+    used = {each for name in experiment.calculate for each in arguments(name, dict.fromkeys(experiment.names))}
+    meanings = dict(experiment.values)
+    for name in todo:
+        used.add(name)
+        todo.extend(PARAMETER.findall(repr(meanings.pop(name, None))))
+    # A parameter with one value may label a figure or a reference value.
+    labels = {name for plot in experiment.plots for name in (plot.x, *plot.series, *plot.where)}
+    labels.update(name for check in experiment.checks() for name in check.where)
+    used.update(name for name in labels if name in experiment.parameters or len(experiment.grid.get(name, ())) == 1)
+    groups = [*([name] for name in (*experiment.parameters, *experiment.grid)), *map(list, experiment.together)]
+    return [group[0] for group in groups if used.isdisjoint(group)]
+
+
+def of_senders(experiment: Experiment, spec: RunSpec) -> Iterator[str]:
+    """A parameter that asks for more senders than there are nodes: its figures would bear a wrong label."""
+    written = experiment.run.get("workload")
+    senders = getattr(spec.workload, "senders", None) or 0
+    if isinstance(written, dict) and isinstance(written.get("senders"), str) and senders > spec.nodes:
+        yield f"run.workload.senders: there are no {senders} senders among {spec.nodes} nodes; leave that value out"
+
+
+def of_run(spec: RunSpec, probes: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
+    """Sizes and times of a run that cannot be, or that leave something without effect."""
+    if spec.nodes < 1:
+        yield f"run.nodes: {spec.nodes} is less than 1"
+    end = math.inf if spec.until_ns is None else spec.until_ns
+    yield from (f"run.until_ns: {mistake}" for mistake in spec.too_late())
+    if spec.warmup_ns and not 0 < spec.warmup_ns < end:
+        yield f"run.warmup_ns: {spec.warmup_ns} does not lie between 0 and the end of the run"
+    for name, options in probes.items():
+        if spec.warmup_ns and not probe_class(name).takes_warmup():
+            yield f"run.warmup_ns has no effect on the probe {name}: give it `tallies` or a method `reset`"
+        if ":" in name:
+            continue
+        for at_ms in options.get("at_ms", ()):
+            if not spec.warmup_ns <= at_ms * NS_PER_MS <= end:
+                yield f"probes.{name}.at_ms: {at_ms} is before the end of the warm-up or after that of the run"
+        if options.get("from_ms", 0) * NS_PER_MS > end:
+            yield f"probes.{name}.from_ms: {options['from_ms']} is after the end of the run"
+        for number in options.get("at", ()):
+            if number >= spec.nodes:
+                yield f"probes.{name}.at: there is no process {number} among {spec.nodes}"

@@ -1,0 +1,177 @@
+"""Simulators that probes look into: the hooks are there only where a probe asks for them.
+
+Nothing in the simulator or in a protocol knows of it. What was broadcast, sent and taken passes through methods that
+`ObservedSimulator` overrides; what a process receives and does about it is seen by wrapping the process and its port,
+of those processes alone that a probe looks at.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields, replace
+from typing import TYPE_CHECKING, Any
+
+from causalcast.lab.metrics.base import is_timed
+from causalcast.protocols import Stack, stack
+from causalcast.simulation import Simulator, process_names
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from causalcast.lab.metrics.base import Probe
+    from causalcast.lab.model.spec import RunSpec
+    from causalcast.model import Event, Message, ProcessId, Roster, Tag
+    from causalcast.protocols import Port, Process, WireMessage
+    from causalcast.simulation import SimulatedHost
+    from causalcast.trace.writer import TraceSink
+
+
+def prepare(spec: RunSpec, seed: int, probes: Sequence[Probe] = (), trace: TraceSink | None = None) -> Simulator:
+    """The simulator of one run, not started. Raises what `Simulator` raises on what does not fit together."""
+    chosen = stack(spec.stack)
+    names = process_names(spec.nodes)
+    if any(probe.wants(hook) for probe in probes for hook in _AT_PROCESSES):
+        chosen = _observed(chosen, names, probes)
+    simulator: ObservedSimulator = spec.simulator(seed, ObservedSimulator, chosen, trace=trace)
+    for probe in probes if spec.warmup_ns else ():
+        simulator.queue.push(spec.warmup_ns, lambda each, _: each.reset(), probe)
+    simulator.observe(probes)
+    return simulator
+
+
+_AT_PROCESSES = ("received", "handled", "delivered", "stable")
+
+
+class ObservedSimulator(Simulator):
+    """A simulator that tells probes what is broadcast, sent and taken."""
+
+    _sent: Sequence[Callable[..., None]] = ()
+    _broadcast = _sent
+    _published = _sent
+    _taken = _sent
+
+    def _sharing(self, stack: Stack) -> Stack:
+        if not isinstance(stack, _ObservedStack):
+            return super()._sharing(stack)
+        # A probe of CPU time must see each process do all of its work.
+        timed = any(is_timed(type(probe)) and probe.times_the_run for probe in stack.probes)
+        return stack if timed else replace(stack, chosen=super()._sharing(stack.chosen))
+
+    def observe(self, probes: Sequence[Probe]) -> None:
+        """Tell these probes from now on, beginning with the beginning."""
+        for probe in probes:
+            probe.begin(self)
+        if isinstance(self.stack, _ObservedStack):
+            for watchers in self.stack.watchers.values():
+                watchers.update()  # spare probes that do not fit have just found that out
+        self._sent = [probe.sent for probe in probes if probe.wants("sent")]
+        self._broadcast = [probe.broadcast for probe in probes if probe.wants("broadcast")]
+        self._published = [probe.published for probe in probes if probe.wants("published")]
+        self._taken = [probe.taken for probe in probes if probe.wants("taken")]
+
+    def send(self, sender: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
+        for tell in self._sent:
+            tell(sender, destinations, message)
+        Simulator.send(self, sender, destinations, message)
+
+    def log_broadcast(self, host: SimulatedHost, tag: Tag, payload: bytes, topic: str) -> None:
+        super().log_broadcast(host, tag, payload, topic)
+        for tell in self._broadcast:
+            tell(host.name, tag)
+        for hear in self._published:
+            hear(host.name, tag, topic)
+
+    def log_event(self, host: SimulatedHost, event: Event) -> None:
+        Simulator.log_event(self, host, event)
+        for tell in self._taken:
+            tell(host.name, event)
+
+
+class Watchers:
+    """The hooks of some probes, shared by all processes at which just these look."""
+
+    def __init__(self, probes: Sequence[Probe]) -> None:
+        self._probes = probes
+        self.update()
+
+    def update(self) -> None:
+        """Ask the probes what they want to see."""
+        self.received, self.handled, self.delivered, self.stable = (
+            [getattr(probe, hook) for probe in self._probes if probe.wants(hook)] for hook in _AT_PROCESSES
+        )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _ObservedStack(Stack):
+    """A stack whose processes are wrapped where a probe looks."""
+
+    chosen: Stack
+    numbers: dict[ProcessId, int]
+    probes: tuple[Probe, ...]
+    watchers: dict[tuple[int, ...], Watchers]
+
+    def process(self, port: Port, roster: Roster) -> Any:
+        number = self.numbers.get(port.name)
+        here = [probe for probe in self.probes if probe.at is None or number in probe.at]
+        if not here:
+            return self.chosen.process(port, roster)
+        key = tuple(map(id, here))
+        watchers = self.watchers.get(key) or self.watchers.setdefault(key, Watchers(here))
+        return ObservedProcess(self.chosen.process(ObservedPort(port, watchers), roster), port.name, watchers)
+
+
+def _observed(chosen: Stack, names: Sequence[ProcessId], probes: Sequence[Probe]) -> Stack:
+    watching = tuple(probe for probe in probes if any(map(probe.wants, _AT_PROCESSES)))
+    same: dict[str, Any] = {field.name: getattr(chosen, field.name) for field in fields(Stack)}
+    return _ObservedStack(
+        chosen=chosen, numbers={name: number for number, name in enumerate(names)}, probes=watching, watchers={}, **same
+    )
+
+
+class ObservedPort:
+    """A port that tells what a protocol queues for its application."""
+
+    def __init__(self, port: Port, watchers: Watchers) -> None:
+        self._port = port
+        self._watchers = watchers
+        # too frequent for `__getattr__`
+        self.name = port.name
+        self.send = port.send
+        self.now_ns = port.now_ns
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._port, name)
+
+    def deliver(self, message: Message) -> None:
+        for tell in self._watchers.delivered:
+            tell(self.name, message)
+        self._port.deliver(message)
+
+    def stable(self, tag: Tag, *topic: str) -> None:
+        for tell in self._watchers.stable:
+            tell(self.name, tag)
+        self._port.stable(tag, *topic)
+
+
+class ObservedProcess:
+    """A process that tells when it begins and ends to handle a message."""
+
+    def __init__(self, process: Process, name: ProcessId, watchers: Watchers) -> None:
+        self._process = process
+        self._name = name
+        self._receive = process.receive
+        self._watchers = watchers
+        for frequent in ("take", "ordering"):
+            if hasattr(process, frequent):
+                setattr(self, frequent, getattr(process, frequent))
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._process, name)
+
+    def receive(self, sender: ProcessId, message: WireMessage) -> None:
+        for begin in self._watchers.received:
+            begin(self._name, sender, message)
+        try:
+            self._receive(sender, message)
+        finally:
+            for end in self._watchers.handled:
+                end(self._name)

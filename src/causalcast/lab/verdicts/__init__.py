@@ -1,0 +1,1 @@
+"""Results beside what the cited works report, value by value and claim by claim."""

@@ -1,0 +1,54 @@
+"""The claims of the cited works, each judged by the reference values that bear on it."""
+
+from __future__ import annotations
+
+import tomllib
+from importlib.resources import files
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from causalcast.lab.model.references import MEASUREMENT
+from causalcast.lab.works import WORKS, Work
+
+if TYPE_CHECKING:
+    from causalcast.lab.verdicts.compare import ComparedRow, PaperComparison
+
+
+class PublishedClaim(NamedTuple):
+    """One claim. Its rows alone decide its verdict, which therefore follows the results."""
+
+    work: Work
+    says: str
+    where: str
+    """The figure, table or section of the work."""
+    rows: tuple[ComparedRow, ...]
+
+    @property
+    def agreeing(self) -> int:
+        """The number of this claim's rows that agree."""
+        return sum(all(check.holds for check in row.checks) for row in self.rows)
+
+    @property
+    def measurements(self) -> int:
+        """The number of this claim's rows that are measurements, and not formulas or worked examples."""
+        return sum(row.kind == MEASUREMENT for row in self.rows)
+
+    @property
+    def verdict(self) -> str:
+        """It `holds` if all rows agree, `does not hold` if none does, and otherwise `holds in part`."""
+        return "holds" if self.agreeing == len(self.rows) else "holds in part" if self.agreeing else "does not hold"
+
+
+def claims(comparison: PaperComparison) -> list[PublishedClaim]:
+    """The claims all of whose rows are checked in `comparison`, in the order of the works."""
+    listed = tomllib.loads(files("causalcast.lab").joinpath("data/claims.toml").read_text(encoding="utf-8"))
+    rows = {row.id: row for row in comparison.rows if row.checks}
+    for row in list(rows.values()):
+        rows |= {f"{row.id}#{n}": replace(row, checks=(check,)) for n, check in enumerate(row.checks, 1)}
+    return [
+        PublishedClaim(work, each["says"], each["where"], tuple(rows[name] for name in each["rows"]))
+        for work in WORKS
+        for each in listed[work.key]
+        if rows.keys() >= set(each["rows"])
+    ]

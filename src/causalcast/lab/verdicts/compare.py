@@ -1,0 +1,241 @@
+"""Reference values beside ours: expected, measured, verdict.
+
+- `met`: all checks of the answer hold.
+- `missed`: one does not. Nothing is tuned to fit: the row says by how much.
+- `explained`: one does not, or none can be made, and the answer says why: the cited work contradicts itself, or leaves
+  out what decides it.
+- `unanswered`: no experiment answers the row, or its results are not there.
+
+People read the `outcome`, which tells a difference from a mistake of the publication.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+
+import msgspec
+
+from causalcast.lab.experiment import Check, Experiment, ExperimentAnswer, expected_of, tolerance_of
+from causalcast.lab.model.references import FORMULA, MEASUREMENT, Reference, references
+from causalcast.lab.model.tolerance import accepts, needs_expected
+from causalcast.lab.verdicts.estimate import Estimate, NotMeasuredError, estimate
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from causalcast.lab.sweeps.summary import Summary
+
+Verdict: TypeAlias = Literal["met", "missed", "explained", "unanswered"]
+VERDICTS: Final[tuple[Verdict, ...]] = ("met", "missed", "explained", "unanswered")
+MISTAKE: Final = "publication's mistake"
+OUTCOMES: Final = ("agree", "differ", MISTAKE, "not comparable", "not tried")
+SPREAD_RUNS: Final = 20
+"""Runs from which on their range judges a value of one run. One more run falls within it in 19 of 21 cases or more."""
+NO_ANSWER: Final = "no experiment answers it"
+
+
+class Checked(msgspec.Struct, frozen=True):
+    """One check of an answer."""
+
+    says: str
+    expected: float | str | None
+    tolerance: str
+    measured: float | str | None
+    interval: tuple[float, float] | None
+    holds: bool | None
+    """Whether the check holds, or `None` if it could not be made."""
+    off: str = ""
+    """By how much the check fails, as text."""
+    spread: tuple[float, float] | None = None
+    """The least and the greatest of our runs, where they judge instead of the tolerance."""
+    repetitions: int = 0
+
+
+class ComparedRow(msgspec.Struct, frozen=True):
+    """One published value, with its comparison to ours."""
+
+    id: str
+    document: str
+    where: str
+    system: str
+    metric: str
+    expected: str
+    """The published value, as the references have it."""
+    measured: float | str | None
+    """Of the check that decides: the first that does not hold, or else the first."""
+    interval: tuple[float, float] | None
+    verdict: Verdict
+    reason: str
+    experiment: str | None
+    tolerance: str
+    checks: tuple[Checked, ...] = ()
+    repetitions: int = 0
+    outcome: str = "not tried"
+    """The verdict for people, one of `OUTCOMES`: a difference that has an explanation is still a difference."""
+    guess: bool = False
+    """Whether nothing has tested the reason for a difference."""
+    tested: str = ""
+    """What has tested it."""
+    older: str = ""
+    """See `Summary.older`."""
+    kind: str = MEASUREMENT
+    """See `Reference.kind`."""
+
+    @property
+    def decides(self) -> Checked | None:
+        """The first check that does not hold, or else the first."""
+        return min(self.checks, key=lambda check: bool(check.holds), default=None)
+
+    @property
+    def account(self) -> str:
+        """The reason, and how far it can be trusted."""
+        if self.guess:
+            return f"A guess, not tested: {self.reason}"
+        return f"{self.reason} Tested by: {self.tested}." if self.tested else self.reason
+
+
+class PaperComparison(msgspec.Struct, frozen=True):
+    """All rows, and how many there are of each verdict."""
+
+    rows: tuple[ComparedRow, ...]
+    summary: dict[str, int]
+
+    @property
+    def outcomes(self) -> dict[str, int]:
+        """The number of rows with each outcome."""
+        return {outcome: sum(row.outcome == outcome for row in self.rows) for outcome in OUTCOMES}
+
+    @property
+    def agreement(self) -> str:
+        """A line that counts measurements apart from formulas, whose agreement says much less."""
+        checked = Counter(row.kind for row in self.rows if row.checks)
+        agreeing = [row for row in self.rows if row.outcome == "agree"]
+        measurements = [row for row in agreeing if row.kind == MEASUREMENT]
+        of_one_run = sum(row.repetitions == 1 for row in measurements)
+        return (
+            f"Measurements that agree: {len(measurements)} of {checked[MEASUREMENT]}, {of_one_run} from a single run. "
+            f"Formulas and worked examples: {len(agreeing) - len(measurements)} of {checked[FORMULA]}."
+        )
+
+
+def compare(
+    experiments: Mapping[str, Experiment], summaries: Mapping[str, Summary], *, everything: bool
+) -> PaperComparison:
+    """The rows that these experiments answer, in the order of the references; with `everything`, all rows."""
+    answers: dict[str, tuple[str, ExperimentAnswer]] = {}
+    for name, experiment in experiments.items():
+        answers.update((answer.id, (name, answer)) for answer in experiment.answers if not answer.source)
+    rows = []
+    for reference in references().values():
+        found = answers.get(reference.id)
+        if found is not None:
+            name, answer = found
+            rows.append(row(reference, answer, name, summaries.get(name)))
+        elif everything:
+            rows.append(_row(reference, "unanswered", NO_ANSWER))
+    for name, experiment in experiments.items():
+        rows += [row(each.reference, each, name, summaries.get(name)) for each in experiment.answers if each.source]
+    return PaperComparison(tuple(rows), {verdict: sum(row.verdict == verdict for row in rows) for verdict in VERDICTS})
+
+
+def row(reference: Reference, answer: ExperimentAnswer, name: str, summary: Summary | None) -> ComparedRow:
+    """Return the verdict on one reference value."""
+    if not answer.checks:
+        found = _row(reference, "explained", answer.explained, name)
+        return msgspec.structs.replace(found, outcome=MISTAKE if answer.mistake else "not comparable")
+    if summary is None:
+        return _row(reference, "unanswered", f"no results of it yet: run `causalcast lab run {name}`", name)
+    try:
+        checks = tuple(_checked(check, answer, summary) for check in answer.checks)
+    except NotMeasuredError as error:
+        return _row(reference, "unanswered", str(error), name)
+    failed = [check for check in checks if not check.holds]
+    decides = failed[0] if failed else checks[0]
+    verdict: Verdict = "met" if not failed else "explained" if answer.explained else "missed"
+    reason = "" if not failed else answer.explained or "; ".join(check.off for check in failed)
+    explained = verdict == "explained"
+    return msgspec.structs.replace(
+        _row(reference, verdict, reason, name, decides, checks, decides.repetitions),
+        outcome="agree" if not failed else MISTAKE if answer.mistake else "differ",
+        guess=explained and not (answer.tested or answer.mistake),
+        tested=answer.tested if explained else "",
+        older=summary.older,
+    )
+
+
+def _row(
+    reference: Reference,
+    verdict: Verdict,
+    reason: str,
+    experiment: str | None = None,
+    decides: Checked | None = None,
+    checks: Sequence[Checked] = (),
+    repetitions: int = 0,
+) -> ComparedRow:
+    return ComparedRow(
+        reference.id,
+        reference.document,
+        reference.where,
+        reference.system,
+        reference.metric,
+        reference.expected,
+        decides.measured if decides is not None else None,
+        decides.interval if decides is not None else None,
+        verdict,
+        " ".join(reason.split()),
+        experiment,
+        decides.tolerance if decides is not None else reference.tolerance,
+        tuple(checks),
+        repetitions,
+        kind=reference.kind,
+    )
+
+
+def _checked(check: Check, answer: ExperimentAnswer, summary: Summary) -> Checked:
+    expected = expected_of(check, answer)
+    tolerance = tolerance_of(check, answer)
+    found = estimate(check, summary)
+    says = check.says or _described(check)
+    runs = len(found.each)
+    is_judged_by_spread = answer.one_run and runs >= SPREAD_RUNS
+    if is_judged_by_spread and isinstance(expected, int | float) and found.interval is not None:
+        low = min(map(float, found.each))
+        high = max(map(float, found.each))
+        within = low <= expected <= high
+        off = "" if within else f"{says}: our runs give {low:.4g} to {high:.4g}, not {expected:.4g}"
+        allowed = f"the spread of {runs} runs"
+        return Checked(says, expected, allowed, found.value, found.interval, within, off, (low, high), runs)
+    holds = _holds(tolerance, expected, found)
+    return Checked(
+        says,
+        expected if needs_expected(tolerance) else None,
+        tolerance,
+        found.value,
+        found.interval,
+        holds,
+        "" if holds else _off(says, tolerance, expected, found),
+        repetitions=runs,
+    )
+
+
+def _holds(tolerance: str, expected: float | str | None, found: Estimate) -> bool:
+    """An exact value must come out for every seed, any other on average over the seeds."""
+    if tolerance == "exact":
+        return all(accepts(tolerance, expected, value) for value in found.each)
+    return accepts(tolerance, expected, found.value)
+
+
+def _off(what: str, tolerance: str, expected: float | str | None, found: Estimate) -> str:
+    if isinstance(found.value, str) or isinstance(expected, str):
+        return f"{what}: {found.value}, not {expected}"
+    if expected is None or not needs_expected(tolerance):
+        return f"{what}: {found.value:.4g}, not {tolerance}"
+    by = found.value - expected
+    share = f", {100 * by / expected:+.1f} %" if expected else ""
+    return f"{what}: {found.value:.4g}, off by {by:+.4g}{share}; allowed: {tolerance}"
+
+
+def _described(check: Check) -> str:
+    name = check.metric if check.statistic == "value" else f"{check.statistic} of {check.metric}"
+    return name if check.fold is None else f"{check.fold} of the {name}"

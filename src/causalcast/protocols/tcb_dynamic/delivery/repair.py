@@ -1,0 +1,266 @@
+"""Repair in `tcb-dynamic`: a member fetches the dots that it lacks from any member that has them.
+
+Two things start a fetch. Either a dot or phantom has waited for `PATIENCE_NS` for a cause that does not come: its
+origin has that cause, and keeps the cause until everybody has it. Or a member says that it has *parked* this one: it
+stopped sending broadcasts, because nothing was read. Either way `Lacking` says what is delivered here, and `Supply`
+brings the next dots in causal order. The receiver sets the pace, so catching up takes bounded memory on both sides.
+
+A new member sends `Parked` also to the members that have not welcomed it, since all whom they know may have left.
+
+One member is asked at a time, and another when no answer comes in time. Links are durable, so no request is repeated,
+and the timer stops when nobody is left to ask. Without faults nothing is sent. Source: ours.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from causalcast.protocols.tcb_dynamic.state.backlog import DOT_WEIGHT
+from causalcast.protocols.tcb_dynamic.state.membership_snapshot import RepairState
+from causalcast.protocols.tcb_dynamic.wire.messages import (
+    DottedMessage,
+    Lacking,
+    Parked,
+    Refusal,
+    Supply,
+    columns_of,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Mapping
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.port import Port
+    from causalcast.protocols.tcb_dynamic.state.ledger import DotLedger
+    from causalcast.protocols.tcb_dynamic.state.members import MemberTable
+    from causalcast.protocols.tcb_dynamic.wire.messages import Dotted
+
+REPAIR_TIMER: Final = "tcb-dynamic.repair"
+
+PATIENCE_NS: Final = 1_000_000_000
+"""How long a missing cause, or an answer, is waited for before another member is asked."""
+
+SUPPLY_WEIGHT: Final = 4 * 2**20
+"""Weight of the dots in one message (see `DOT_WEIGHT`); the last dot may go beyond."""
+
+
+def batch_of(dots: Iterable[Dotted]) -> tuple[tuple[Dotted, ...], bool]:
+    """As many of `dots` as one message carries, and whether there are more."""
+    batch: list[Dotted] = []
+    room = SUPPLY_WEIGHT
+    for dot in dots:
+        if room <= 0:
+            return tuple(batch), True
+        batch.append(dot)
+        room -= DOT_WEIGHT + (len(dot.payload) if type(dot) is DottedMessage else 0)
+    return tuple(batch), False
+
+
+class DotRepair:
+    """Both sides of fetching at one process. It writes `MemberTable.parked`.
+
+    Invariants: at most one `Lacking` to each member is unanswered. `_current` is empty or one of `_asked`. The timer is
+    set exactly while `delivered_at_timer` is not `None`.
+    """
+
+    __slots__ = ("_asked", "_current", "_ledger", "_members", "_port", "_sources", "_tried", "delivered_at_timer")
+
+    def __init__(self, port: Port, members: MemberTable, ledger: DotLedger) -> None:
+        self._port = port
+        self._members = members
+        self._ledger = ledger
+        self._sources: list[ProcessId] = []
+        """The members that have more for this process, in the order in which they will be asked."""
+        self._asked: set[ProcessId] = set()
+        """The members whose answer has not come."""
+        self._current: ProcessId = ""
+        """The member whose answer is waited for before the next one is asked."""
+        self._tried: dict[ProcessId, int] = {}
+        """By member, its `_progress` when it was last asked for a missing cause; the least recent first."""
+        self.delivered_at_timer: dict[str, int] | None = None
+        """The delivered counts when the timer was set."""
+
+    # ------------------------------------------------------------------ the member that has the dots
+
+    def park(self, name: ProcessId) -> None:
+        """Stop sending broadcasts to `name`, which fetches what it lacks once it reads again."""
+        members = self._members
+        if name in members.neighbours and not members.is_out:
+            members.parked.add(name)
+            members.route()
+            self._port.send([name], Parked())
+
+    def answer(self, name: ProcessId, lacking: Lacking) -> None:
+        """Send `name` the next dots that it lacks. After the last of them, `name` gets broadcasts again."""
+        members = self._members
+        dots, more = batch_of(self._lacked_by(name, dict(lacking.delivered)))
+        if not more and name in members.parked:
+            members.parked.remove(name)
+            members.route()
+            if members.is_member:
+                # A parked member has missed the phantoms too.
+                self._ledger.phantoms.acknowledge_soon()
+        self._port.send([name], Supply(dots, more, name in members.parked))
+
+    def _lacked_by(self, name: ProcessId, delivered: Mapping[str, int]) -> Iterator[Dotted]:
+        """The dots here beyond the counts that the member `name` has `delivered`, in causal order."""
+        members = self._members
+        ledger = self._ledger
+        # A wrong state from the contact may have no vector for a member. Every member has what is stable.
+        heard = ledger.vectors.by_column(ledger.vectors.heard.get(name))
+        have = {column: max(count, delivered.get(column, 0)) for column, count in heard.items()}
+        # Everybody has all dots of a member that is being forgotten, and may have dropped its columns already.
+        being_forgotten = [each for each in members.gone if members.others[each].forgetting]
+        for member in (name, *being_forgotten):
+            have.update((column, ledger.delivered[column]) for column in columns_of(member))
+        if not members.is_leaving:
+            return ledger.beyond(have, ledger.delivered)
+        # A leaver takes no part in evictions, so it must not spread what its leave does not follow.
+        leave = ledger.graph.nodes.get(ledger.last_own_change)
+        return iter(()) if leave is None else ledger.beyond(have, ledger.vectors.by_column(leave.past))
+
+    # ------------------------------------------------------------------ the member that lacks them
+
+    @property
+    def is_fetching(self) -> bool:
+        """Whether an answer is due, or a member has more."""
+        return bool(self._current or self._sources)
+
+    def fetches_from(self, name: ProcessId) -> bool:
+        """Whether `name` may have dots that it does not send by itself."""
+        return name in self._asked or name in self._sources
+
+    def fetch(self, name: ProcessId) -> None:
+        """Ask `name` when its turn comes."""
+        if name not in self._sources:
+            self._sources.append(name)
+        self._ask_next()
+
+    def supplied(
+        self, name: ProcessId, supply: Supply, catch_up: Callable[[ProcessId, Iterable[Dotted]], None]
+    ) -> None:
+        """Hand the answer of `name` to `catch_up`, and ask on. Raises `ProtocolViolationError`."""
+        members = self._members
+        before = dict(self._ledger.delivered)
+        catch_up(name, supply.dots)
+        has_helped = self._ledger.delivered != before
+        self._asked.discard(name)
+        if name == self._current:
+            self._current = ""
+        self.stop()
+        if members.is_out:
+            return
+        if members.is_stranger(name):
+            again = supply.more and has_helped
+            if not again:
+                self._port.send([name], Refusal("all members that had its join were evicted"))
+        else:
+            still_needed = supply.parked or (supply.more and name in self._waiting_origins())
+            again = members.listens_to(name) and still_needed
+        if again and not has_helped and name not in self._sources:
+            # Asking at once could bring the same dots for ever, if they wait for one whose payload the supplier lacks.
+            # The timer asks.
+            self._sources.append(name)
+        elif again:
+            self.fetch(name)
+        else:
+            self._ask_next()
+
+    def watch(self) -> None:
+        """Keep the timer set while there is somebody to ask."""
+        ledger = self._ledger
+        if not (self._sources or ledger.graph.pending or ledger.phantoms.waiting):
+            self.stop()
+        elif self.delivered_at_timer is None and (self._candidates() or not self._asked.issuperset(self._sources)):
+            self.delivered_at_timer = dict(ledger.delivered)
+            self._port.set_timer(PATIENCE_NS, REPAIR_TIMER)
+
+    def ask_again(self) -> None:
+        """Allow every member to be asked again, because a refused dot may have kept out the right one."""
+        self._tried.clear()
+
+    def stop(self) -> None:
+        """Cancel the timer."""
+        if self.delivered_at_timer is not None:
+            self.delivered_at_timer = None
+            self._port.cancel_timer(REPAIR_TIMER)
+
+    def timer(self) -> None:
+        """Ask the next source. If there is none and a gap has made no progress, ask the origin of a waiting dot."""
+        before = self.delivered_at_timer
+        self.delivered_at_timer = None
+        if before is None:
+            return
+        delivered = self._ledger.delivered
+        self._current = ""
+        self._ask_next()
+        candidates = () if self._current else self._candidates()
+        if candidates and any(delivered.get(gap, 0) == before.get(gap, 0) for gap in self._ledger.gaps()):
+            name = candidates[0]
+            self._tried.pop(name, None)
+            self._tried[name] = self._progress(name)
+            self.fetch(name)
+        elif candidates and delivered == before:
+            # Dots that wait for each other, which no correct member sends, must not keep the timer running.
+            return
+        self.watch()
+
+    def _ask_next(self) -> None:
+        name = next((name for name in self._sources if name not in self._asked), None)
+        if name is not None and not self._current:
+            self._sources.remove(name)
+            self._asked.add(name)
+            self._current = name
+            self._port.send([name], Lacking(tuple(self._ledger.delivered.items())))
+        self.watch()
+
+    def _waiting_origins(self) -> set[ProcessId]:
+        """The origins of the dots and phantoms that wait for a cause."""
+        return self._ledger.graph.pending.keys() | self._ledger.phantoms.waiting.keys()
+
+    def _candidates(self) -> list[ProcessId]:
+        """The waiting origins that have sent something since they were last asked, least recently asked first."""
+        members = self._members
+        names = {
+            name
+            for name in self._waiting_origins() - self._asked
+            if members.listens_to(name) and members.others[name].open and self._tried.get(name) != self._progress(name)
+        }
+        return [*sorted(names - self._tried.keys()), *(name for name in self._tried if name in names)]
+
+    def _progress(self, name: ProcessId) -> int:
+        """A number that grows with every new dot or phantom of `name`."""
+        ledger = self._ledger
+        delivered = sum(ledger.delivered[column] for column in columns_of(name))
+        return delivered + ledger.graph.pending.get(name, 0) + ledger.phantoms.spoken.get(name, 0)
+
+    # ------------------------------------------------------------------ both
+
+    def forget(self, name: ProcessId) -> None:
+        """Drop `name`, which has left or is being evicted."""
+        self._asked.discard(name)
+        self._tried.pop(name, None)
+        if name in self._sources:
+            self._sources.remove(name)
+        if name == self._current:
+            self._current = ""
+        if name in self._members.parked:
+            self._members.parked.remove(name)
+            self._members.route()
+
+    def snapshot(self) -> RepairState:
+        """The state to write down."""
+        parked = sorted(self._members.parked)
+        asked = sorted(self._asked)
+        return RepairState(parked, self._sources, asked, self._current, self._tried, self.delivered_at_timer)
+
+    def restore(self, state: RepairState) -> None:
+        """Continue from a snapshot."""
+        self._members.parked = set(state.parked)
+        self._sources = state.sources
+        self._asked = set(state.asked)
+        self._current = state.current
+        self._tried = state.tried
+        self.delivered_at_timer = state.delivered_at_timer
+        if self.delivered_at_timer is not None:
+            self._port.set_timer(PATIENCE_NS, REPAIR_TIMER)

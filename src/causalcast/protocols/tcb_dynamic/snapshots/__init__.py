@@ -1,0 +1,1 @@
+"""The whole state of a process: written down for a restart, or installed at a joiner."""

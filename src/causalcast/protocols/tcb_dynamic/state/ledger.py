@@ -1,0 +1,262 @@
+"""The ledger of one process of `tcb-dynamic`: which dots it has, how far each has come, and what the others have.
+
+Each member numbers its dots in two *columns*: its messages, and its *changes* (joins, leaves, evictions, forgettings
+and roles). A dot is *delivered* once its past is, *taken* once it is in the past of this process's next dot, and
+*stable* once it is in the past of what every counted member has said last.
+
+`ordering` enters the dots. The other parts of the protocol ask the ledger, and so need not know the ordering.
+"""
+
+from __future__ import annotations
+
+from heapq import merge
+from itertools import chain
+from typing import TYPE_CHECKING
+
+from causalcast.model.view import View
+from causalcast.protocols.ordering.meter import Meter
+from causalcast.protocols.ordering.tcb_graph import DELIVERED, RECEIVED, SLOT
+from causalcast.protocols.tcb_dynamic.state.backlog import DotBacklog
+from causalcast.protocols.tcb_dynamic.state.contexts import Contexts
+from causalcast.protocols.tcb_dynamic.state.graph import DotGraph, index_of
+from causalcast.protocols.tcb_dynamic.state.phantoms import Phantoms
+from causalcast.protocols.tcb_dynamic.state.vectors import Vectors
+from causalcast.protocols.tcb_dynamic.wire.digests import UNKNOWN, DigestHistory
+from causalcast.protocols.tcb_dynamic.wire.messages import DotNode, DottedMessage, columns_of
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator, Mapping
+
+    from causalcast.model import ProcessId, RawDot, Roster
+    from causalcast.protocols.port import Port
+    from causalcast.protocols.tcb_dynamic.wire.messages import Dotted
+
+
+class DotLedger:
+    """The dots of one process, and the counts that sum them up.
+
+    Invariants:
+
+    * `taken` and `delivered` have the columns of `vectors.view`, in that order, and `taken[c] <= delivered[c]`.
+      In the own two columns both are equal.
+    * A delivered dot that is not stable is in the `graph` or in a page of the `backlog`.
+    * No attribute but `deliveries` is ever assigned again. Containers change in place, so that the ordering can keep
+      its own references to them and save a look-up for each message.
+    """
+
+    __slots__ = (
+        "backlog",
+        "contexts",
+        "delivered",
+        "deliveries",
+        "dot_contexts",
+        "graph",
+        "history",
+        "meter",
+        "name",
+        "own_columns",
+        "phantoms",
+        "taken",
+        "untaken_changes",
+        "vectors",
+    )
+
+    def __init__(self, port: Port, roster: Roster) -> None:
+        self.name = port.name
+        self.own_columns = columns_of(self.name)
+        """The column of this process's messages, and that of its changes."""
+        self.meter = Meter()
+        self.vectors = Vectors(View(roster, roster.topic, 0, roster.group), self.meter)
+        self.taken: dict[str, int] = dict.fromkeys(self.vectors.view.columns, 0)
+        """By column, how many dots are taken."""
+        self.delivered = dict(self.taken)
+        """By column, how many dots are delivered."""
+        self.deliveries = 0
+        """The position that the next delivered dot gets in the order of delivery."""
+        self.contexts = Contexts()
+        self.untaken_changes: list[DotNode] = []
+        """The delivered changes that have an untaken dot in their past, in order of delivery."""
+        self.dot_contexts: dict[RawDot, tuple[RawDot, ...]] = {}
+        """By message that is delivered and not taken, the context of its dot, if that is not the context of its tag."""
+        self.graph = DotGraph()
+        self.backlog = DotBacklog()
+        self.history = DigestHistory(self.name)
+        self.phantoms = Phantoms(port, len(roster))
+
+    # ------------------------------------------------------------------ columns
+
+    def set_counts(self, taken: dict[str, int], delivered: dict[str, int]) -> None:
+        """Replace the contents of `taken` and `delivered`, and the order of their columns."""
+        self.taken.clear()
+        self.taken.update(taken)
+        self.delivered.clear()
+        self.delivered.update(delivered)
+
+    def add_member(self, name: ProcessId, past: int, epoch: int) -> None:
+        """Add the columns of `name`, whose join has `past` and was made in `epoch`. Stability waits for `name`."""
+        for column in columns_of(name):
+            self.taken[column] = 0
+            self.delivered[column] = 0
+        self.vectors.heard = {**self.vectors.heard, name: past}
+        self._change_view(self.vectors.view.with_member(name, epoch))
+
+    def forget_members(self, names: Collection[ProcessId], epoch: int) -> None:
+        """Drop the columns of former members that no context can name any more."""
+        for name in sorted(names):
+            self.history.forget(name, self.delivered[name])
+            self.graph.payloadless.pop(name, None)
+            self.phantoms.forget(name)
+        self._change_view(self.vectors.view.without(names, epoch))
+
+    def _change_view(self, view: View) -> None:
+        self.vectors.change_view(view, self.nodes_with_vectors())
+        taken = {column: self.taken[column] for column in view.columns}
+        delivered = {column: self.delivered[column] for column in view.columns}
+        self.set_counts(taken, delivered)
+        self.phantoms.idle.members(len(view))
+
+    def nodes_with_vectors(self) -> Iterator[DotNode]:
+        """Every node whose packed past must be packed anew when the vectors change their shape."""
+        return chain(self.graph.nodes.values(), self.history.floors.values())
+
+    # ------------------------------------------------------------------ single dots
+
+    def node(self, dot: RawDot) -> DotNode | None:
+        """The node of a delivered dot, or a stand-in with its digest and past; `None` if those are not kept."""
+        column, counter = dot
+        node = self.graph.find(dot) or self.history.floors.get(column)
+        if node is not None and node.counter >= counter:
+            return node if node.counter == counter else None
+        found = self.backlog.find(dot) if self.backlog.pages else None
+        if found is None:
+            return None
+        digest, past = found
+        return DotNode(column, counter, DELIVERED, past=self.vectors.packed(past), digest=digest)
+
+    def digest(self, dot: RawDot) -> int:
+        """The digest of `dot`; 0 if the dot is not delivered here, or if its digest is not kept any more."""
+        column, counter = dot
+        is_delivered = 0 < counter <= self.delivered.get(column, 0)
+        node = self.node(dot) if is_delivered else None
+        return 0 if node is None else node.digest
+
+    def digest_sum(self, context: Iterable[RawDot]) -> int:
+        """The sum of the digests of these delivered dots; at least `UNKNOWN` if one of the digests is not known."""
+        total = 0
+        nodes = self.graph.singles
+        for dot in context:
+            node = nodes.get(dot) or self.node(dot)
+            total += (node and node.digest) or UNKNOWN
+        return total
+
+    def unstable_message(self, dot: RawDot) -> DottedMessage | None:
+        """The message that `dot` names, if it is in the graph or in a page."""
+        node = self.graph.find(dot)
+        message = node.message if node is not None else self.backlog.message(dot)
+        return message if type(message) is DottedMessage else None
+
+    def is_in(self, past: int, dot: RawDot) -> bool:
+        """Whether the delivered `dot` is in the packed `past`. A dot of a forgotten member is in every past."""
+        column, counter = dot
+        return column not in self.delivered or self.vectors.count(past, column) >= counter
+
+    @property
+    def last_own_change(self) -> RawDot:
+        """The dot of this process's latest change. While the process leaves, that change is its leave."""
+        column = self.own_columns[1]
+        return column, self.taken[column]
+
+    # ------------------------------------------------------------------ many dots
+
+    def beyond(self, have: Mapping[str, int], last: Mapping[str, int]) -> Iterator[Dotted]:
+        """Yield the dots above the counts `have`, in causal order: all in pages, and those in memory up to `last`."""
+        have = {column: max(count, self.graph.payloadless.get(column, 0)) for column, count in have.items()}
+        yield from self.backlog.beyond(have)
+        paged = self.backlog.pages[-1].mark if self.backlog.pages else {}
+        lacking = [column for column in last if have[column] < last[column]]
+        spans = [self.graph.between(each, max(have[each], paged.get(each, 0)), last[each]) for each in lacking]
+        yield from filter(None, (node.message for node in merge(*spans, key=index_of)))
+
+    def own_dots_lacked_by(self, name: ProcessId) -> Iterator[Dotted]:
+        """This process's dots that the member `name` was not heard to have, in causal order."""
+        heard = self.vectors.by_column(self.vectors.heard.get(name))
+        have = self.delivered | {column: heard[column] for column in self.own_columns}
+        return self.beyond(have, self.delivered)
+
+    def unstable_messages(self, after: Mapping[ProcessId, int]) -> Iterator[DottedMessage]:
+        """The unstable messages of the origins in `after`, above the counters in `after`, in causal order."""
+        stable = self.vectors.by_column()
+        have = self.delivered | {origin: max(count, stable[origin]) for origin, count in after.items()}
+        return (dot for dot in self.beyond(have, self.delivered) if isinstance(dot, DottedMessage))
+
+    def unstable_changes(self) -> list[Dotted]:
+        """The changes that are delivered and not stable."""
+        view = self.vectors.view
+        stable = self.vectors.by_column()
+        change_columns = view.column_names[len(view) :]
+        spans = (self.graph.between(column, stable[column], self.delivered[column]) for column in change_columns)
+        return [message for span in spans for node in span if (message := node.message)]
+
+    def gaps(self) -> set[str]:
+        """The columns that a dot or a phantom here waits for, and whose next dot has not arrived."""
+        delivered = self.delivered
+        named = [dot for phantom in self.phantoms.waiting.values() for dot in phantom.context]
+        if self.graph.pending:
+            named += [dot for dot, node in self.graph.singles.items() if node.stage == SLOT]
+        missing = {column for column, counter in named if delivered.get(column, 0) < counter}
+        following = self.graph.of((column, delivered.get(column, 0) + 1) for column in missing)
+        return missing - {node.column for node in following if node.stage == RECEIVED}
+
+    # ------------------------------------------------------------------ what this process and the others have
+
+    @property
+    def is_caught_up(self) -> bool:
+        """Whether the application has taken all that is delivered here."""
+        return self.taken == self.delivered
+
+    def stable_count(self, column: str) -> int:
+        """How many dots of a known column are stable."""
+        return self.vectors.stable[self.vectors.view.columns[column]]
+
+    def heard(self, name: ProcessId) -> tuple[int, ...]:
+        """The counts that `name` was heard to have taken, by column; empty if stability does not wait for `name`."""
+        past = self.vectors.heard.get(name)
+        return () if past is None else self.vectors.lanes.unpack(past)
+
+    def has_taken_change(self, name: ProcessId, counter: int) -> bool:
+        """Whether the member `name` is known to have taken this process's change number `counter`."""
+        return self.vectors.count(self.vectors.heard.get(name, 0), self.own_columns[1]) >= counter
+
+    def lag(self, name: ProcessId) -> int:
+        """How many of this process's messages the member `name` is not known to have taken."""
+        past = self.vectors.heard.get(name)
+        return 0 if past is None else self.taken[self.name] - self.vectors.count(past, self.name)
+
+    def progress(self, name: ProcessId) -> int:
+        """How many messages of other members the member `name` is known to have taken."""
+        past = self.vectors.heard.get(name)
+        return 0 if past is None else sum(self.vectors.messages(past)) - self.vectors.count(past, name)
+
+    def backlog_sizes(self) -> dict[ProcessId, int]:
+        """By other member, the bytes of the pages that the member lacks."""
+        if not self.backlog.pages:
+            return {}
+        have = {name: self.vectors.by_column(past) for name, past in self.vectors.heard.items()}
+        return {name: sum(page.size for page in self.backlog.lacking(counts)) for name, counts in have.items()}
+
+    def acknowledged_by(self, dot: RawDot, among: Collection[ProcessId] | None = None) -> list[ProcessId]:
+        """The members, this one included, that are known to have taken the message `dot` (k-stability).
+
+        A joiner counts only once it has sent something: before, it may lack the state that its join promises. Every
+        member has taken every message of a forgotten member. Source: Younes 2023, future work, "K-stability".
+        """
+        origin, counter = dot
+        heard = {name: past for name, past in self.vectors.heard.items() if self._has_spoken(name)}
+        is_forgotten = origin not in self.taken
+        names = [name for name in heard if is_forgotten or self.vectors.count(heard[name], origin) >= counter]
+        if is_forgotten or self.taken[origin] >= counter:
+            names.append(self.name)
+        return names if among is None else [name for name in names if name in among]
+
+    def _has_spoken(self, name: ProcessId) -> bool:
+        return name in self.phantoms.spoken or any(self.delivered[column] for column in columns_of(name))

@@ -1,0 +1,112 @@
+"""The phantoms of `tcb-dynamic`: acknowledgements without content, by which stability advances while members are idle.
+
+Source: Younes 2023, section 5.4. Unlike in the print, a phantom waits until its whole context is delivered.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.protocols.ordering.idle import Idle
+from causalcast.protocols.tcb_dynamic.wire.messages import Spoken, columns_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+
+    from causalcast.model import ProcessId, RawDot
+    from causalcast.protocols.port import Port
+    from causalcast.protocols.tcb_dynamic.wire.messages import Transfer
+
+PHANTOM_TIMER: Final = "tcb-dynamic.phantom"
+
+
+class PhantomsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """`Phantoms` in a snapshot."""
+
+    idle: bool
+    sent: int
+    waiting: tuple[Spoken, ...]
+    spoken: dict[str, int]
+
+
+class Phantoms:
+    """The phantoms that one process sends, and those that it has received. At most one of each member waits."""
+
+    __slots__ = ("_name", "_sent", "awaited", "idle", "spoken", "waiting")
+
+    def __init__(self, port: Port, members: int) -> None:
+        self._name = port.name
+        self.idle = Idle(port, PHANTOM_TIMER, members)
+        self._sent = 0
+        self.waiting: dict[ProcessId, Spoken] = {}
+        """By member, its latest phantom, until that is used or overtaken."""
+        self.awaited: dict[str, int] = {}
+        """By column, the lowest delivered count at which a waiting phantom may become usable, or be overtaken."""
+        self.spoken: dict[ProcessId, int] = {}
+        """By member, the number of its latest phantom that has arrived."""
+
+    def acknowledge_soon(self) -> None:
+        """Have a phantom sent, unless an own dot acknowledges what is taken before the timer is due."""
+        self.idle.took()
+
+    def stop_acknowledging(self) -> None:
+        """Cancel the phantom that is due, because this process leaves or is out."""
+        self.idle.spoke()
+
+    def next(self, taken: Mapping[str, int], context: tuple[RawDot, ...], digest: int) -> Spoken:
+        """Make this process's next phantom."""
+        self._sent += 1
+        dots = sum(taken[column] for column in columns_of(self._name))
+        return Spoken(self._name, dots, self._sent, context, digest)
+
+    def receive(self, phantom: Spoken) -> None:
+        """Let `phantom` wait, unless a newer one of its origin has arrived."""
+        if phantom.number > self.spoken.get(phantom.origin, 0):
+            self.spoken[phantom.origin] = phantom.number
+            self.waiting[phantom.origin] = phantom
+
+    def due(self, delivered: Mapping[str, int], counted: Mapping[ProcessId, object]) -> Iterator[Spoken]:
+        """Yield and drop the phantoms whose context is delivered. Drop those that a later dot has overtaken."""
+        self.awaited = {column: 0 for origin in self.waiting for column in columns_of(origin)}
+        for origin, phantom in list(self.waiting.items()):
+            is_current = origin in counted and sum(delivered[column] for column in columns_of(origin)) <= phantom.dots
+            if is_current:
+                missing = [dot for dot in phantom.context if delivered.get(dot[0], 0) < dot[1]]
+                if missing:
+                    column, counter = missing[0]
+                    self.awaited[column] = min(counter, self.awaited.get(column, counter))
+                    continue
+                yield phantom
+            del self.waiting[origin]
+
+    def forget(self, name: ProcessId) -> None:
+        """Drop what is kept of the former member `name`."""
+        self.spoken.pop(name, None)
+        self.waiting.pop(name, None)
+
+    def snapshot(self) -> PhantomsState:
+        """The state to write down."""
+        return PhantomsState(self.idle.news, self._sent, tuple(self.waiting.values()), self.spoken)
+
+    def restore(self, state: PhantomsState, members: int) -> None:
+        """Continue from a snapshot, in a group of so many `members`."""
+        self.idle.members(members)
+        self.idle.restore(state.idle)
+        self._sent = state.sent
+        self._wait(state.waiting)
+        self.spoken = state.spoken
+
+    def install(self, state: Transfer) -> None:
+        """Take over the phantoms of a contact."""
+        self.idle.members(len(state.names))
+        self.spoken = {each.name: each.spoken for each in state.members if each.spoken}
+        self._wait(state.phantoms)
+
+    def _wait(self, phantoms: Iterable[Spoken]) -> None:
+        """Let `phantoms` wait, and have any delivery that may concern them look at them."""
+        self.waiting = {phantom.origin: phantom for phantom in phantoms}
+        dots = (dot for phantom in self.waiting.values() for dot in phantom.context)
+        self.awaited = {column: 0 for column, _ in dots}
+        self.awaited.update((column, 0) for origin in self.waiting for column in columns_of(origin))

@@ -1,0 +1,1 @@
+"""What members send each other: messages, spans of messages, and digests."""

@@ -1,0 +1,181 @@
+"""Digests and runs, by which a process tells whether another one has the same dots under the same numbers.
+
+A member whose state goes back in time uses its numbers again. So each dot carries a *digest*: the CRC-32 of its
+content, seeded with the sum of the digests of its context. Equal digests mean equal dots on equal pasts, but for one
+chance in 2**31. The digest is odd if its origin knew every digest of the context, and only then can it be checked; it
+is 0 if the dot has come through a release without digests.
+
+Digests are kept for the dots that are not stable, and for the last stable one of each column: no correct member names
+an older one. What remains of older history is its *runs*. The first dot of a column after each start of its origin
+carries a growing number, so two histories of one column part where their runs do, unless a running process was copied.
+
+Cost: one CRC and six bytes for each message; for each column one node and at most `RUNS` marks. Source: ours.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import TYPE_CHECKING, Final
+from zlib import crc32
+
+from causalcast.protocols.ordering.tcb_graph import STABLE
+from causalcast.protocols.tcb_dynamic.wire.messages import (
+    DotNode,
+    DottedMessage,
+    EvictDot,
+    ForgetDot,
+    HistoryEnd,
+    HistoryState,
+    HoldDot,
+    JoinDot,
+    columns_of,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from causalcast.model import ProcessId
+    from causalcast.protocols.ordering.lanes import Lanes
+    from causalcast.protocols.tcb_dynamic.wire.messages import Dotted, Runs
+
+RUNS: Final = 32
+"""How many runs of each column are remembered."""
+
+ENDS: Final = 1024
+"""For how many forgotten members the last message is remembered."""
+
+FIRST_RUN: Final = 1
+"""The run of a member until it starts again."""
+
+UNKNOWN: Final = 1 << 64
+"""Stands in a sum of digests for one that is not known."""
+
+
+class Fate(Enum):
+    """Whether a process has delivered the very message that another one has."""
+
+    KEPT = "kept"
+    LOST = "lost"
+    LIKELY_KEPT = "likely kept"
+    """The process has a message of that number, but no digest to compare, and knows of no other run."""
+    UNKNOWN = "unknown"
+    """The process knows nothing of the origin."""
+
+
+def digest_of(content: bytes, base: int, run: int = 0, topic: str = "") -> int:
+    """The digest of a dot or phantom whose context's digests add up to `base`."""
+    # Added to the seed, a run could cancel a difference in the first bytes of the content.
+    seed = crc32(f"{run}/{topic}".encode(), base) if run or topic else base
+    if base < UNKNOWN:
+        return crc32(content, seed) | 1
+    # Even, so that nobody checks it, and never 0.
+    return crc32(content, seed) & ~1 | 2
+
+
+def digest_of_dot(dot: Dotted, base: int) -> int:
+    """As `digest_of`, for a dot of any kind."""
+    if type(dot) is DottedMessage:
+        return digest_of(dot.payload, base, dot.run, dot.topic)
+    if type(dot) is HoldDot:
+        return digest_of(f"{dot.role}/{dot.topic}".encode(), base, dot.run, str(dot.__struct_config__.tag))
+    names = (dot.member,) if isinstance(dot, JoinDot | EvictDot) else dot.members if type(dot) is ForgetDot else ()
+    return digest_of("/".join(names).encode(), base, dot.run, str(dot.__struct_config__.tag))
+
+
+def run_at(runs: Runs, counter: int) -> int:
+    """The run in which the dot `counter` was made; 0 if that is not known."""
+    return next((run for first, run in reversed(runs) if first <= counter), 0)
+
+
+def parting(one: Runs, other: Runs, common: int) -> int:
+    """The first counter up to `common` at which two histories of a column are known to differ; 0 if there is none."""
+    for first in sorted({first for first, _ in (*one, *other) if first <= common}):
+        runs = {run_at(one, first), run_at(other, first)}
+        if len(runs) == 2 and 0 not in runs:
+            return first
+    return 0
+
+
+class DigestHistory:
+    """What one process keeps of the dots that have left its graph, and of the dots that it has refused.
+
+    Invariants: the counter of a floor never falls. `runs` has at most `RUNS` entries for a column, and `ends` at most
+    `ENDS`.
+    """
+
+    __slots__ = ("due", "ends", "floors", "mismatches", "refused", "runs")
+
+    def __init__(self, name: ProcessId) -> None:
+        self.floors: dict[str, DotNode] = {}
+        """By column, the last node that has left the graph. A correct member names no older dot."""
+        self.runs: dict[str, Runs] = {}
+        self.ends: dict[ProcessId, HistoryEnd] = {}
+        """The end of each forgotten member's messages, the oldest first."""
+        self.due = dict.fromkeys(columns_of(name), FIRST_RUN)
+        """By own column that has no dot since the last start, the run that its next dot carries."""
+        self.refused: dict[str, tuple[int, int, bool]] = {}
+        """By column, counter and digest of the dot that was refused last, and whether it took back its origin's word.
+        """
+        self.mismatches = 0
+        """How many dots and phantoms have shown another history since this process started."""
+
+    def __getstate__(self) -> object:
+        # The explorer compares states by it: the order in which nodes came and went says nothing of the process.
+        floors = [(column, node.digest, node.past) for column, node in sorted(self.floors.items())]
+        return repr((floors, sorted(self.runs.items()), self.ends, self.due, self.refused, bool(self.mismatches)))
+
+    def begin_run(self, name: ProcessId, number: int) -> None:
+        """Have the next dots of this process, `name`, carry the run `number`, or one above all its earlier runs."""
+        earlier = [run for column in columns_of(name) for _, run in self.runs.get(column, ())]
+        self.due = dict.fromkeys(columns_of(name), max(number, max(earlier, default=FIRST_RUN) + 1))
+
+    def delivered(self, column: str, dot: Dotted) -> None:
+        """Record the run that `dot` begins. A release without digests drops runs too, so the run is then unknown."""
+        runs = self.runs.get(column, ())
+        may_hide_a_run = not dot.digest and runs and runs[-1][1]
+        if dot.run or may_hide_a_run:
+            self.runs[column] = (*runs[1 - RUNS :], (dot.counter, dot.run))
+
+    def retire(self, node: DotNode) -> None:
+        """Keep the digest and the past of a stable node that leaves the graph, if it is the last of its column."""
+        floor = self.floors.get(node.column)
+        if floor is None or floor.counter < node.counter:
+            self.floors[node.column] = DotNode(node.column, node.counter, STABLE, past=node.past, digest=node.digest)
+
+    def forget(self, name: ProcessId, count: int) -> None:
+        """Keep only the end of the former member `name`, which has sent `count` messages."""
+        floor = self.floors.get(name)
+        self.ends[name] = HistoryEnd(
+            count, floor.digest if floor and floor.counter == count else 0, self.runs.get(name, ())
+        )
+        if len(self.ends) > ENDS:
+            del self.ends[next(iter(self.ends))]
+        for column in columns_of(name):
+            for table in (self.floors, self.runs, self.refused):
+                table.pop(column, None)
+
+    def transfer(self, lanes: Lanes) -> HistoryState:
+        """The state for a joiner. Without the refusals it would give way to a member to which its contact does not."""
+        floors = {column: (node.digest, lanes.unpack(node.past)) for column, node in sorted(self.floors.items())}
+        return HistoryState(floors, dict(sorted(self.runs.items())), dict(self.ends), {}, dict(self.refused))
+
+    def install(self, state: HistoryState, lanes: Lanes, columns: Mapping[str, int]) -> None:
+        """Take over the history of a contact; `columns` gives the position of each column in a past."""
+        self.floors = {
+            column: DotNode(column, counts[columns[column]], STABLE, past=lanes.pack(counts), digest=digest)
+            for column, (digest, counts) in state.floors.items()
+        }
+        self.runs = dict(state.runs)
+        self.ends = dict(state.ends)
+        self.refused = dict(state.refused)
+
+    def snapshot(self, lanes: Lanes) -> HistoryState:
+        """The state to write down."""
+        state = self.transfer(lanes)
+        return HistoryState(state.floors, state.runs, state.ends, self.due, self.refused)
+
+    def restore(self, state: HistoryState | None, lanes: Lanes, columns: Mapping[str, int]) -> None:
+        """Continue from a snapshot; one of an earlier release has no history."""
+        state = state or HistoryState({}, {}, {})
+        self.install(state, lanes, columns)
+        self.due = state.due

@@ -1,0 +1,82 @@
+"""This module hands the calls of other sites to the part that serves each: a home, a place, or a change of places."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from causalcast import CausalcastError
+from causalcast.store.engine.remote import calls
+from causalcast.store.engine.remote.calls import (
+    AskHighest,
+    AskHome,
+    AskUses,
+    Confirm,
+    Execute,
+    ReceiveKeys,
+    Result,
+    SiteCalls,
+)
+from causalcast.store.errors import ReplyError
+from causalcast.store.resp import encode
+
+if TYPE_CHECKING:
+    from causalcast.store.engine.coordination.departure import Departure
+    from causalcast.store.engine.homes.key_uses import KeyUses
+    from causalcast.store.engine.homes.reading import ExactReads
+    from causalcast.store.engine.homes.routing import Homes
+    from causalcast.store.engine.places.moving import Moving
+    from causalcast.store.engine.places.serving import PlaceServing
+
+logger = logging.getLogger("causalcast")
+
+
+class IncomingCalls:
+    """Answers the calls that reach one site."""
+
+    def __init__(
+        self,
+        name: str,
+        calls: SiteCalls,
+        homes: Homes,
+        exact_reads: ExactReads,
+        key_uses: KeyUses,
+        place_serving: PlaceServing,
+        moving: Moving,
+        departure: Departure,
+    ) -> None:
+        self._name = name
+        self._calls = calls
+        self._homes = homes
+        self._exact_reads = exact_reads
+        self._key_uses = key_uses
+        self._place_serving = place_serving
+        self._moving = moving
+        self._departure = departure
+
+    async def answer(self, origin: str, data: bytes) -> bytes:
+        """Return the reply to another site's call."""
+        try:
+            call = calls.decode_call(data)
+            if isinstance(call.subject, Execute):
+                result = await self._place_serving.serve(origin, call.cut, call.subject)
+            elif isinstance(call.subject, AskHighest):
+                return self._exact_reads.answer(call.subject.log)
+            elif isinstance(call.subject, AskUses):
+                return calls.encode(self._key_uses.report())
+            elif isinstance(call.subject, AskHome):
+                await self._calls.reach(call.cut)
+                await self._homes.called(origin, call.subject.forward)
+                return b""
+            else:
+                if not isinstance(call.subject, ReceiveKeys):  # these depend on nothing, and must keep their order
+                    await self._calls.reach(call.cut)
+                is_refused = isinstance(call.subject, Confirm) and self._departure.is_leaving
+                result = Result("it is leaving") if is_refused else await self._moving.answer(origin, call.subject)
+            result.cut = self._calls.cut()
+        except Exception as error:
+            if not isinstance(error, CausalcastError):  # else the group has ended, or cannot write
+                logger.error("a call of %s failed: %r (this is a defect)", origin, error)
+            failure = f"ERR {self._name} has failed, and may have run the command; see its log"
+            result = Result(replies=[encode(ReplyError(failure))])
+        return calls.encode(result)

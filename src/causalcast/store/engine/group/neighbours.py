@@ -1,0 +1,49 @@
+"""What the other sites have announced of themselves. `announcements` sends and receives it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from causalcast.store.data.operations import SentinelState
+
+if TYPE_CHECKING:
+    from causalcast.store.engine.group.sites import SiteGroup
+
+
+def split_address(address: str) -> tuple[str, str]:
+    """Return the host, without brackets, and the port of `HOST:PORT`."""
+    host, _, port = address.rpartition(":")
+    return host.strip("[]"), port
+
+
+class NeighbourSite:
+    """What one process of another site has announced."""
+
+    def __init__(self, run: str) -> None:
+        self.run = run
+        """The random `run_id` of that process."""
+        self.address = ""
+        """Where clients reach the site; empty if the clients of other sites cannot."""
+        self.subscribers: tuple[dict[bytes, int], ...] = ({}, {}, {})
+        """The numbers of subscribers by channel, by pattern and by shard channel."""
+        self.is_ending = False
+        """The site has said that it is being stopped."""
+        self.sentinel = SentinelState()
+        self.may_have_ended = False
+        """The link was lost after the last announcement, so a new link may lead to a new process."""
+
+
+class Neighbours:
+    """The last announcements of the other sites."""
+
+    def __init__(self, sites: SiteGroup) -> None:
+        self._sites = sites
+        self.by_identity: dict[str, NeighbourSite] = {}
+
+    def reachable(self) -> list[NeighbourSite]:
+        """Return the sites that are connected and have announced themselves."""
+        return [self.by_identity[each] for each in self._sites.connected() if each in self.by_identity]
+
+    def is_ending(self, identity: str) -> bool:
+        """Return whether a site has said that it is being stopped, and has announced no new run since."""
+        return identity in self.by_identity and self.by_identity[identity].is_ending

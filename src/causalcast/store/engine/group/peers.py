@@ -1,0 +1,42 @@
+"""The sites of the store by their names, as homes, places and operators know them."""
+
+from __future__ import annotations
+
+import difflib
+from typing import TYPE_CHECKING
+
+from causalcast import member_name
+from causalcast.store.errors import ReplyError
+
+if TYPE_CHECKING:
+    from causalcast.store.engine.group.sites import SiteGroup
+
+
+class Peers:
+    """A view of the `SiteGroup` that includes this site, by names such as `paris` in place of identities."""
+
+    def __init__(self, identity: str, sites: SiteGroup) -> None:
+        self._sites = sites
+        self.own_name = member_name(identity)
+        self.clock_offsets: dict[str, int] = {}
+        """By a site's name, how many milliseconds its clock is ahead of this site's."""
+
+    def member_names(self) -> list[str]:
+        """Return the names of all sites of the store, sorted."""
+        return sorted({self.own_name, *map(member_name, self._sites.others())})
+
+    def reachable_names(self) -> set[str]:
+        """Return the names of this site and of the sites that it can reach."""
+        return {self.own_name, *map(member_name, self._sites.connected())}
+
+    def require_members(self, names: list[str]) -> None:
+        """Raise `ReplyError` unless each name is that of a site of the store."""
+        for name in names:
+            if name not in self.member_names():
+                raise ReplyError(f"ERR {self.describe_unknown(name)}")
+
+    def describe_unknown(self, name: str) -> str:
+        """Return a sentence about a name that no site has, with a guess at what was meant."""
+        members = self.member_names()
+        guess = "".join(f" (is it {each}?)" for each in difflib.get_close_matches(name, members, 1))
+        return f"'{name:.128}' is no site of this store{guess}; its sites are {', '.join(members)}"

@@ -1,0 +1,1 @@
+"""Work on whole keys that outlasts one command: expiry, eviction, and the moves of large values."""

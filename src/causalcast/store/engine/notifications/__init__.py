@@ -1,0 +1,1 @@
+"""What clients learn without asking again: wake-ups, invalidations and published messages."""

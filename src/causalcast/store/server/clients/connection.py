@@ -1,0 +1,402 @@
+"""This module is a client's socket: requests in, replies out once the journal allows it, and the bounds on both.
+
+Bytes go from `_input` through the parser to `_requests`. A *turn* answers some of these requests into `_output`. From
+there the replies go to the socket at once, or through the `ReplyGate` if they may depend on a write that the journal
+lacks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import deque
+from typing import TYPE_CHECKING, Final, cast
+
+from causalcast import GroupClosedError, NotAMemberError
+from causalcast.store.data.replication.replica import BATCH_BYTES
+from causalcast.store.data.types.values import KINDS
+from causalcast.store.engine.client import Block, Client, Wait
+from causalcast.store.errors import ReplyError
+from causalcast.store.primitives import clock
+from causalcast.store.resp import NULL_ARRAY, Arguments, Reply, RequestParser, encode, encode_into
+from causalcast.store.server.clients import fast_path
+from causalcast.store.server.clients.listeners import addresses_of, keep_alive
+from causalcast.store.server.clients.loading import Loading
+from causalcast.waiting import QUICK_POLL_S, poll_until
+
+if TYPE_CHECKING:
+    from causalcast.store.server.site import LocalSite
+
+logger = logging.getLogger("causalcast")
+
+MAX_UNREAD_BYTES: Final = 32 * 2**20
+"""With so many bytes of replies unread, a client's further commands wait, and a subscriber or monitor is closed."""
+MAX_UNAUTHENTICATED_BYTES: Final = 64 * 1024
+COMMANDS_PER_TURN: Final = 1000
+TURN_S: Final = 0.01
+"""After so long, the rest of a client's pipeline waits for the other clients."""
+BYTES_PER_TURN: Final = 16 * 1024
+"""The bytes that are parsed for one client in one turn of the event loop, apart from the content of a long argument."""
+READ_AHEAD_BYTES: Final = 256 * 1024
+"""With more unparsed bytes than this, the socket is not read."""
+LINGER_S: Final = 10.0
+"""How long a closed client may take to read its last replies."""
+
+
+def _answer(client: Client, requests: deque[Arguments], output: bytearray) -> tuple[Arguments, Reply] | None:
+    """Answer requests for one turn. A request that must wait ends the turn, and is returned with its `Block` or `Wait`.
+
+    Together with `ClientConnection._run`, this is a step of the `SiteWriter`, inlined: it follows each request up only
+    if there is something to do.
+    """
+    engine = client.engine
+    short_cuts = fast_path.SHORT_CUTS
+    next_request = requests.popleft
+    batch = engine.replica.batch
+    touched = engine.replica.keyspace.touched
+    due = engine.pubsub.due
+    batch_bytes = BATCH_BYTES
+    unread_bytes = MAX_UNREAD_BYTES
+    ends = clock() + TURN_S
+    for _ in range(COMMANDS_PER_TURN):
+        if not requests or len(output) > unread_bytes or engine.ended > ends:
+            break
+        if not (short_cuts and (short_cut := short_cuts.get(requests[0][0])) and short_cut(client, requests, output)):
+            args = next_request()
+            reply = engine.execute(client, args)
+            if type(reply) is Block or type(reply) is Wait:
+                return args, reply
+            if client.muted:
+                client.muted -= 1
+            else:
+                encode_into(output, reply, client.resp3)
+        if touched or due or len(batch) > batch_bytes or engine.tracks:
+            engine.writer.follow_up()
+    return None
+
+
+class ClientConnection(Client):
+    """One client. It is an `asyncio.Protocol`, from which a compiled class cannot also derive.
+
+    Invariants:
+
+    - Replies leave in the order of their requests. While one request waits (`_waits_in`), no later one runs.
+    - A reply waits in the `ReplyGate` until the journal has the writes that this site has made before it. Only a reply
+      to a read goes on without that, once the journal has stalled.
+    """
+
+    # CPython is slower at all attributes of an object that has 30 or more outside slots.
+    __slots__ = (
+        "_clients", "_closing", "_config", "_congested", "_ended", "_finite", "_input", "_loop", "_output", "_parser",
+        "_paused", "_replica", "_replies", "_requests", "_scheduled", "_site", "_statistics", "_task", "_timed_out",
+        "_timer", "_transport", "_users", "_waiting", "_waits_in", "_writer", "deferred_bytes",
+    )  # fmt: skip
+
+    def __init__(self, site: LocalSite) -> None:
+        engine = site.engine
+        self._users = engine.users
+        Client.__init__(self, engine, self._users.default)
+        self.deferred_bytes = 0
+        """The bytes of replies that wait for the journal."""
+        self._site = site
+        self._replica = engine.replica
+        self._config = engine.config
+        self._statistics = engine.statistics
+        self._clients = engine.clients
+        self._waiting = engine.waiting
+        self._writer = engine.writer
+        self._replies = site.replies
+        self._loop = asyncio.get_running_loop()
+        self._parser = RequestParser()
+        self._input = bytearray()
+        """The bytes that have arrived and are not parsed yet."""
+        self._requests: deque[Arguments] = deque()
+        self._output = bytearray()
+        self._waits_in: Arguments | None = None
+        """The request that is blocked or waits, if one does."""
+        self._finite = False
+        """The present wait ends by itself, so it outlasts the end of the client's input."""
+        self._task: asyncio.Task[None] | None = None
+        """The task of the present `Wait`."""
+        self._timer: asyncio.TimerHandle | None = None
+        """The timeout of the present blocking command."""
+        self._timed_out = False
+        self._closing = False
+        """The session has ended. Its last replies may still be on their way."""
+        self._congested = False
+        """The socket's buffer has more than `MAX_UNREAD_BYTES`."""
+        self._scheduled = False
+        """A turn is scheduled."""
+        self._ended = False
+        """The client has sent its last byte."""
+        self._paused = False
+        """The socket is not being read."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Enter a new client into the engine, unless there are too many or this incarnation has ended."""
+        if self._site.ended:  # accepted just before an eviction: this incarnation's data is stale for good
+            transport.set_protocol(loading := Loading(self._users, None, {}))
+            loading.connection_made(transport)
+            return
+        engine = self.engine
+        self._transport = cast("asyncio.Transport", transport)
+        self._transport.set_write_buffer_limits(MAX_UNREAD_BYTES)
+        self.address, self.local_address = addresses_of(transport)
+        self.user = self._users.default
+        self.authenticated = self._users.is_open_to(self.address)
+        keep_alive(transport, self._config.tcp_keepalive)
+        if len(self._clients) >= self._config.maxclients:
+            self._statistics.events["rejected_connections"] += 1
+            self._fail(ReplyError("ERR max number of clients reached"))
+            return
+        self._statistics.events["total_connections_received"] += 1
+        self.id = next(engine.client_ids)
+        self._clients[self.id] = self
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._forget()
+
+    def eof_received(self) -> bool:
+        """Answer what came before the end, as `nc` expects; asyncio keeps no half-closed TLS connection."""
+        self._ended = True
+        self._run()
+        return self._transport.get_extra_info("sslcontext") is None
+
+    def pause_writing(self) -> None:
+        self._congested = True
+        self._pace_reading()
+
+    def resume_writing(self) -> None:
+        self._congested = False
+        self._run_soon()
+
+    def data_received(self, data: bytes) -> None:
+        """Take bytes from the socket, and do a turn. A client whose waiting requests pass their limit is closed."""
+        statistics = self._statistics
+        statistics.reads += 1
+        statistics.input_bytes += len(data)
+        if self._closing:
+            return
+        is_behind = self._requests or self._input or self._parser.error
+        if is_behind or len(data) > BYTES_PER_TURN:
+            self._input += data
+            self._pace_reading()
+        else:
+            self._requests += self._parser.feed(data)
+        if not self._scheduled:
+            self._run()
+        if waiting := len(self._input) + self._parser.buffered:
+            limit = self._config.client_query_buffer_limit if self.authenticated else MAX_UNAUTHENTICATED_BYTES
+            if waiting > limit:
+                self._fail(ReplyError(f"ERR Protocol error: more than {limit} bytes of requests are waiting"))
+
+    def _pace_reading(self) -> None:
+        """Stop reading the socket while much input is unparsed, and go on when that has changed."""
+        # A congested client may send its whole pipeline before it reads, and a blocked one may hang up.
+        paused = len(self._input) > READ_AHEAD_BYTES and not self._congested and self.block is None
+        if paused != self._paused and not self._transport.is_closing():
+            self._paused = paused
+            (self._transport.pause_reading if paused else self._transport.resume_reading)()
+
+    def _run_soon(self) -> None:
+        """Schedule a turn, if there is something to do."""
+        if self._scheduled:
+            return
+        if self._requests or self._input or self._ended or self._parser.error:
+            self._scheduled = True
+            self._loop.call_soon(self._run)
+
+    def _run(self) -> None:
+        """Do one turn: set the clock, parse a share of the input, answer requests, and pass the replies on."""
+        self._scheduled = False
+        now = time.time_ns() // 1_000_000
+        self._replica.now = now
+        self.active = now
+        if self._input and not self._requests and self._parser.error is None:
+            size = BYTES_PER_TURN + self._parser.awaited
+            self._requests += self._parser.feed(bytes(self._input[:size]))
+            del self._input[:size]
+            self._pace_reading()
+        may_run = self._waits_in is None and not self._congested and self.deferred_bytes < MAX_UNREAD_BYTES
+        if may_run:
+            try:
+                self._execute()
+            except (GroupClosedError, NotAMemberError):
+                self.abort()
+            except Exception as error:
+                logger.error("%s failed: %r (this is a defect)", self.last and self.last.name, error)
+                self._fail(ReplyError("ERR internal error; see the log of the site"))
+            if self._requests or (self._input and self._parser.error is None):
+                self._run_soon()
+            elif self._parser.error and self._waits_in is None:
+                self._fail(self._parser.error)
+            elif self._ended and not self._finite:
+                self.close()
+        elif self._ended and self._waits_in is not None and not self._finite:
+            self.close()
+        if self.wrote and not self._scheduled:
+            self._replies.answer(self)
+        elif self.wrote or self._closing or self._replies.unsaved():
+            self._replies.answer_soon(self)
+        elif self._output and not self._transport.is_closing():
+            statistics = self._statistics
+            statistics.writes += 1
+            statistics.output_bytes += len(self._output)
+            self._transport.write(bytes(self._output))
+            self._output.clear()
+
+    def _execute(self) -> None:
+        waiting = _answer(self, self._requests, self._output)
+        if waiting is not None:
+            self._waits_in = waiting[0]
+            self._take(waiting[1])
+            self._writer.follow_up()
+
+    def pipeline(self, ahead: int) -> deque[Arguments]:
+        can_parse = self._input and self._parser.error is None
+        if ahead and can_parse and len(self._requests) < COMMANDS_PER_TURN:
+            self._requests += self._parser.feed(bytes(self._input[:ahead]))
+            del self._input[:ahead]
+            self._pace_reading()
+        return self._requests
+
+    def _take(self, reply: Reply) -> None:
+        """Go on with the result of a command that waits or has waited."""
+        self._finite = isinstance(reply, Wait) and reply.finite
+        if isinstance(reply, Wait):
+            self._waiting.unblock(self)
+            self._task = self._loop.create_task(self._await(reply))
+        elif not isinstance(reply, Block):
+            self.resume(reply)
+        elif self._timed_out:
+            self.resume(NULL_ARRAY)
+        else:
+            self._waiting.block(self, reply)
+            self._pace_reading()
+            if reply.timeout and self._timer is None:
+                self._timer = self._loop.call_later(reply.timeout, self._time_out)
+
+    async def _await(self, wait: Wait) -> None:
+        """Wait for the result of a `Wait`, and go on with it. This ends the step in which the request has run again."""
+        try:
+            reply = await wait.start()
+        except ReplyError as error:
+            self._statistics.count_error(error)
+            reply = error
+        self._task = None
+        with self._writer.step():
+            self._take(reply)
+            # Elements may have arrived between the home's answer and this turn.
+            for key in self.block.keys if self.block else ():
+                if self.block and self.db.kind(key) is KINDS[self.block.kind]:
+                    self.wake(key)
+
+    def _time_out(self) -> None:
+        """End a blocking command whose timeout has passed."""
+        # An attempt at the key's home is awaited, or the element it pops would be lost.
+        self._timed_out = True
+        if self.block is not None:
+            self.resume(NULL_ARRAY)
+
+    def wake(self, key: bytes) -> None:
+        assert self._waits_in is not None
+        if self.last is not None:
+            self._statistics.uncount_call(self.last)  # it was counted when it blocked
+        self._take(self.engine.execute_woken(self, self._waits_in, key))
+
+    def resume(self, reply: Reply) -> None:
+        self._stop_waiting()
+        self.active = self._replica.now
+        if self.muted:
+            self.muted -= 1
+        else:
+            self._output += encode(reply, self.resp3)
+        self._replies.answer_soon(self)
+        self._run_soon()
+
+    def _stop_waiting(self) -> None:
+        self._waiting.unblock(self)
+        for pending in (self._timer, self._task):
+            if pending is not None:
+                pending.cancel()
+        self._waits_in = None
+        self._timer = None
+        self._task = None
+        self._timed_out = False
+
+    def push(self, reply: Reply) -> None:
+        if self._closing:
+            return
+        if self._congested or len(self._output) + self.deferred_bytes > 2 * MAX_UNREAD_BYTES:
+            logger.warning("client %s is closed: it has not read %d bytes", self.address, MAX_UNREAD_BYTES)
+            self.abort()
+            return
+        self._output += encode(reply, self.resp3)
+        self._replies.answer_soon(self)
+
+    async def send_raw(self, data: bytes) -> None:
+        def has_read_nearly_all() -> bool:
+            has_replies = self.deferred_bytes or self._output
+            return not has_replies and self._transport.get_write_buffer_size() <= len(data)
+
+        await poll_until(has_read_nearly_all, every_s=QUICK_POLL_S)
+        self.active = self._replica.now
+        self._send(data)
+
+    def take_output(self) -> bytes:
+        """Return the replies so far. They count in `deferred_bytes` until they are passed to `write`."""
+        data = bytes(self._output)
+        self._output.clear()
+        self.deferred_bytes += len(data)
+        self.wrote = False
+        return data
+
+    def write(self, data: bytes) -> None:
+        """Write replies that `take_output` gave."""
+        if self.deferred_bytes >= MAX_UNREAD_BYTES:
+            self._run_soon()
+        self.deferred_bytes -= len(data)
+        if self._transport.is_closing():
+            return
+        self._send(data)
+        if self._closing and not self.deferred_bytes and not self._output:
+            self._transport.close()
+            if self._transport.get_write_buffer_size():
+                self._loop.call_later(LINGER_S, self._transport.abort)
+
+    def _send(self, data: bytes) -> None:
+        statistics = self._statistics
+        statistics.writes += bool(data)
+        statistics.output_bytes += len(data)
+        self._transport.write(data)
+
+    def _fail(self, error: ReplyError) -> None:
+        """Reply with an error, and end the session."""
+        if not self._closing:
+            self._output += encode(error)
+            self.close()
+
+    def say_last(self, reply: Reply) -> None:
+        if not self.deferred_bytes:  # else it would overtake replies that wait for the journal
+            self._send(bytes(self._output) + encode(reply, self.resp3))
+            self._output.clear()
+        self.close()
+
+    def close(self) -> None:
+        self._forget()
+        self._replies.answer_soon(self)
+
+    def abort(self) -> None:
+        """End the session at once."""
+        self._forget()
+        self._transport.abort()
+
+    def _forget(self) -> None:
+        """Drop the requests that have not run, and take the client out of the engine."""
+        self._closing = True
+        self._requests.clear()
+        self._input.clear()
+        self._stop_waiting()
+        self.engine.release(self)
+        self._clients.pop(self.id, None)

@@ -1,0 +1,111 @@
+"""This module sends and answers probes, by which sites learn what the others read and how their clocks differ.
+
+A `SiteProbe` has its author's time, newest format, `--home` and public key. Every site answers with an `Echo`, from
+which the author estimates the difference of their clocks, and learns that it has caught up.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import TYPE_CHECKING, Final
+
+from causalcast import (
+    member_name,
+)
+from causalcast.store.data.operations import (
+    NEWEST_FORMAT,
+    Echo,
+    SiteProbe,
+)
+
+if TYPE_CHECKING:
+    from causalcast.store.data.replication.replica import SiteReplica
+    from causalcast.store.engine.group.formats import Formats
+    from causalcast.store.engine.group.peers import Peers
+    from causalcast.store.engine.homes.placement import Placement
+    from causalcast.store.engine.homes.routing import Homes
+    from causalcast.store.engine.places.sealing import Sealing
+    from causalcast.store.engine.writer import SiteWriter
+    from causalcast.store.server.peers.readiness import Readiness
+
+logger = logging.getLogger("causalcast")
+
+PROBE_S: Final = 10.0
+"""The interval of probes while the set of connected sites stays the same."""
+MAX_ROUND_TRIP_MS: Final = 2000
+"""An echo that takes longer says too little about the other site's clock."""
+CLOCK_TOLERANCE_MS: Final = 3000
+"""A larger difference of two clocks is logged, and counted in INFO."""
+
+
+class Probes:
+    """The probes of one site. All methods that send are called within a step of the writer."""
+
+    def __init__(
+        self,
+        replica: SiteReplica,
+        peers: Peers,
+        formats: Formats,
+        sealing: Sealing,
+        placement: Placement,
+        homes: Homes,
+        writer: SiteWriter,
+        readiness: Readiness,
+    ) -> None:
+        self._replica = replica
+        self._peers = peers
+        self._formats = formats
+        self._sealing = sealing
+        self._placement = placement
+        self._homes = homes
+        self._writer = writer
+        self._readiness = readiness
+        self.last_of: dict[str, SiteProbe] = {}
+        """By name, the last probe of each other site."""
+        self._probed: list[str] = []
+        """The sites that were connected at the last probe."""
+
+    def repeat_soon(self) -> None:
+        """Have a probe sent at the next tick."""
+        self._probed = []
+
+    def tick(self, connected: list[str]) -> None:
+        """Send a probe if one is due, or if other sites are connected than at the last one. There must be room."""
+        catch_up = self._readiness.catch_up
+        is_due = connected != self._probed or (catch_up is not None and catch_up.wants_probe)
+        if connected and is_due:
+            now_ms = self._replica.now
+            if catch_up is not None:
+                catch_up.probed(now_ms, time.monotonic())
+            self._writer.make_way()
+            self._replica.emit(SiteProbe(now_ms, NEWEST_FORMAT, self._placement.flags, self._sealing.public_key))
+        self._probed = connected
+
+    def hear_probe(self, probe: SiteProbe, origin: str) -> None:
+        """Take the probe of the site with that identity, and answer it."""
+        name = member_name(origin)
+        known = self.last_of.get(name)
+        placement = self._placement
+        if not placement.table and probe.homes not in (placement.flags, known and known.homes):
+            logger.warning("%s has other homes than %s: give every site the same --home", name, self._peers.own_name)
+        self.last_of[name] = probe
+        self._homes.probed(probe, origin)
+        self._sealing.hear(origin, probe.public_key)
+        if origin not in self._formats.announced:
+            self.repeat_soon()  # a joiner has not received the probes that its copy includes
+        self._formats.hear(origin, probe.newest_format)
+        self._writer.make_way()
+        self._replica.emit(Echo(origin, probe.sent_ms))
+
+    def hear_echo(self, echo: Echo, origin: str, wall_ms: int) -> None:
+        """Take an echo. `wall_ms` is its author's time, which is taken for the middle of the round trip."""
+        now = self._replica.now
+        if echo.to != self._replica.identity or not 0 <= now - echo.sent_ms <= MAX_ROUND_TRIP_MS:
+            return
+        name = member_name(origin)
+        offsets = self._peers.clock_offsets
+        offset = wall_ms - (now + echo.sent_ms) // 2
+        if abs(offset) > CLOCK_TOLERANCE_MS >= abs(offsets.get(name, 0)):
+            logger.warning("the clock of %s differs from %s's by %+.0f s", name, self._peers.own_name, offset / 1000)
+        offsets[name] = offset

@@ -1,0 +1,207 @@
+"""This module keeps the file of lost writes: batches that a site had, and its group has not.
+
+Each batch is an entry (see `engine.coordination.replay`), in lines that `redis-cli` reads. So it can be read, edited
+and piped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import mmap
+import os
+import zlib
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, cast
+
+from causalcast.store.data.operations import unpack
+from causalcast.store.engine.coordination.replay import LostHeader
+from causalcast.store.errors import ReplyError, StoreError
+from causalcast.store.resp import Arguments, quoted, words
+from causalcast.store.server.recovery.lost_commands import commands_for
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Iterable, Iterator
+
+    from causalcast import Gap, Lost
+
+    Entries = list[tuple[LostHeader, list[Arguments]]]
+
+logger = logging.getLogger("causalcast")
+
+LINES_AT_ONCE: Final = 500
+BYTES_AT_ONCE: Final = 256 * 1024
+"""Entries are read and replayed in groups of about so many lines or bytes."""
+_INTRODUCTION: Final = b"lost writes: CAUSAL LOST LIST counts them, and CAUSAL LOST REPLAY or redis-cli replays them"
+
+
+class LostWrites:
+    """A file to which lost batches are appended. Only its owner can read it."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.withheld_path = Path(f"{path}.withheld")
+        self.count = 0
+        """How many commands this process has listed, apart from SELECT."""
+        self.synced = 0
+        """How many of these commands are known to be on the disk."""
+        self._synced_bytes: int | None = None
+        """The size of the file before the entries that are not synced, if there are any."""
+        self.batches = {"certain": 0, "unproven": 0}
+        self.given_up: list[str] = []
+        """The ranges of stable batches that this site has given up."""
+        self.other_lines = 0
+        """How many commands outside entries the last reading has found. Earlier releases wrote such commands."""
+        self._unreported = dict(self.batches)
+
+    def sync(self) -> None:
+        """Bring the file to the disk, before the journal forgets these writes. Raises `StoreError`."""
+        if self.synced < self.count:
+            with self._writing():
+                _sync(self.path)
+            self.synced = self.count
+            self._synced_bytes = None
+            logger.warning(
+                "%d batches of writes that the other sites lack, and %d that they may lack, were added to %s; "
+                "see CAUSAL LOST LIST, and replay them with CAUSAL LOST REPLAY",
+                *self._unreported.values(),
+                self.path,
+            )
+            self._unreported = dict.fromkeys(self.batches, 0)
+
+    def add(self, lost: Lost) -> None:
+        """Append a batch's writes. Raises `StoreError`."""
+        batch = unpack(lost.payload, lost.dot[0])
+        lines = commands_for(batch.operations)
+        if not lines:
+            return
+        # The payload tells batches of one dot apart also where an earlier release has left no digest.
+        header = LostHeader(lost.certain, (*lost.dot, zlib.crc32(lost.payload)), batch.clock)
+        self._append([[b"MULTI"], header.words(), *lines, [b"EXEC"]])
+        self.count += sum(line[0] != b"SELECT" for line in lines)
+        for counts in (self.batches, self._unreported):
+            counts["certain" if lost.certain else "unproven"] += 1
+
+    def record_given_up(self, gaps: Iterable[Gap]) -> None:
+        """Name stable batches that a resync has given up. Raises `StoreError`."""
+        for text in (f"{gap.origin}:{gap.first}-{gap.last}" for gap in gaps):
+            if text not in self.given_up:
+                self.given_up.append(text)
+                line = [b"ECHO", b"given up, and only in the previous journal: the batches " + text.encode()]
+                with self._content() as content:
+                    known = content.find(quoted(line).encode()) >= 0
+                if not known:
+                    self._append([line])
+                    logger.warning("the batches %s were given up; only the previous journal has their writes", text)
+
+    async def entries(self) -> AsyncIterator[Entries]:
+        """Yield the whole entries in groups, which another thread reads. Raises `ReplyError`."""
+        pieces = self._read()
+        nothing = cast("Entries", [])
+        try:
+            while group := await asyncio.to_thread(next, pieces, nothing):
+                yield group
+        except OSError as error:
+            raise ReplyError(f"ERR cannot read {self.path}: {error.strerror}") from None
+
+    async def withhold(self, commands: list[bytes]) -> None:
+        """Keep commands that a replay has not run, each given after its database's number. Raises `ReplyError`."""
+
+        def write() -> None:
+            with open(self.withheld_path, "ab", opener=partial(os.open, mode=0o600)) as file:
+                file.writelines(b"SELECT %b\n%b\n" % tuple(each.split(b" ", 1)) for each in commands)
+            _sync(self.withheld_path)
+
+        try:
+            if commands:
+                await asyncio.to_thread(write)
+        except OSError as error:
+            raise ReplyError(f"ERR cannot write {self.withheld_path}: {error.strerror}; {self.path} has all") from None
+
+    def _read(self) -> Iterator[Entries]:
+        """Yield the whole entries in groups. Blocks. Raises `ReplyError` for a damaged line, and `OSError`."""
+        group: Entries = []
+        entry: list[Arguments] | None = None
+        lines = 0
+        size = 0
+        self.other_lines = 0
+        with contextlib.suppress(FileNotFoundError), self.path.open("rb") as file:
+            for number, line in enumerate(file, 1):
+                lines += 1
+                size += len(line)
+                try:
+                    if not (args := words(line.removeprefix(b"\xef\xbb\xbf"))):
+                        continue
+                    if (word := args[0].upper()) == b"MULTI":
+                        entry = []
+                    elif entry is None:
+                        self.other_lines += word != b"ECHO"
+                    elif word != b"EXEC":
+                        entry.append(args)
+                    elif entry and (header := LostHeader.parse(entry[0])):
+                        group.append((header, entry[1:]))
+                        entry = None
+                    else:
+                        self.other_lines += len(entry)
+                        entry = None
+                except ReplyError as error:
+                    if line.endswith(b"\n"):  # else a crash has cut it short, and the journal lists it again
+                        raise ReplyError(f"ERR {self.path}, line {number}: {str(error)[4:]}") from None
+                if group and (lines >= LINES_AT_ONCE or size >= BYTES_AT_ONCE):
+                    yield group
+                    group = []
+                    lines = 0
+                    size = 0
+        yield group
+
+    @contextlib.contextmanager
+    def _content(self) -> Iterator[bytes | mmap.mmap]:
+        if not (self.path.exists() and self.path.stat().st_size):
+            yield b""
+            return
+        with self.path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+            yield content
+
+    @contextlib.contextmanager
+    def _writing(self) -> Iterator[None]:
+        """A block that writes to the file. A failure must end the site, or its journal would forget the writes."""
+        try:
+            yield
+        except OSError as error:
+            # A failed sync can leave holes in the file. The next start lists these entries again.
+            if self._synced_bytes is not None:
+                with contextlib.suppress(OSError):
+                    os.truncate(self.path, self._synced_bytes)
+            raise StoreError(
+                f"cannot list lost writes in {self.path}: {error.strerror}; mend that disk, and start the site again"
+            ) from None
+
+    def _append(self, lines: list[Arguments]) -> None:
+        """Append commands. The first call after a sync removes an entry that a crash has left unfinished."""
+        with self._writing(), open(self.path, "a", opener=partial(os.open, mode=0o600)) as file:
+            if not file.tell():
+                lines = [[b"ECHO", _INTRODUCTION], *lines]
+            elif self.count == self.synced:
+                # An entry that a crash has cut short must not run as a part of the next one.
+                with self._content() as content:
+                    last = content.rfind(b'\n"MULTI"\n')
+                    is_truncated = last >= 0 and content.find(b'\n"EXEC"', last) < 0
+                    ends_line = content[-1:] == b"\n"
+                if is_truncated:
+                    file.truncate(last + 1)
+                elif not ends_line:
+                    file.write("\n")
+            if self._synced_bytes is None:
+                self._synced_bytes = os.fstat(file.fileno()).st_size
+            file.writelines(quoted(line) + "\n" for line in lines)
+
+
+def _sync(path: Path) -> None:
+    for each in (path, path.parent):
+        file = os.open(each, os.O_RDONLY)
+        try:
+            os.fsync(file)
+        finally:
+            os.close(file)

@@ -1,0 +1,166 @@
+"""This module applies the batches of other sites, and the group's other events."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from typing import TYPE_CHECKING
+
+from causalcast import (
+    Event,
+    Group,
+    Lost,
+    MembershipChanged,
+    Message,
+    Skipped,
+    Stable,
+    Tag,
+    Voided,
+)
+from causalcast.store.data.operations import (
+    Announcement,
+    Echo,
+    PlaceChange,
+    Publish,
+    ScriptChange,
+    Signal,
+    SiteProbe,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from causalcast.store.data.replication.replica import SiteReplica
+    from causalcast.store.engine.coordination.announcements import Announcements
+    from causalcast.store.engine.engine import Engine
+    from causalcast.store.engine.homes.routing import Homes
+    from causalcast.store.engine.homes.witnesses import Witnesses
+    from causalcast.store.engine.notifications.pubsub import PubSub
+    from causalcast.store.engine.places.moving import Moving
+    from causalcast.store.engine.writer import SiteWriter
+    from causalcast.store.server.peers.catch_up import StartupCatchUp
+    from causalcast.store.server.peers.membership import SiteMembership
+    from causalcast.store.server.peers.probes import Probes
+    from causalcast.store.server.peers.readiness import Readiness
+    from causalcast.store.server.recovery.lost_writes import LostWrites
+    from causalcast.store.server.replication.comparisons import Comparisons
+    from causalcast.store.server.replication.lag import Lag
+
+logger = logging.getLogger("causalcast")
+
+
+class BatchReceiver:
+    """The batches that reach one site. The group delivers them in causal order, and flushes the open batch first."""
+
+    def __init__(
+        self,
+        group: Group,
+        engine: Engine,
+        replica: SiteReplica,
+        writer: SiteWriter,
+        pubsub: PubSub,
+        announcements: Announcements,
+        witnesses: Witnesses,
+        homes: Homes,
+        moving: Moving,
+        membership: SiteMembership,
+        lag: Lag,
+        probes: Probes,
+        readiness: Readiness,
+        comparisons: Comparisons,
+        lost: LostWrites,
+        record: Callable[[Tag, bytes], None],
+    ) -> None:
+        self._group = group
+        self._engine = engine
+        self._replica = replica
+        self._writer = writer
+        self._pubsub = pubsub
+        self._announcements = announcements
+        self._witnesses = witnesses
+        self._homes = homes
+        self._moving = moving
+        self._membership = membership
+        self._lag = lag
+        self._probes = probes
+        self._readiness = readiness
+        self._comparisons = comparisons
+        self._lost = lost
+        self._record = record
+        """The function that shows each message, with its tag, to the parts that follow all writes."""
+        self.voided = 0
+        """How many batches were lost because all sites that had them are gone."""
+        self._arrived = asyncio.Event()
+
+    async def arrival(self) -> None:
+        """Wait until the next batch of another site is applied or skipped."""
+        await self._arrived.wait()
+
+    def apply(self, message: Message) -> None:
+        """Apply a batch, and hand its signals, which are the operations that change no key, to their parts."""
+        if self._group.evicted:  # an open batch can never be sent now, and this incarnation's data is dropped
+            return
+        tag = message.tag
+        # Repairs and answers must leave before the next batch can be applied.
+        with self._writer.step(at_once=True):
+            wall_ms, signals = self._engine.receive(tag, message.payload, everywhere=not message.topic)
+            self._record(tag, message.payload)
+            if (catch_up := self._readiness.catch_up) is not None:
+                self._report_progress(catch_up, tag.origin, wall_ms, signals)
+            if self._witnesses.awaited:
+                self._witnesses.hear(tag)
+            for signal in signals:
+                self._dispatch(signal, tag, wall_ms)
+            if signals:
+                self._homes.advance()
+        self._arrived.set()
+        self._arrived.clear()
+
+    def _report_progress(self, catch_up: StartupCatchUp, origin: str, wall_ms: int, signals: list[Signal]) -> None:
+        remarks = [each for each in signals if isinstance(each, SiteProbe | Echo | bytes)] if signals else ()
+        if not remarks:
+            catch_up.applied(origin, (self._replica.now - wall_ms) / 1000, time.monotonic())
+        for each in remarks:
+            if isinstance(each, Echo) and each.to == self._replica.identity:
+                catch_up.echoed(origin, each.sent_ms, time.monotonic())
+
+    def _dispatch(self, signal: Signal, tag: Tag, wall_ms: int) -> None:
+        """Hand a signal to the part that it concerns. `wall_ms` is the time of the batch by its author's clock."""
+        match signal:
+            case bytes():
+                self._comparisons.hear(tag, signal)
+            case PlaceChange():
+                self._moving.take(signal, tag.origin)
+            case Publish():
+                self._pubsub.hear(signal, tag.origin, wall_ms)
+            case SiteProbe():
+                self._probes.hear_probe(signal, tag.origin)
+            case Echo(announcement=Announcement() as announcement):
+                self._announcements.hear(tag.origin, announcement)
+                if announcement.is_ending:
+                    self._homes.update_witnesses()
+            case Echo():
+                self._probes.hear_echo(signal, tag.origin, wall_ms)
+            case ScriptChange():
+                pass  # it counts only within an entry
+            case _:
+                self._homes.hear(signal, tag, wall_ms)
+
+    def observe(self, event: Event) -> None:
+        """Take an event of the group that is no batch."""
+        if isinstance(event, Stable):
+            self._replica.stable(event.tag)
+            if event.tag.origin == self._replica.identity:
+                self._lag.stable(event.tag.counter)
+        elif isinstance(event, Skipped | Voided):
+            self._replica.skip(event.tag)
+            if isinstance(event, Voided):
+                self.voided += 1
+                logger.warning("a batch of %s is lost: all sites that had it are gone", event.tag.origin)
+            self._arrived.set()
+            self._arrived.clear()
+        elif isinstance(event, Lost):
+            self._lost.add(event)
+        elif isinstance(event, MembershipChanged):
+            self._membership.follow(event)
