@@ -88,15 +88,15 @@ test-quick: $(VENV)/.has-dev ## The tests that start neither a child process nor
 	$(BIN)/pytest --quick -n auto --dist worksteal $(TESTS)
 
 # A few tests for each library that users install.
-OLDEST_TESTS := tests/audit/test_engines.py::test_a_violation_is_shown_with_status_1_and_a_report \
+OLDEST_TESTS := tests/audit/engine/test_engines.py::test_a_violation_is_shown_with_status_1_and_a_report \
 	tests/trace/test_files.py tests/cli/test_commands.py \
-	tests/cli/test_status.py::test_prometheus_gets_counters_tables_and_links \
-	tests/audit/queues/test_rules.py::test_a_consumer_alone_is_judged_by_its_offsets tests/audit/test_verdicts.py tests/lab/test_compare.py
+	tests/cli/members/test_status.py::test_prometheus_gets_counters_tables_and_links \
+	tests/audit/queues/test_rules.py::test_a_consumer_alone_is_judged_by_its_offsets tests/audit/broadcasts/test_verdicts.py tests/lab/verdicts/test_compare.py
 test-oldest: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-oldest ## A quick part of the tests on the oldest libraries that pyproject.toml allows
 	$(BIN)/python tools/scripts/oldest.py -p no:cacheprovider $(OLDEST_TESTS)
 
 test-spark: $(VENV)/.has-dev $(VENV)/.has-java ## All tests that start Spark: on a Connect server, then on PySpark 3.5 (Java 17)
-	CAUSALCAST_TEST_SPARK=connect $(BIN)/pytest -m spark --deselect tests/audit/test_cluster.py tests/audit tests/lab
+	CAUSALCAST_TEST_SPARK=connect $(BIN)/pytest -m spark --deselect tests/audit/engine/test_cluster.py tests/audit tests/lab
 	$(BIN)/python tools/scripts/oldest.py -m spark tests/audit tests/lab
 
 pins: $(VENV)/.has-dev ## Renew constraints.txt and constraints-oldest.txt, the versions that these targets install

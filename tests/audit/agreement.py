@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING, Any
 
-from tests.audit.histories import Execution, mutate
+from tests.audit.executions import Execution, mutate
 from tests.audit.oracle import Contradiction, Oracle
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ import random
 from typing import Any
 
 from tests.audit.churn import Churn
-from tests.audit.histories import mutate
+from tests.audit.executions import mutate
 
 Row = dict[str, Any]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from typing import TYPE_CHECKING, Any
 
-from tests.audit.histories import Dot, Execution, mutate
+from tests.audit.executions import Dot, Execution, mutate
 
 if TYPE_CHECKING:
     import random

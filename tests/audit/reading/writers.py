@@ -13,7 +13,7 @@ import duckdb
 import pandas as pd
 import polars as pl
 
-from tests.audit.histories import Execution, mutate
+from tests.audit.executions import Execution, mutate
 from tests.audit.local import run_audit
 
 if TYPE_CHECKING:

@@ -2,7 +2,7 @@
 
 Each method has the effect that `ordering` would have for the same messages one by one: the same events in the same
 order, and a graph that unfolds into the same nodes. A method that cannot be sure of that declines and changes nothing,
-and `ordering` then handles single messages. `tests/protocols/tcb_dynamic/test_spans.py` compares the two ways.
+and `ordering` then handles single messages. `tests/protocols/tcb_dynamic/delivery/test_spans.py` compares the two ways.
 
 Cost: constant for a span, and for each message its CRC, its tag and its events. The interpreter's own loops (`map`,
 `zip`) make the tags and events.

@@ -1,0 +1,330 @@
+"""Experiments with code and files of one's own: keys, workers, limits, warm-up, export."""
+
+from __future__ import annotations
+
+import pickle
+import shutil
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pyarrow.parquet as pq
+import pytest
+
+from causalcast.cli.app import _run
+from causalcast.lab import export
+from causalcast.lab.errors import ExperimentInvalidError
+from causalcast.lab.experiment import load, parse
+from causalcast.lab.metrics import PROBES, Histogram, metrics_of
+from causalcast.lab.reports import latex
+from causalcast.lab.sweeps import records, spare
+from causalcast.lab.sweeps.grid import LabRun, runs
+from causalcast.lab.sweeps.sweep import Folders
+from causalcast.lab.sweeps.task import execute, measure
+from causalcast.lab.verdicts.estimate import interval
+from causalcast.model import Roster, Tag
+from causalcast.protocols import STACKS
+from tests.lab.tiny import write_tiny
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+HEAD = 'title = "t"\nsource = "s"\nshows = "w"\n'
+OWN_PROBE = """
+from causalcast.lab.metrics import Metric, Probe
+class Calls(Probe):
+    metrics, tallies, calls = (Metric("calls", "", "calls of send"),), ("calls",), 0
+    def sent(self, process, destinations, message): self.calls += 1
+    def result(self): return {"calls": self.calls}
+"""
+
+
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """The example, with a stack that imports a second module, in a folder that is not the working one."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    own = Path(shutil.copytree(Path(__file__).parents[3] / "examples" / "paper", tmp_path / "own"))
+    change(own / "fanout.toml", "gossip:", "repaired.py:")
+    change(own / "fanout.toml", "nodes = 200", "nodes = 6")
+    yield own
+    for name in ("gossip", "repaired", "calls"):
+        sys.modules.pop(name, None)
+
+
+def change(file: Path, old: str, new: str) -> None:
+    assert old in file.read_text()
+    file.write_text(file.read_text().replace(old, new))
+
+
+def first(folder: Path) -> LabRun:
+    file = str(folder / "fanout.toml")
+    return runs(load(file), file)[0]
+
+
+def test_a_key_follows_imported_code_and_input_files_but_no_comment(folder: Path) -> None:
+    keys = [first(folder).key]
+    change(folder / "gossip.py", "(Dissemination):", '(Dissemination):  # new\n    """New."""')
+    (folder / "fanout.toml").write_text((folder / "fanout.toml").read_text(), encoding="utf-8-sig", newline="\r\n")
+    assert first(folder).key == keys[0]
+    for file, old, new in (("gossip.py", "sent += 1", "sent += 2"), ("regions.csv", "45", "46")):
+        change(folder / file, old, new)
+        keys.append(first(folder).key)
+    assert len(set(keys)) == 3
+
+
+def test_a_worker_needs_none_of_the_files_and_keeps_no_old_code(folder: Path, tmp_path: Path) -> None:
+    (folder / "calls.py").write_text(OWN_PROBE)
+    change(folder / "fanout.toml", "[probes]", '[probes]\n"calls:Calls" = {}')
+    old = first(folder)
+    change(folder / "gossip.py", "self.upward(message)", "pass")
+    new = first(folder)
+    shutil.rmtree(folder)
+    for run, deliveries in ((old, 150), (new, 0)):
+        assert execute(pickle.loads(pickle.dumps(run)), tmp_path, None) is None
+        measured: Any = records.read(tmp_path, run.key).measured
+        assert measured["deliveries"] == deliveries
+        assert measured["calls"] >= 180
+
+
+def test_an_endless_loop_fails_its_run_at_the_limit(folder: Path, tmp_path: Path) -> None:
+    change(folder / "gossip.py", "self.upward(message)", "while True: self.fanout = 1")
+    failure = execute(first(folder), tmp_path, None, 0.5)
+    assert failure is not None
+    assert all(words in failure.reason for words in ("0.5 CPU s", "gossip.py, line", "virtual time, seed 1"))
+
+
+def test_a_standard_probe_more_needs_no_run_and_nothing_measured_is_lost(tmp_path: Path) -> None:
+    def asking(probe: str) -> LabRun:
+        return runs(load(write_tiny(tmp_path, ("latency = {}", probe))), "f")[0]
+
+    def held(run: LabRun) -> bool:
+        return records.holds(tmp_path, run.key, run.marks.values())
+
+    often, seldom = asking("memory = { every = 1 }"), asking("memory = { every = 3 }")
+    execute(often, tmp_path, None)
+    assert held(asking("traffic = {}\nreach = {}\nlatency = {}"))
+    assert held(asking("operations = {}\nmemory = { every = 10 }"))
+    assert not held(seldom)
+    execute(seldom, tmp_path, None)
+    words: Any = [records.read(tmp_path, run.key, run.marks.values()).measured["words"] for run in (often, seldom)]
+    assert [each.count for each in words] == [9, 3]
+
+
+MORE_PROBES = """
+class Seen(Calls):
+    def begin(self, simulator): self.hosts = simulator.hosts
+    def result(self): return {"calls": len(self.hosts["p0"].process.dissemination.seen)}
+class AtOne(Calls):
+    at = frozenset({1})
+    def sent(self, *_): pass
+    def received(self, *_): self.calls += 1
+class Active(Calls):
+    def begin(self, simulator): simulator.queue.push(0, simulator.hosts["p0"].broadcast, b"", "")
+class Raising(Calls):
+    def taken(self, process, event): raise KeyError
+class Needy(Calls):
+    def __init__(self, option): pass
+class Listing(Calls):
+    def result(self): return {"calls": [1]}
+class Draft(Probe): pass
+"""
+
+
+def test_own_probes_are_spares_too_and_cannot_spoil_the_run(folder: Path, tmp_path: Path) -> None:
+    (folder / "calls.py").write_text(OWN_PROBE + MORE_PROBES)
+    text = (folder / "fanout.toml").read_text()
+
+    def asking(name: str) -> LabRun:
+        (folder / "fanout.toml").write_text(text.replace("[probes]", f'[probes]\n"calls.py:{name}" = {{}}'))
+        return first(folder)
+
+    assert execute(asking("Calls"), tmp_path, None) is None
+    for run in map(asking, ("Calls", "Seen", "AtOne")):
+        kept = records.read(tmp_path, run.key, run.marks.values())
+        assert plain(kept) == plain(measure(run._replace(standard={})))
+    for run in map(asking, ("Active", "Raising", "Listing")):
+        assert not records.holds(tmp_path, run.key, run.marks.values())
+    assert "Listing.result has a list under 'calls'" in str(execute(asking("Listing"), tmp_path, None))
+
+
+def plain(record: records.RunRecord) -> dict[str, object]:
+    return {metric: getattr(each, "counts", each) for metric, each in record.measured.items()}
+
+
+@pytest.mark.parametrize("name", STACKS)
+def test_spare_probes_change_no_run(name: str) -> None:
+    stack = STACKS[name]
+    recovery = ", recover_after_ns = 9000000" if stack.recovers else ""
+    text = f"""{HEAD}probes = {{ latency = {{}}, traffic = {{}}, tables = {{}} }}
+    [run]
+    stack = "{name}"
+    nodes = 8
+    until_ns = 2000000000
+    {'overlay = "random:3"' if stack.session_links else ""}
+    faults = [{{ fault = "crash", process = "@2", at_ns = 15000000{recovery} }}]
+    workload = {{ workload = "broadcasts", messages = 2 }}"""
+    watched, bare = (runs(parse(text.encode(), "f"), "f", all_probes=each)[0] for each in (None, False))
+    assert watched.standard
+    assert not bare.standard
+    assert plain(measure(watched)) == plain(measure(bare))
+
+
+def test_a_spare_probe_that_takes_most_of_the_run_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(spare, "process_time", iter([0, 0, 1, 10, 13, 14, 30]).__next__)
+    memory, dropped = spare.Spare("memory"), []
+    for _ in range(3):
+        memory.broadcast("p0", Tag("p0", 1, (), (), Roster(())))
+        dropped.append(memory.failed)
+    assert dropped == [False, False, True]
+
+
+SCENES = {
+    "tcb": ("broadcasts", "cpu entries latency memory operations reach tables traffic"),
+    "pc": ("broadcasts", "comings links openings pings redundancy"),
+    "causal-aggregation": ("broadcasts", "dependencies packets waits"),
+    "srpt-b": ("stream", "brokers publications queues reach reception trees ways"),
+}
+OF_STATE = ("table.", "members_at_end", "ended")
+
+
+@pytest.mark.parametrize("stack", SCENES)
+def test_every_probe_leaves_out_the_warm_up_and_says_which_metrics_are_distributions(stack: str) -> None:
+    workload, names = SCENES[stack]
+    probes = [name for name in names.split() if name != "links"]
+
+    def measured(warmup_ms: int) -> dict[str, Any]:
+        text = f"""{HEAD}probes = {{ {", ".join(f"{name} = {{}}" for name in probes)} }}
+        [run]
+        stack = "{stack}"
+        nodes = 8
+        warmup_ns = {warmup_ms * 10**6}
+        network = {{ transmission_ns = 1000000 }}
+        workload = {{ workload = "{workload}", messages = 10, interval = "constant:10" }}"""
+        return measure(runs(parse(text.encode(), "f"), "f")[0]).measured
+
+    def total(found: dict[str, Any]) -> int:
+        return sum(each.count for each in found.values() if isinstance(each, Histogram))
+
+    whole, half, nothing = measured(0), measured(55), measured(10**8)
+    assert total(whole) > total(half) > total(nothing)
+    for name, found in whole.items():
+        metric = metrics_of(probes, ()).find(name)
+        assert metric is not None
+        assert metric.distribution == isinstance(found, Histogram), name
+    assert [
+        name for name, each in nothing.items() if getattr(each, "sum", each) and not name.startswith(OF_STATE)
+    ] == []
+    assert all(kind.takes_warmup() for kind in PROBES.values())
+
+
+@pytest.mark.parametrize("stack", SCENES)
+def test_all_probes_at_once_measure_what_each_does_alone(stack: str, tmp_path: Path) -> None:
+    workload, names = SCENES[stack]
+
+    def asking(name: str) -> LabRun:
+        text = f"""{HEAD}probes = {{ {name} = {{}} }}
+        [run]
+        stack = "{stack}"
+        nodes = 8
+        warmup_ns = 25000000
+        network = {{ transmission_ns = 1000000 }}
+        workload = {{ workload = "{workload}", messages = 10, interval = "constant:10" }}"""
+        return runs(parse(text.encode(), "f"), "f")[0]
+
+    everything = asking("latency")
+    assert execute(everything, tmp_path, None) is None
+    assert not records.holds(tmp_path, everything.key, everything.standard.values())
+    for run in map(asking, set(names.split()) - {"cpu", "links"}):
+        assert records.holds(tmp_path, run.key, run.marks.values())
+        kept = records.read(tmp_path, run.key, run.marks.values())
+        assert plain(kept) == plain(measure(run._replace(standard={})))
+
+
+def test_reach_counts_those_who_were_there_throughout(tmp_path: Path) -> None:
+    (tmp_path / "line.txt").write_text("0 1\n1 2\n2 3\n4 5\n")
+    (tmp_path / "churn.csv").write_text("time_s,process,event\n1,p3,leave\n2,p3,join\n")
+    text = f"""{HEAD}probes = {{ reach = {{}} }}
+    [run]
+    stack = "flood"
+    nodes = 6
+    overlay = "line.txt"
+    faults = ["churn.csv"]
+    workload = {{ workload = "broadcasts", messages = 1, senders = 1 }}"""
+    file = str(tmp_path / "f.toml")
+    found: Any = measure(runs(parse(text.encode(), file), file)[0]).measured
+    assert (found["reach_percent"].counts, found["atomic_percent"]) == ({50: 1}, 0)
+
+
+def test_an_export_agrees_with_its_runs_and_is_refused_when_stale(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = str(folder / "fanout.toml")
+    assert _run(["lab", "export", file, "--out", "paper"]) == 2
+    for run in runs(load(file), file):
+        execute(run, Folders.under(Path("build/lab"), "fanout").runs, None)
+    assert _run(["lab", "run", file]) == 0
+    change(Path(file), 'label = "latency (ms)"', "label = 'in $ \\oops $ & 100 %'\nlog_x = true")
+    assert _run(["lab", "export", file, "--out", "paper"]) == 0
+    found, chosen = export.load("paper"), "fanout == 2 and metric == 'latency_ns'"
+    means = list(found.runs.query(f"{chosen} and statistic == 'mean'")["value"])
+    summary = found.summary.query(f"{chosen} and statistic == 'mean'").iloc[0]
+    assert (summary["low"], summary["high"]) == interval(means)
+    values = found.distributions.query(f"{chosen} and seed == 1")
+    assert (values["value"] * values["count"]).sum() / 150 == pytest.approx(means[0], rel=1e-5)
+    sources = {path.name for path in Path("paper/source").iterdir()}
+    assert sources == {"fanout.toml", "gossip.py", "repaired.py", "regions.csv"}
+    assert found.manifest["seeds"] == [1, 2, 3]
+    assert found.manifest["digest"] in Path("paper/figure-reach.tex").read_text()
+    assert all(field.metadata[b"description"] for field in pq.read_schema("paper/runs.parquet"))
+    change(folder / "gossip.py", "sent += 1", "sent += 2")
+    assert _run(["lab", "export", file, "--out", "paper"]) == 2
+    assert "has changed since" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["show", "compare"])
+def test_results_that_are_stale_or_lack_runs_are_shown_with_a_warning(
+    command: str, folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = str(folder / "fanout.toml")
+    for run in runs(load(file), file, seeds=[1], all_probes=False):
+        execute(run, Folders.under(Path("build/lab"), "fanout").runs, None)
+    assert _run(["lab", "run", file, "--seeds", "1"]) == 0
+
+    def warning() -> str:
+        capsys.readouterr()
+        assert _run(["lab", command, file]) == 0
+        return capsys.readouterr().err
+
+    assert not warning()
+    change(folder / "gossip.py", "sent += 1", "sent += 2")
+    assert "has changed since" in warning()
+    change(Path("build/lab/fanout.json"), '"failed":0', '"failed":2')
+    assert "2 runs of" in warning()
+    (folder / "regions.csv").unlink()
+    assert "may be out of date" in warning()
+
+
+@pytest.mark.parametrize(
+    ("field", "value"), [("delay", "constant:$fanout"), ("loss_burst_ns", "$fanout"), ("retransmit_ns", "$fanout")]
+)
+def test_a_sweep_over_a_field_that_the_network_ignores_is_refused(folder: Path, field: str, value: str) -> None:
+    change(folder / "fanout.toml", "network = {", f'network = {{ {field} = "{value}",')
+    with pytest.raises(ExperimentInvalidError, match=f"{field} has no effect"):
+        first(folder)
+
+
+def test_a_probe_that_would_replace_the_metric_of_another_is_refused(folder: Path) -> None:
+    (folder / "calls.py").write_text(OWN_PROBE.replace('Metric("calls"', 'Metric("deliveries"'))
+    change(folder / "fanout.toml", "[probes]", '[probes]\n"calls.py:Calls" = {}')
+    with pytest.raises(ExperimentInvalidError, match="both have the metric 'deliveries'"):
+        first(folder)
+
+
+def test_latex_keeps_text_and_rounds_to_the_interval() -> None:
+    assert latex.text("[a_b 5% \\x") == r"{[}a\_b 5\% \textbackslash{}x"
+    assert [latex.estimate(*each) for each in ((79.712, 1.26), (0.012345, 0), (100.0, 0))] == [
+        r"$79.7 \pm 1.3$",
+        "$0.01235$",
+        "$100$",
+    ]

@@ -1,0 +1,132 @@
+"""The account of the cited works: claims, published values in figures, and the page."""
+
+from __future__ import annotations
+
+import re
+from importlib.resources import files
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from matplotlib.figure import Figure
+
+from causalcast.lab.experiment import CellSelection, ExperimentAnswer, Plot, current_names, load
+from causalcast.lab.model.references import FORMULA, MEASUREMENT
+from causalcast.lab.reports import page, plots
+from causalcast.lab.sweeps import summary, task
+from causalcast.lab.sweeps.grid import runs
+from causalcast.lab.verdicts.claims import claims
+from causalcast.lab.verdicts.compare import compare
+from tests.lab.made_results import experiment, results, size
+from tests.lab.miniatures import BUNDLED
+from tests.lab.tiny import write_tiny
+
+PLOT = Plot("1", "t", "size", "nodes", "mean", series=("stack",), log_y=True)
+
+
+@pytest.fixture(scope="module")
+def compared():
+    experiments = {name: load(name) for name in current_names()}
+    kept = {name: found for name in experiments if (found := summary.read(BUNDLED, name))}
+    return compare(experiments, kept, everything=True)
+
+
+def test_no_measurement_agrees_that_is_off_by_more_than_a_fifth(compared) -> None:
+    """The range of our runs may still cover a value that was published from one run."""
+    assert {row.kind for row in compared.rows} == {MEASUREMENT, FORMULA}
+    assert [
+        row.id
+        for row in compared.rows
+        for check in row.checks
+        if (row.kind, row.outcome, check.spread) == (MEASUREMENT, "agree", None)
+        and isinstance(check.expected, int | float)
+        and abs(check.measured - check.expected) > abs(check.expected) / 5
+    ] == []
+
+
+def test_formulas_are_counted_apart_from_measurements() -> None:
+    limits = {"TCB-00": "<2", "TCB-07": "<2", "TCB-11": "<1"}
+    answers = [ExperimentAnswer(name, (size(tolerance=limit),)) for name, limit in limits.items()]
+    found = compare({"made": experiment(*answers)}, {"made": results(a_4=[1.0])}, everything=True)
+    assert found.agreement == (
+        "Measurements that agree: 1 of 2, 1 from a single run. Formulas and worked examples: 1 of 1."
+    )
+
+
+def test_the_readme_has_the_counts_of_the_account(compared) -> None:
+    readme = " ".join((Path(__file__).parents[3] / "README.md").read_text(encoding="utf-8").split())
+    measurements = [row.outcome for row in compared.rows if row.checks and row.kind == MEASUREMENT]
+    verdicts = [claim.verdict for claim in claims(compared)]
+    assert f"{measurements.count('agree')} of the {len(measurements)} published measurements" in readme
+    assert (
+        f"{len(verdicts)} claims, {verdicts.count('holds')} hold and {verdicts.count('holds in part')} hold" in readme
+    )
+
+
+def test_the_bundled_results_decide_every_claim_and_every_difference_has_a_reason(compared) -> None:
+    listed = files("causalcast.lab").joinpath("data/claims.toml").read_text(encoding="utf-8")
+    assert len(claims(compared)) == listed.count("\n[[")
+    assert [row.id for row in compared.rows if row.verdict in {"missed", "unanswered"}] == []
+
+
+@pytest.mark.parametrize(
+    ("limits", "verdict"), [("<2 <2", "holds"), ("<2 <1", "holds in part"), ("<1 <1", "does not hold")]
+)
+def test_a_claim_follows_its_values(limits: str, verdict: str) -> None:
+    answers = [
+        ExperimentAnswer(name, (size(tolerance=each),))
+        for name, each in zip(("TCB-11", "TCB-19"), limits.split(), strict=True)
+    ]
+    compared = compare({"made": experiment(*answers)}, {"made": results(a_4=[1.0])}, everything=True)
+    assert [claim.verdict for claim in claims(compared)] == [verdict]
+
+
+def test_values_bounds_and_ratios_are_marked_on_their_lines() -> None:
+    checks = (
+        size(nodes=None, fold="max", scale=0.1, expected=3, tolerance="abs 1"),
+        size("b", tolerance="<7"),
+        size(over=CellSelection(where={"stack": "b"}), relation="percent_less", expected=25, tolerance="abs 1"),
+        size(over=CellSelection(where={"stack": "b"}), tolerance="<1"),
+    )
+    marks = plots.marks_of(
+        PLOT, experiment(ExperimentAnswer("TCB-07", checks)), results(a_4=[1.0], a_8=[20.0], b_4=[8.0])
+    )
+    assert [(mark.line, mark.x, mark.y, mark.label) for mark in marks] == [
+        ("a", 8, 30, "published"),
+        ("b", 4, 7, "published bound"),
+        ("a", 4, 6, "published, relative to ours"),
+    ]
+
+
+def test_no_line_is_dropped_in_silence(monkeypatch: pytest.MonkeyPatch) -> None:
+    drawn: list[Any] = []
+    monkeypatch.setattr(Figure, "savefig", lambda figure, *_, **__: drawn.extend(figure.axes))
+    described = msgspec.structs.replace(experiment(), plots=(PLOT,))
+    (picture,) = plots.pictures(described, results(a_4=[0.0], a_8=[0.0], b_4=[10.0], b_8=[900.0], c_4=[None]))
+    low, high = drawn[0].get_ylim()
+    assert low < 0
+    assert high > 900
+    assert picture.missing == ("c",)
+
+
+def test_the_page_marks_an_older_model_keeps_numbers_whole_and_text_text() -> None:
+    described = experiment(ExperimentAnswer("TCB-07", (size(tolerance="<9"),), "<b>It</b> takes 2-3 ms, or -7.4 %."))
+    kept = {"made": msgspec.structs.replace(results(a_4=[106_068.5]), older="Links were slower.")}
+    html = page.to_html(compare({"made": described}, kept, everything=False), {"made": described}, kept)
+    assert "Made by an older model.</b> Links were slower." in html
+    assert "A guess, not tested: &lt;b&gt;It" in html
+    assert {"2-3 ms", "-7.4 %", "106,068"} <= set(re.findall('<span class="whole">(.*?)</span>', html))
+    assert set(re.findall('href="#(.*?)"', html)) <= set(re.findall(' id="(.*?)"', html))
+
+
+def test_dear_cells_are_run_with_the_first_seeds_only(tmp_path: Path) -> None:
+    path = write_tiny(tmp_path, ("[run]", "[[fewer]]\nwhere = { nodes = 4 }\nrepetitions = 1\n[run]"))
+    described = load(path)
+    records = map(task.measure, runs(described, path, all_probes=False))
+    found = summary.summarize(described, records, [1, 2], name="tiny", command="", version="")
+    assert {(cell.parameters["nodes"], len(cell.measured["entries"]["median"])) for cell in found.cells} == {
+        (3, 2),
+        (4, 1),
+    }
+    assert not summary.repeat(described, found, found).different
