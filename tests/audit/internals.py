@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from causalcast.audit.engine import session
+from causalcast.audit.engine import javas, session, tuning
 from causalcast.audit.reading import storage
 from causalcast.cli import app
 
-JAVA_WRAPPER = session._WRAPPER
+JAVA_WRAPPER = javas.WRAPPER
 RUN_COMMAND = "from causalcast.cli.app import _run as run_command"
 """For a script in a child process, which must import nothing of the tests."""
 
@@ -28,12 +28,12 @@ def connected(url):
 
 def spark_settings(master, scratch):
     """Return the settings with which the audit would start Spark."""
-    return session._settings(master, scratch)
+    return tuning.settings_for(master, scratch)
 
 
 def spark_environment(scratch, *, local):
     """Return the variables that the audit would set or unset for Spark's start."""
-    return session._environment(local, scratch)
+    return tuning.environment_for(local, scratch)
 
 
 def start_connect_server(spark):
@@ -46,7 +46,7 @@ def start_connect_server(spark):
 
 def look_for_javas_in(monkeypatch, folder):
     """Replace the folder in which a Linux distribution keeps its Javas."""
-    monkeypatch.setattr(session, "_DISTRIBUTION_JAVAS", folder)
+    monkeypatch.setattr(javas, "_DISTRIBUTION_JAVAS", folder)
 
 
 def replace_pyspark_worker(monkeypatch, worker):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import pyspark
 
-from causalcast.audit.engine import session
+from causalcast.audit.engine import javas, tuning
 from harness.processes import SyncChild
 
 if TYPE_CHECKING:
@@ -27,10 +27,10 @@ _DEFAULTS: Final = f"""\
 spark.ui.enabled false
 spark.driver.memory 512m
 spark.executor.memory 512m
-spark.driver.extraJavaOptions {session.QUICK_JAVA}
-spark.executor.extraJavaOptions {session.QUICK_JAVA}
-spark.driver.extraClassPath {session.busiest_jars()}
-spark.executor.extraClassPath {session.busiest_jars()}
+spark.driver.extraJavaOptions {tuning.QUICK_JAVA}
+spark.executor.extraJavaOptions {tuning.QUICK_JAVA}
+spark.driver.extraClassPath {tuning.busiest_jars()}
+spark.executor.extraClassPath {tuning.busiest_jars()}
 spark.sql.adaptive.enabled false
 spark.sql.codegen.wholeStage false
 spark.sql.codegen.factoryMode NO_CODEGEN
@@ -51,11 +51,11 @@ class _Daemons:
         self.environment = {name: value for name, value in os.environ.items() if "SPARK_" not in name} | {
             "SPARK_HOME": str(SPARK),
             "SPARK_CONF_DIR": str(folder),
-            "JAVA_HOME": str(session._WRAPPER.parents[1]),
-            "CAUSALCAST_JAVA": str(session.find_java()),
+            "JAVA_HOME": str(javas.WRAPPER.parents[1]),
+            "CAUSALCAST_JAVA": str(javas.find_java()),
             "SPARK_LOCAL_IP": "127.0.0.1",
             "SPARK_SCALA_VERSION": "2.13",
-            "SPARK_LAUNCHER_OPTS": session.QUICK_JAVA,
+            "SPARK_LAUNCHER_OPTS": tuning.QUICK_JAVA,
             "PYSPARK_PYTHON": sys.executable,
         }
         self._folder, self._stack, self._deadline = folder, stack, time.monotonic() + PATIENCE
@@ -70,8 +70,8 @@ class _Daemons:
 
     def deploy(self, role: str, *arguments: str) -> None:
         self.start(
-            *(self.environment["CAUSALCAST_JAVA"], "-Xmx256m", *session.QUICK_JAVA.split()),
-            *("-cp", f"{session.busiest_jars()}{os.pathsep}{SPARK}/jars/*", f"org.apache.spark.deploy.{role}"),
+            *(self.environment["CAUSALCAST_JAVA"], "-Xmx256m", *tuning.QUICK_JAVA.split()),
+            *("-cp", f"{tuning.busiest_jars()}{os.pathsep}{SPARK}/jars/*", f"org.apache.spark.deploy.{role}"),
             *("--host", "127.0.0.1", "--port", "0", "--webui-port", "0", *arguments),
         )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from causalcast.audit.engine.session import find_java
+from causalcast.audit.engine.javas import find_java
 from causalcast.audit.errors import EnvironmentUnusable
 from install import JAVA, apt_install, pip_install
 

@@ -16,7 +16,8 @@ from pyspark.sql.pandas.types import from_arrow_schema, to_arrow_schema
 from pyspark.taskcontext import TaskContext
 
 from causalcast.audit.engine import jobs
-from causalcast.audit.engine.session import on_this_machine, release, tuned_for_sql
+from causalcast.audit.engine.javas import release
+from causalcast.audit.engine.session import on_this_machine, tuned_for_sql
 from causalcast.audit.engine.spark import TASKS_PER_CORE, as_frame, as_table
 from causalcast.audit.errors import AuditError
 from causalcast.audit.mapping.extraction import Extractor
