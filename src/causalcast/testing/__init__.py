@@ -9,9 +9,10 @@
         causal_cluster.settle()
         assert paris["visits"] == tokyo["visits"] == 2
 
-From the bottom: `disk`, `process` and `network` are the machines. `loop` is the event loop with its clock, and
-`threads` has the journal's threads as its steps. `seams` leads the product to all these. `site` runs a site of the
-store, which `redis_client` talks to, and `cluster` is the interface. The fixture is in `causalcast.pytest_plugin`.
+From the bottom: `disk`, `process` and `network` are the machines, and `bottleneck` gives links a rate. `loop` is the
+event loop with its clock, and `threads` has the journal's threads as its steps. `seams` leads the product to all these.
+`site` runs a site of the store, which `redis_client` talks to, and `cluster` is the interface. The fixture is in
+`causalcast.pytest_plugin`.
 """
 
 from causalcast.testing.cluster import Cluster

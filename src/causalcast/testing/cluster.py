@@ -18,6 +18,7 @@ from causalcast import datatypes, runtime
 from causalcast.datatypes import Replica, SyncReplica
 from causalcast.datatypes.core.options import check_seconds
 from causalcast.model import GroupClosedError, NoRoomError, NotAMemberError
+from causalcast.testing.bottleneck import BUFFER_BYTES, Bottleneck
 from causalcast.testing.disk import Disk
 from causalcast.testing.loop import VirtualLoop, VirtualTask
 from causalcast.testing.process import VirtualMachine
@@ -42,6 +43,7 @@ PATIENCE_S: Final = 120.0
 STEP_S: Final = 0.05
 """How often `settle` looks."""
 PORT: Final = 7400
+_BYTES_PER_MBIT: Final = 125_000
 _OWN_OPTIONS: Final = "--listen", "--advertise", "--port", "--bind", "--journal", "--metrics", "--tls", "--client-tls"
 
 
@@ -114,7 +116,7 @@ class Cluster:
 
     @property
     def network(self) -> VirtualNetwork:
-        """The simulated network, for failures that the methods here do not offer, such as a slow link."""
+        """The simulated network, for failures that the methods here do not offer."""
         return self._loop.network
 
     def report(self) -> str:
@@ -204,7 +206,60 @@ class Cluster:
             if self._host(name) in hosts or any(marker in file.read_bytes() for file in folder.iterdir())
         )
 
+    # ------------------------------------------------------------------ links
+
+    def link(
+        self, one: str, other: str, *, round_trip: float = 0, mbit: float | None = None, buffer: int = BUFFER_BYTES
+    ) -> None:
+        """Give the link between two members a round trip in seconds, and a rate in Mbit/s for each direction.
+
+        This replaces the link's earlier settings; without `mbit` its rate has no limit. Its connections share the rate,
+        and each takes `buffer` bytes before its writer has to wait.
+        """
+        check_seconds(round_trip)
+        hosts = self._host(one), self._host(other)
+        self._record(f"link {one} - {other}: {round_trip:g} s, {mbit or 'unlimited'} Mbit/s")
+        network = self._loop.network
+        for direction in (hosts, (hosts[1], hosts[0])):
+            network.latency_s[direction] = round_trip / 2
+            if mbit is None:
+                network.bottlenecks.pop(direction, None)
+            else:
+                network.bottlenecks[direction] = Bottleneck(self._loop, mbit * _BYTES_PER_MBIT, buffer)
+
+    def uplink(self, name: str, *, mbit: float, round_trip: float = 0, buffer: int = BUFFER_BYTES) -> None:
+        """As `link`, but the links from `name` to all present members share one rate in each direction."""
+        check_seconds(round_trip)
+        host = self._host(name)
+        self._record(f"uplink {name}: {round_trip:g} s, {mbit} Mbit/s")
+        network = self._loop.network
+        outward = Bottleneck(self._loop, mbit * _BYTES_PER_MBIT, buffer)
+        inward = Bottleneck(self._loop, mbit * _BYTES_PER_MBIT, buffer)
+        for other in (self._host(each) for each in self._names if each != name):
+            network.bottlenecks |= {(host, other): outward, (other, host): inward}
+            network.latency_s |= dict.fromkeys(((host, other), (other, host)), round_trip / 2)
+
+    def carried(self, sender: str, receiver: str) -> int:
+        """Return how many bytes have left one member for another so far."""
+        return self._loop.network.carried[self._host(sender), self._host(receiver)]
+
     # ------------------------------------------------------------------ failures
+
+    def stall(self, one: str, other: str, seconds: float) -> None:
+        """Let nothing pass between two members for the next `seconds`. No time passes, and no byte is lost."""
+        self._record(f"stall {one} - {other} for {check_seconds(seconds):.3f}")
+        self._loop.network.stall(self._host(one), self._host(other), seconds)
+        self._loop.network.stall(self._host(other), self._host(one), seconds)
+
+    def dial_only(self, name: str) -> None:
+        """Let no member open a connection to `name` from now on, as if it were behind NAT. Its own dials work."""
+        self._record(f"dial only {name}")
+        self._loop.network.dial_only.add(self._host(name))
+
+    def outdate_name(self, name: str, seconds: float) -> None:
+        """Let the host name of a member lead to a dead address for the next `seconds`, as cached DNS does."""
+        self._record(f"outdate the name of {name} for {check_seconds(seconds):.3f}")
+        self._loop.network.outdate_name(self._host(name), seconds)
 
     def partition(self, *sides: str | Iterable[str]) -> None:
         """Separate each side, a name or several, from the other sides and from the rest. This replaces any earlier one.

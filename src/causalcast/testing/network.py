@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Callable
 
+    from causalcast.testing.bottleneck import Bottleneck
     from causalcast.testing.process import VirtualProcess
 
 MEAN_DELAY_S: Final = 0.002
@@ -35,6 +36,7 @@ FIRST_PORT: Final = 49_152
 CLIENT: Final = ""
 """The host of the test's own connections, which no partition separates from a site."""
 _LOOPBACK: Final = "127.0.0.1"
+_FORMER: Final = "former address of "
 
 
 class Listener:
@@ -92,6 +94,9 @@ class Wire(asyncio.Transport):
         self._coming: deque[tuple[float, bytes]] = deque()
         """What the other end has written, oldest first, with its earliest arrival. An empty part is the end."""
         self._coming_bytes = 0
+        """The size of `_coming`, and of what still waits in the bottleneck."""
+        self._bottleneck: Bottleneck | None = None
+        """Where the last bytes for this end were queued."""
         self._timer: asyncio.Handle | None = None
         self._high_water = HIGH_WATER_BYTES
         self._reading = True
@@ -132,7 +137,9 @@ class Wire(asyncio.Transport):
         self._high_water = HIGH_WATER_BYTES if high is None else high
 
     def get_write_buffer_size(self) -> int:
-        return max(self.other._coming_bytes - self._network.socket_bytes, 0)
+        bottleneck = self.other._bottleneck
+        taken = self._network.socket_bytes if bottleneck is None else bottleneck.buffer_bytes
+        return max(self.other._coming_bytes - taken, 0)
 
     def pause_reading(self) -> None:
         self._reading = False
@@ -142,6 +149,19 @@ class Wire(asyncio.Transport):
         self.plan()
 
     # ------------------------------------------------------------------ what the network does
+
+    @property
+    def is_severed(self) -> bool:
+        """Whether nothing passes to this end now."""
+        return self._network.is_severed(self.other.host, self.host)
+
+    def travel(self, segment: bytes, after_s: float) -> None:
+        """Have `segment` leave the other end after so many seconds, and arrive after the link's latency."""
+        network = self._network
+        link = self.other.host, self.host
+        network.carried[link] += len(segment)
+        self._coming.append((network.loop.time() + after_s + network.latency_s.get(link, 0), segment))
+        self.plan()
 
     def begin(self, new_protocol: Callable[[], Any]) -> None:
         """Give this end its protocol."""
@@ -163,12 +183,7 @@ class Wire(asyncio.Transport):
     def plan(self) -> None:
         """Set the timer for the next arrival, if something can arrive."""
         network = self._network
-        if (
-            self._timer is None
-            and self._coming
-            and self._reading
-            and not network.is_severed(self.other.host, self.host)
-        ):
+        if self._timer is None and self._coming and self._reading and not self.is_severed:
             when = max(self._coming[0][0], network.loop.time()) + network.delay(self.other.host, self.host)
             self._timer = network.loop.call_at(when, self._arrive, len(self._coming), context=self._context)
 
@@ -182,7 +197,7 @@ class Wire(asyncio.Transport):
 
     def _put(self, data: bytes) -> None:
         network = self._network
-        if self._vanished and not network.is_severed(self.other.host, self.host):
+        if self._vanished and not self.is_severed:
             network.loop.call_later(REDIAL_S, self.other.reset, context=self.other._context)
         if self._closing:
             return
@@ -190,14 +205,19 @@ class Wire(asyncio.Transport):
             self._record += data
         if network.observer is not None:
             network.observer(self.other.host, self.host, data)
-        self._coming.append((network.loop.time() + network.latency_s.get((self.other.host, self.host), 0), data))
         self._coming_bytes += len(data)
-        self.plan()
+        # Bytes must not overtake those that wait in a bottleneck which the link no longer has.
+        if self._bottleneck is None or not self._bottleneck.holds(self):
+            self._bottleneck = network.bottlenecks.get((self.other.host, self.host))
+        if self._bottleneck is None:
+            self.travel(data, 0)
+        else:
+            self._bottleneck.put(self, data)
 
     def _arrive(self, most_parts: int) -> None:
         coming = self._coming
         now = self._network.loop.time()
-        if self._network.is_severed(self.other.host, self.host):
+        if self.is_severed:
             most_parts = 0
         while most_parts and coming and self._reading and coming[0][0] <= now:
             due, data = coming.popleft()
@@ -255,7 +275,14 @@ class VirtualNetwork:
         """Is called with the sender's host, the receiver's host and the bytes of each write."""
         self.latency_s: dict[tuple[str, str], float] = {}
         """What the link from one host to another adds to each delay."""
+        self.bottlenecks: dict[tuple[str, str], Bottleneck] = {}
+        """What limits the rate from one host to another. A link without an entry has no limit."""
+        self.carried: Counter[tuple[str, str]] = Counter()
+        """The bytes that have left one host for another."""
+        self.dial_only: set[str] = set()
+        """The hosts to which no other member can open a connection, as behind NAT. An attempt hangs."""
         self.socket_bytes = SOCKET_BYTES
+        self._outdated_until: dict[str, float] = {}
         self._chance = chance
         self._sides: dict[str, int] = {}
         self._severed: Counter[tuple[str, str]] = Counter()
@@ -293,6 +320,21 @@ class VirtualNetwork:
         self._severed -= Counter([(sender, receiver)])
         for wire in self.wires:
             wire.plan()
+            if wire._bottleneck is not None:
+                wire._bottleneck.wake()
+
+    def stall(self, sender: str, receiver: str, seconds: float) -> None:
+        """Let nothing pass from one host to another for so long."""
+        self.cut(sender, receiver)
+        self.loop.call_later(seconds, self.mend, sender, receiver, context=contextvars.Context())
+
+    def outdate_name(self, host: str, seconds: float) -> None:
+        """Let a look-up of `host` give an address at which nobody listens, for so long, as a cache of DNS does."""
+        self._outdated_until[host] = self.loop.time() + seconds
+
+    def look_up(self, host: str) -> str:
+        """Return the address of `host`, which is its name unless that is outdated."""
+        return _FORMER + host if self.loop.time() < self._outdated_until.get(host, 0) else host
 
     def mend_all(self) -> None:
         """Take every `cut` back."""
@@ -342,6 +384,8 @@ class VirtualNetwork:
     async def reach(self, host: str) -> None:
         """Wait for as long as a new connection to `host` takes."""
         process = CURRENT.get()
+        if process is not None or host not in self.site_hosts:
+            await poll_until(lambda: host not in self.dial_only, every_s=REDIAL_S)
         if process is None:
             await asyncio.sleep(self.delay(CLIENT if host in self.site_hosts else host, host))
             return
