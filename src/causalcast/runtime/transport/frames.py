@@ -10,6 +10,8 @@ A frame is a header of `FRAME_HEADER_BYTES` (body length, kind, number) and a bo
 | CLOSE | why: `LEAVING`, `REFUSED`, `VIOLATION`, or `AWAY`: to come back with a journal | the reason as text, UTF-8 |
 | BOOK | 0 | entries of an address book, MessagePack; on sessions only |
 | NOTE | the bits `STUCK` (the sender does not read) and `BEHIND` (the receiver lags) | empty; on sessions |
+| PROBE | 0 | empty; only to a peer that `echoes`, see `health` |
+| ECHO | the number of the next DATA frame that the sender will make; 0 if no probe has asked | empty |
 | CHALLENGE, PROOF | 0 | a nonce and proofs of the shared secret, see `channel` |
 
 On a session, which is one connection, DATA and ACK have the number 0 (an ACK is the heartbeat), and there are more
@@ -43,6 +45,8 @@ BOOK = 5
 NOTE = 6
 CHALLENGE = 7
 PROOF = 8
+PROBE = 9
+ECHO = 10
 UNABLE = 0
 ABLE = 1
 EAGER = 2
@@ -120,6 +124,10 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The connection is compressed if one side is `EAGER`, and the other at least `ABLE`."""
     spans: bool = False
     """Whether the sender reads data frames that stand for several, see `span_frames`."""
+    echoes: bool = False
+    """Whether the sender answers probes. On `tcb-dynamic` it also relays, and takes calls on lines that it dials."""
+    made: int = 0
+    """If the sender `echoes`: the number of the next DATA frame that it will make. Those below are about to come."""
 
 
 _encode_hello: Final = msgspec.msgpack.Encoder().encode
@@ -141,6 +149,11 @@ def data_frame(number: int, body: bytes) -> bytes:
 def ack_frame(expected: int) -> bytes:
     """Acknowledges every DATA frame below `expected`; also the heartbeat."""
     return HEADER.pack(0, ACK, expected)
+
+
+def signal_frame(kind: int, number: int = 0) -> bytes:
+    """Return a `PROBE` or an `ECHO`."""
+    return HEADER.pack(0, kind, number)
 
 
 def book_frame(entries: object) -> bytes:
