@@ -3,9 +3,11 @@
 A page runs in a folder that has only `examples`, and its ports are replaced by free ones.
 
 - Each line of an `sh` block is a command, and so is each line after `$ ` in a `console` block. It must exit with 0, or
-  as a comment `# exits with N` says. It must print what follows it in a `console` block, or `# prints TEXT`.
-- `causalcast node`, `causalcast store --listen` and a line that ends with `&` go on in the background. While they do,
-  a command is repeated until it does what the page says.
+  as a comment `# exits with N` says. It must print what follows it in a `console` block, or `# prints TEXT`: as whole
+  words, and in that order.
+- `causalcast node`, `causalcast store --listen` and a line that ends with `&` go on in the background.
+- A command runs once. Only if its comment begins with `# after a moment` is it repeated until it does what the page
+  says, and a write of the store cannot have that comment. A request that a starting site has not run is sent again.
 - A `python` block is a program, which must print the comments of its `print` lines.
 - `<!-- save as NAME -->` before a block writes it to that file instead. `<!-- printed -->` before a block waits until
   something has printed its lines. `<!-- file: PATH -->` marks an example that the page or another test runs.
@@ -30,6 +32,7 @@ import time
 import tomllib
 from pathlib import Path
 
+from causalcast.store import commands, table  # noqa: F401 - the import fills the table
 from harness.ports import free_ports
 from harness.processes import SyncChild
 from tests.cli.command import ENVIRONMENT
@@ -46,12 +49,44 @@ STEP = re.compile(
 PORT = re.compile(r"(?:127\.0\.0\.1:|localhost:|--port | -p )(\d{4,5})\b")
 INSTALL = re.compile(r"(?:\w+=\S+ )*pip install ")
 MEMBER = re.compile(r"causalcast (?:node|store(?=.*--listen)) (\S+)")
+WAITS = "  # after a moment"
+REQUEST = re.compile(r"redis-cli (?:-3 )?-p \d+ (?:-3 )?([^|]*)")
+CAUSAL_READS = ("causal homes", "causal places", "causal lost list")
+NOT_RUN = re.compile(r"^(?:\(error\) )?LOADING |^Could not connect to Redis .* Connection refused")
+"""What `redis-cli` prints while a site is starting."""
 # A pipe gets the replies as a terminal shows them, and an error is an exit status.
 SHELL = 'redis-cli() { command redis-cli -e --no-raw "$@"; }; set -o pipefail; '
 
 
 def flat(text):
     return " ".join(text.split())
+
+
+def shows(output, lines):
+    """Whether `output` has the lines in order, as whole words: 5 is not in 15, -5 or 5.2."""
+    output = flat(output)
+    position = 0
+    for line in filter(None, map(flat, lines)):
+        before = r"(?<![\w-])(?<!\d\.)" if re.match(r"\w", line) else ""
+        after = r"(?!\w|\.\d)" if re.search(r"\w$", line) else ""
+        found = re.compile(before + re.escape(line) + after).search(output, position)
+        if not found:
+            return False
+        position = found.end()
+    return True
+
+
+def writes(command):
+    """Whether a line sends the store a request that may change its data."""
+    for request in REQUEST.findall(command):
+        if request.startswith("<"):
+            return True
+        if request.lower().startswith("causal "):
+            if not request.lower().startswith(CAUSAL_READS):
+                return True
+        elif table.find([word.encode() for word in shlex.split(request)]).replicates:
+            return True
+    return command.startswith("causalcast store import")
 
 
 def listens(port):
@@ -89,7 +124,7 @@ class Reader:
                 self.run("python program.py", re.findall(r"print\(.*\)  # (.*)", block))
             elif language == "sh":
                 for line in filter(None, block.replace("\\\n", "").splitlines()):
-                    self.run(line, re.findall(r"# prints (.*)", line))
+                    self.run(line, re.findall(r"# (?:after a moment, )?prints (.*)", line))
             elif language == "console":
                 for line, shown in re.findall(r"(?m)^\$ (.*)\n((?:(?!\$ ).*\n)*)", block.replace("\\\n", "")):
                     self.run(line, shown.splitlines())
@@ -107,16 +142,21 @@ class Reader:
             self.start(command.removesuffix("&"))
         else:
             status = int(next(iter(re.findall(r"# exits with (\d+)", line)), 0))
-            deadline = time.monotonic() + PATIENCE_S
-            while True:
-                done = self.execute(command)
-                output = flat(done.stdout + done.stderr)
-                if done.returncode == status and all(flat(each) in output for each in shown):
-                    break
-                assert self.running, done
-                assert time.monotonic() < deadline, (done, self.all_printed())
-                time.sleep(0.2)
-            self.printed += output
+            self.check(command, status, shown, waits=WAITS in line)
+
+    def check(self, command, status, shown, *, waits):
+        assert not (waits and writes(command)), f"{command} writes, so it cannot be repeated"
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            done = self.execute(command)
+            output = done.stdout + done.stderr
+            if done.returncode == status and shows(output, shown):
+                break
+            assert self.running, (command, shown, done)
+            assert waits or NOT_RUN.match(output), (command, shown, done)
+            assert time.monotonic() < deadline, (command, shown, done, self.all_printed())
+            time.sleep(0.2)
+        self.printed += f"{output}\n"
 
     def execute(self, command):
         needs_no_shell = command.startswith("causalcast ") and not re.search(r"[|<>;&$*]", command)
@@ -157,13 +197,13 @@ class Reader:
             process.communicate(timeout=PATIENCE_S)
 
     def all_printed(self):
-        return self.printed + flat("".join(log.read_text(errors="replace") for log in self.logs.iterdir()))
+        return self.printed + "\n".join(log.read_text(errors="replace") for log in self.logs.iterdir())
 
     def await_lines(self, lines):
         with contextlib.suppress(AssertionError):  # the assertion below shows more
-            wait_until(lambda: not self.running or all(flat(line) in self.all_printed() for line in lines))
+            wait_until(lambda: not self.running or all(shows(self.all_printed(), [line]) for line in lines))
         for line in lines:
-            assert flat(line) in self.all_printed()
+            assert shows(self.all_printed(), [line]), (line, self.all_printed())
 
 
 def carry_out(page, folder, programs=None):

@@ -34,21 +34,31 @@ def test_the_runbook_recovers_from_a_restored_disk(tmp_path):
         start("paris", "london", "tokyo"),
         steps("Check the store"),
         run("redis-cli -p 6381 set visits 10"),
+        # A write that is still unstable in the snapshot would be listed as unproven.
+        run("redis-cli -p 6381 info causal  # after a moment, prints unstable_batches:0"),
         "<!-- stop tokyo -->\n",
         run("mkdir snapshot && cp tokyo.journal* snapshot"),
         start("tokyo"),
         run("redis-cli -p 6381 incrby visits 5"),
-        run("redis-cli -p 6379 get visits  # prints 15", "redis-cli -p 6380 get visits  # prints 15"),
+        run(
+            "redis-cli -p 6379 get visits  # after a moment, prints 15",
+            "redis-cli -p 6380 get visits  # after a moment, prints 15",
+        ),
         "<!-- stop all -->\n",
         run("rm tokyo.journal* && cp snapshot/* ."),
         start("tokyo"),
         run("redis-cli -p 6381 incr visits", "redis-cli -p 6381 set greeting hi", "redis-cli -p 6381 sadd cart tea"),
         start("paris", "london"),
-        run("redis-cli -p 6379 set greeting bonjour", "redis-cli -p 6381 get greeting  # prints bonjour"),
+        run(
+            "redis-cli -p 6379 set greeting bonjour", "redis-cli -p 6381 get greeting  # after a moment, prints bonjour"
+        ),
         steps("Check the store"),
         steps("Replay lost writes"),
-        run("redis-cli -p 6380 get visits  # prints 16", "redis-cli -p 6380 smembers cart  # prints tea"),
-        run('redis-cli -p 6380 get greeting  # prints "hi"'),
+        run(
+            "redis-cli -p 6380 get visits  # after a moment, prints 16",
+            "redis-cli -p 6380 smembers cart  # after a moment, prints tea",
+        ),
+        run('redis-cli -p 6380 get greeting  # after a moment, prints "hi"'),
     ]
     carry_out("\n".join(page), tmp_path)
 
@@ -61,12 +71,12 @@ def test_the_runbook_replaces_a_dead_site_under_its_name_and_under_another(tmp_p
         "<!-- kill london -->\n",
         run("rm london.journal*"),
         steps("Under the same name"),
-        run("redis-cli -p 6380 keys 'eu:*'  # prints eu:user:7"),
+        run("redis-cli -p 6380 keys 'eu:*'  # after a moment, prints eu:user:7"),
         steps("Check the store"),
         "<!-- kill london -->\n",
         steps("Under a new name"),
         steps("Check the store"),
-        run("redis-cli -p 6382 keys 'eu:*'  # prints eu:user:7"),
+        run("redis-cli -p 6382 keys 'eu:*'  # after a moment, prints eu:user:7"),
         "<!-- kill paris -->\n",
         run("redis-cli -p 6382 set lock:report bob nx  # prints (nil)"),  # berlin and tokyo are a quorum
     ]
