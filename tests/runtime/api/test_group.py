@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import asynccontextmanager
 from itertools import pairwise
 from types import SimpleNamespace
 
@@ -17,6 +18,7 @@ from causalcast import (
     PayloadTooLargeError,
     UnknownStackError,
 )
+from causalcast.protocols.registry import STACKS
 from causalcast.runtime.limits import EVENTS_AT_ONCE, QUICK_EVENTS_AT_ONCE, TURN_S
 from tests.runtime.cluster import DIALS_US, Application, applications, members, run
 
@@ -38,14 +40,29 @@ def test_three_members_deliver_everything_and_agree_on_stability() -> None:
     run(main())
 
 
-def test_every_stack_runs() -> None:
-    async def main(stack: str) -> None:
-        async with members("ab", stack=stack) as groups, applications(groups) as (_, b):
-            await groups[0].broadcast(b"x")
-            await b.until_delivered(1)
+@asynccontextmanager
+async def pair(stack):
+    """Two members: founders if the stack's members are fixed, or else the second joins the first."""
+    if not stack.dynamic:
+        async with members("ab", stack=stack.name) as groups:
+            yield groups
+        return
+    options = {"listen": "127.0.0.1:0", "stack": stack.name}
+    async with causalcast.open("a", **options) as a, causalcast.open("b", join=a.address, **options) as b:
+        yield [a, b]
 
-    for stack in ("tcb", "cbcast", "unordered"):
-        run(main(stack))
+
+@pytest.mark.parametrize("name", STACKS)
+def test_every_stack_runs(name) -> None:
+    async def main() -> None:
+        async with pair(STACKS[name]) as (a, b), applications([a, b]) as (at_a, at_b):
+            await a.broadcast(b"question")
+            await at_b.until_delivered(1)
+            await b.broadcast(b"answer")
+            await at_a.until_delivered(1)
+            assert (at_b.payloads("a"), at_a.payloads("b")) == ([b"question"], [b"answer"])
+
+    run(main())
 
 
 def test_a_group_of_one_broadcasts_and_is_stable_at_once() -> None:

@@ -12,7 +12,7 @@ from causalcast import JoinError, SecretError
 from causalcast.runtime.limits import HEARTBEAT_S
 from causalcast.runtime.transport.secret import Secrets
 from tests.clock import until
-from tests.runtime.cluster import applications, members, run
+from tests.runtime.cluster import DIALS_US, applications, run
 from tests.runtime.counters import counters
 
 OLD, NEW = "the old secret....", "the new secret...."
@@ -84,13 +84,24 @@ def test_a_member_whose_secret_is_withdrawn_loses_its_standing_connection(tmp_pa
     run(main(), 60)
 
 
-def test_fixed_members_prove_it_too(tmp_path):
+@pytest.mark.parametrize("stack", ["tcb", "vcube-tree"])
+@pytest.mark.parametrize(("wrong", "said"), [(OLD, "another secret"), ("none", "secret")])
+def test_fixed_members_prove_it_too(tmp_path, stack, wrong, said):
     async def main():
-        async with members("ab", secret_file=written(tmp_path / "s", NEW)) as groups, applications(groups) as apps:
-            await groups[0].broadcast(b"hello")
-            await apps[1].until_delivered(1)
+        options = {"listen": "127.0.0.1:0", "stack": stack}
+        async with (
+            causalcast.open("b", peers={"a": DIALS_US}, secret_file=written(tmp_path / "b", wrong), **options) as b,
+            causalcast.open("a", peers={"b": b.address}, secret_file=written(tmp_path / "a", NEW), **options) as a,
+            applications([a, b]) as (_, heard),
+        ):
+            await a.broadcast(b"hello")
+            await until(lambda: said in (a.links()[0].reason or ""))
+            await asyncio.sleep(3 * HEARTBEAT_S)
+            assert not heard.delivered
+            written(tmp_path / "b", NEW)
+            await heard.until_delivered(1)
 
-    run(main())
+    run(main(), 60)
 
 
 @pytest.mark.parametrize(
