@@ -1,7 +1,7 @@
 """Compile the store's core with Cython: in place as `make compile`, and into a wheel as a build hook of Hatch.
 
 A wheel is pure Python if there is no C compiler, or with `CAUSALCAST_PURE=1`. In place, what has not changed is taken
-from build/compiled, and only an error in the sources is a failure.
+from a cache that all clones of a user share, and only an error in the sources is a failure.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+import time
 from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
 from importlib.machinery import EXTENSION_SUFFIXES
@@ -39,6 +40,8 @@ RUN_ONCE = '-DCYTHON_SMALL_CODE=__attribute__((cold,optimize("O0")))'
 """The code that runs at a module's import is a quarter of all, and is not worth optimising."""
 GC_THRESHOLD = 200_000
 """Allocations between two collections, each of which walks Cython's trees."""
+CACHE_KEEPS_S = 14 * 24 * 3600
+"""A file of the cache that no build has used for this long is removed."""
 PURE = "causalcast store will run as plain Python, several times slower"
 
 
@@ -89,13 +92,14 @@ def _code(source: Path, cache: Path) -> Path:
     digest = _digest(name.encode(), source.read_bytes(), types, directives.encode(), version_of("cython").encode())
     code = cache / f"{digest}.c"
     if not code.exists():
-        draft = cache / f"{source.parent.name}.{source.stem}.c"
+        draft = cache / f"{source.parent.name}.{source.stem}.{os.getpid()}.c"  # clones may compile at the same time
         words = ["-3", "--no-docstrings", "--no-c-in-traceback", "-X", directives, "-I", "src", name, "-o", str(draft)]
         with contextlib.chdir(ROOT), contextlib.redirect_stderr(io.StringIO()) as said:
             options, sources = import_module("Cython.Compiler.CmdLine").parse_command_line(words)
             if import_module("Cython.Compiler.Main").compile(sources, options).num_errors:
                 raise RuntimeError(f"{name} does not compile:\n{said.getvalue()[-4000:]}")
         draft.replace(code)
+    code.touch()
     return code
 
 
@@ -103,11 +107,12 @@ def _library(code: Path) -> Path:
     """Return the extension module of some C code, which lies beside it."""
     library = code.with_name(f"{_digest(code.read_bytes(), ' '.join(compiler()).encode())}.so")
     if not library.exists():
-        draft = library.with_suffix(".part")
+        draft = library.with_suffix(f".{os.getpid()}.part")
         done = subprocess.run([*compiler(), code, "-o", draft], cwd=ROOT, capture_output=True, text=True, check=False)
         if done.returncode:
             raise RuntimeError(f"{code} does not compile:\n{done.stderr[-4000:]}")
         draft.replace(library)
+    library.touch()
     return library
 
 
@@ -146,6 +151,21 @@ class CompileStore(BuildHookInterface):  # type: ignore[type-arg]
         build_data.update(pure_python=False, infer_tag=True)
 
 
+def shared_cache() -> Path:
+    """Return the user's cache without its old files, or a folder in this clone if that cache cannot be written."""
+    try:
+        cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "causalcast", "compiled")
+        cache.mkdir(parents=True, exist_ok=True)
+        tempfile.TemporaryFile(dir=cache).close()
+    except (OSError, RuntimeError):  # `Path.home` raises the latter
+        return ROOT / "build" / "compiled"
+    for file in cache.iterdir():
+        with contextlib.suppress(FileNotFoundError):  # another build has renamed or removed it
+            if time.time() - file.stat().st_mtime > CACHE_KEEPS_S:
+                file.unlink()
+    return cache
+
+
 def main() -> int:
     """Compile in place, unless that is done."""
     target = STORE / CORE["FOLDER"]
@@ -156,7 +176,7 @@ def main() -> int:
         return 0
     print("Compiling the store's core ...", file=sys.stderr)
     try:
-        build(target, ROOT / "build" / "compiled")
+        build(target, shared_cache())
     except RuntimeError as error:
         print(error, file=sys.stderr)
         return 1
