@@ -7,7 +7,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=4 PARALLEL=1
-.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos simulate simulate-planted simulate-unreached fuzz test test-all test-thorough test-quick test-beside test-oldest test-spark pins lint bench bench-audit docs dist java browser clean
+.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos simulate simulate-planted simulate-unreached fuzz test test-all test-thorough test-quick test-beside test-outside test-oldest test-spark pins lint bench bench-audit docs dist java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -60,8 +60,8 @@ fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the 
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 	@$(BIN)/python -m fuzz.core --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 
-test: $(VENV)/.has-tools ## Lint, types, import contracts and all tests
-	@$(MAKE) --silent $(TOGETHER) $(VENV)/.has-dev $(VENV)/.has-oldest $(VENV)/.has-programs compile
+test: $(VENV)/.has-tools ## The gate: lint, types, import contracts and the tests
+	@$(MAKE) --silent $(TOGETHER) $(VENV)/.has-dev $(VENV)/.has-programs compile
 	@$(MAKE) --silent $(VENV)/.has-java
 	$(BIN)/ruff check
 	@$(MAKE) $(TOGETHER) test-all test-beside
@@ -70,13 +70,19 @@ test: $(VENV)/.has-tools ## Lint, types, import contracts and all tests
 test-all: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-programs
 	$(BIN)/pytest -n 3 --dist worksteal --durations=20
 
-test-thorough: ## The gate with all examples of the slow property tests
-	CAUSALCAST_THOROUGH=1 $(MAKE) --no-print-directory test
+test-thorough: ## The gate with all examples and large cases, chaos and fuzzing; the oldest libraries; the store as plain Python
+	CAUSALCAST_THOROUGH=1 PYTEST_TIMEOUT=3600 $(MAKE) --no-print-directory test
+	@$(MAKE) --no-print-directory test-oldest test-pure
 
+# Only these tests meet code that exists twice, or that the plain build runs in another way.
+TWINS := tests/store/test_builds.py tests/store/lua/test_shortcuts.py tests/store/test_command_cases.py \
+	tests/store/server/clients/test_connection.py tests/store/server/clients/test_lone_client.py
 test-beside:
 	@$(MAKE) --no-print-directory lint
-	@$(MAKE) --no-print-directory test-oldest
-	@$(MAKE) --no-print-directory test-pure
+	CAUSALCAST_PURE=1 $(BIN)/pytest -p no:cacheprovider $(TWINS)
+
+test-outside: $(VENV)/.has-dev $(VENV)/.has-java compile ## The tests on files in ../shared, which are not in the repository; fails without them
+	$(BIN)/pytest --outside tests/audit tests/compat tests/trace
 
 test-pure: $(VENV)/.has-dev $(VENV)/.has-programs ## The store's tests with its core as plain Python
 	CAUSALCAST_PURE=1 $(BIN)/pytest -p no:cacheprovider tests/store
@@ -106,7 +112,7 @@ lint: $(VENV)/.has-dev $(VENV)/.has-java ## Lint, formatting, types and import c
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
 	$(BIN)/mypy
-	$(BIN)/lint-imports --no-logo --no-cache
+	$(BIN)/lint-imports --no-logo
 
 bench: $(VENV)/.has-dev $(VENV)/.has-java $(VENV)/.has-redis $(VENV)/.has-clients compile ## The benchmarks; figures are printed and kept in build/bench/
 	@for bench in $(basename $(notdir $(wildcard tools/benchmarks/bench_*.py))); do echo "== $$bench"; $(BIN)/python -m benchmarks.$$bench || exit 1; done

@@ -14,6 +14,8 @@ from harness import fork_server
 from harness.limits import set_limits
 from harness.processes import RunError
 from harness.releases import FORMAT_2_RELEASE, LAST_RELEASE, environment_of
+from tests import outside
+from tests.effort import THOROUGH
 from tests.quick import Quick
 from tests.repeat import Repeat
 
@@ -33,11 +35,14 @@ def limits(monkeypatch):
 
 def pytest_addoption(parser):
     parser.addoption("--quick", action="store_true", help="skip the tests that start child processes or Spark")
+    parser.addoption("--outside", action="store_true", help="run only the tests on files outside the repository")
     parser.addoption("--repeat", type=int, metavar="N", help="run each test N times, with uneven waits and disks")
 
 
 def pytest_configure(config):
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its idle threads spin at each import of NumPy
+    if config.getoption("outside") and (missing := [str(each) for each in outside.FOLDERS if not each.is_dir()]):
+        raise pytest.UsageError(f"the tests on outside files need the folders {', '.join(missing)}")
     if runs := config.getoption("repeat"):
         config.pluginmanager.register(Repeat(runs))
     if config.getoption("quick"):
@@ -48,6 +53,8 @@ def pytest_configure(config):
         config.add_cleanup(ending.close)
     config.addinivalue_line("markers", "long: takes a quarter of a minute or more, so it is started early")
     config.addinivalue_line("markers", "spark: starts Spark; given to each test that uses the fixture of this name")
+    config.addinivalue_line("markers", "thorough: runs only in `make test-thorough`")
+    config.addinivalue_line("markers", "outside: reads files outside the repository; runs only with --outside")
     gc.set_threshold(GC_THRESHOLD)
 
 
@@ -71,18 +78,29 @@ def pytest_itemcollected(item):
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config, items):
+    config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
+    items[:] = filter(is_wanted, items)
+    if hasattr(config, "workerinput"):
+        order_for_workers(items, config.workerinput["workercount"])
+
+
+def is_wanted(item):
+    if bool(item.get_closest_marker("outside")) != item.config.getoption("outside"):
+        return False
+    return THOROUGH or not item.get_closest_marker("thorough")
+
+
+def order_for_workers(items, workers):
     """Let one worker start the Spark session, and another begin with the long tests, so that all end together.
 
     `--dist worksteal` gives each worker an equal slice of the list, and idle ones take from the end of another's.
     """
-    if not hasattr(config, "workerinput"):
-        return
     spark, long, others = [], [], []
     for item in items:
         slow, shares = item.get_closest_marker("long"), item.get_closest_marker("spark")
         kind = spark if "spark" in item.fixturenames else long if slow else spark if shares else others
         kind.append(item)
-    second_slice = max(len(items) // config.workerinput["workercount"], len(spark))
+    second_slice = max(len(items) // workers, len(spark))
     items[:] = spark + others
     items[second_slice:second_slice] = long
 

@@ -1,4 +1,7 @@
-"""How many examples a slow property test draws: few in the gate, and all of them in `make test-thorough`."""
+"""The one switch for the tests' effort: `CAUSALCAST_THOROUGH=1`, which `make test-thorough` sets.
+
+A test that repeats asks `examples` how often. A test or a case that is too dear for the gate has the mark `thorough`.
+"""
 
 import os
 

@@ -1,15 +1,14 @@
-"""A second suite for both promises, written apart from this one, runs too where it lies beside the clone."""
+"""A second suite for both promises, written apart from this one."""
 
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from harness.ports import reserved
 from harness.releases import COMMITS
+from tests.outside import SECOND_SUITE
 
-OUTSIDE = Path(__file__).resolve().parents[3] / "shared" / "compat"
 COMPARE_SURFACES = """
 import ast, functools, glob, runpy, sys
 import surface
@@ -36,14 +35,14 @@ del sys.argv[0]
 runpy.run_path(sys.argv[0], run_name="__main__")
 """
 
-pytestmark = pytest.mark.skipif(
-    not OUTSIDE.is_dir(), reason="no independent compatibility suite lies beside this clone"
-)
+pytestmark = pytest.mark.outside
 
 
 def assert_silent(*arguments):
     """The suite's folder may be read-only, so Python writes no bytecode."""
-    done = subprocess.run([sys.executable, "-B", *arguments], cwd=OUTSIDE, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [sys.executable, "-B", *arguments], cwd=SECOND_SUITE, capture_output=True, text=True, check=False
+    )
     assert (done.returncode, done.stdout) == (0, ""), done.stderr
 
 

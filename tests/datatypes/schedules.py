@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from typing import TYPE_CHECKING, Any
 
 from causalcast.datatypes.core.errors import InvalidValueError, WrongTypeError
+from tests.effort import examples
 
 if TYPE_CHECKING:
     import random
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from tests.datatypes.network import Member, Network
 
-SCHEDULES = int(os.environ.get("DATATYPE_SCHEDULES", "60"))
+SCHEDULES = examples(gate=30, full=1000)
 STEPS = 60
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import io
 import json
-import os
 import runpy
 import sys
 from collections import Counter
@@ -41,9 +40,8 @@ def test_a_plan_for_members_that_come_and_go_has_faults_of_all_kinds() -> None:
     assert all(fault.begins + fault.lasts <= 300 and not fault.members for fault in faults)
 
 
-def outcome_of(group: str, tmp_path: Path, least: int) -> dict[str, Any]:
-    """Some seconds; `CAUSALCAST_CHAOS_SECONDS=600` for a long run."""
-    seconds = os.environ.get("CAUSALCAST_CHAOS_SECONDS", str(least))
+def outcome_of(group: str, tmp_path: Path, seconds: int) -> dict[str, Any]:
+    """A run of some seconds. `make chaos` has the long ones."""
     line = f"chaos --engine=local --group {group} --seconds {seconds} --seed 3 --json --out {tmp_path}"
     with (
         mock.patch.object(sys, "argv", line.split()),
@@ -60,7 +58,7 @@ def outcome_of(group: str, tmp_path: Path, least: int) -> dict[str, Any]:
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.thorough
 def test_the_audit_passes_when_an_inner_node_of_a_tree_is_replaced_amid_faults(tmp_path: Path) -> None:
     outcome = outcome_of("tree", tmp_path, 15)
     assert outcome["faults"]["disk"] == 1
@@ -68,7 +66,7 @@ def test_the_audit_passes_when_an_inner_node_of_a_tree_is_replaced_amid_faults(t
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.thorough
 def test_the_audit_passes_after_faults_of_every_kind(tmp_path: Path) -> None:
     outcome = outcome_of("fixed", tmp_path, 15)
     assert all(outcome["faults"].values())
@@ -81,7 +79,7 @@ def test_the_audit_passes_after_faults_of_every_kind(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.thorough
 def test_the_audit_passes_when_members_join_leave_and_are_evicted_too(tmp_path: Path) -> None:
     outcome = outcome_of("moving", tmp_path, 8)
     assert outcome["faults"].keys() >= set(MOVING)
@@ -90,7 +88,7 @@ def test_the_audit_passes_when_members_join_leave_and_are_evicted_too(tmp_path: 
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.thorough
 def test_replicas_of_one_configuration_stay_one_group_without_an_operator(tmp_path: Path) -> None:
     outcome = outcome_of("service", tmp_path, 10)
     assert outcome["faults"]["crash"]
@@ -99,7 +97,7 @@ def test_replicas_of_one_configuration_stay_one_group_without_an_operator(tmp_pa
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.thorough
 @pytest.mark.usefixtures("last_release")
 def test_the_audit_passes_when_a_member_of_an_overlay_is_killed_and_replaced(tmp_path: Path) -> None:
     outcome = outcome_of("overlay", tmp_path, 5)

@@ -1,10 +1,8 @@
 """Partial replication under the explorer: every schedule of three members, and each rule is needed in one of them.
 
 Links keep order and applications are prompt. No timer comes due unless a case says so, which leaves out phantoms and
-so live stability. `CAUSALCAST_LARGE=1` adds the larger cases.
+so live stability. `make test-thorough` adds the larger cases.
 """
-
-import os
 
 import pytest
 from msgspec.structs import replace
@@ -64,10 +62,9 @@ LARGE = {
     "two topics, a crash and a restart": case(TWO, "send eu; crash", "", "send us; evict p0", restarts=(0, 1, 0)),
     "each copies from the other": case({"eu": "p0", "us": "p1"}, "send eu; hold us", "send us; hold eu", ""),
 }
-large = pytest.mark.skipif(not os.environ.get("CAUSALCAST_LARGE"), reason="set CAUSALCAST_LARGE=1")
 
 
-@pytest.mark.parametrize("name", [*CASES, *(pytest.param(name, marks=large) for name in LARGE)])
+@pytest.mark.parametrize("name", [*CASES, *(pytest.param(name, marks=pytest.mark.thorough) for name in LARGE)])
 def test_every_schedule(name):
     outcome = explore((CASES | LARGE)[name])
     assert outcome.found is None, outcome.found
@@ -116,7 +113,8 @@ WITHOUT = {
 
 
 @pytest.mark.parametrize(
-    "rule", [pytest.param(rule, marks=large if each[3] in LARGE else ()) for rule, each in WITHOUT.items()]
+    "rule",
+    [pytest.param(rule, marks=pytest.mark.thorough if each[3] in LARGE else ()) for rule, each in WITHOUT.items()],
 )
 def test_the_explorer_finds_a_rule_that_is_taken_out(rule, monkeypatch):
     owner, method, mutant, name, breach = WITHOUT[rule]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from dataclasses import replace
 
 import pytest
@@ -120,17 +119,14 @@ def test_the_explorer_finds_a_fork_that_replays_and_shrinks(reduce):
     assert explore(replace(case, broadcasts=(1, 0)), reduce=reduce).exhausted
 
 
-LONG = pytest.mark.skipif("CAUSALCAST_SEEDS" not in os.environ, reason="takes 10 to 20 s")
-
-
 @pytest.mark.parametrize(
     ("broadcasts", "restrictions"),
     [
         ((1, 0, 0), {"crashes": (0, 0, 1)}),
-        pytest.param((2, 0, 0), {"crashes": (0, 0, 1)}, marks=LONG),
-        pytest.param((2, 0, 0), {}, marks=LONG),
-        pytest.param((3, 0, 0), {"timers": 1}, marks=LONG),
-        pytest.param((1, 1, 0), {"timers": 1}, marks=LONG),
+        pytest.param((2, 0, 0), {"crashes": (0, 0, 1)}, marks=pytest.mark.thorough),
+        pytest.param((2, 0, 0), {}, marks=pytest.mark.thorough),
+        pytest.param((3, 0, 0), {"timers": 1}, marks=pytest.mark.thorough),
+        pytest.param((1, 1, 0), {"timers": 1}, marks=pytest.mark.thorough),
     ],
 )
 def test_three_members_with_one_rollback_and_one_absence_never_fork_in_silence(broadcasts, restrictions):

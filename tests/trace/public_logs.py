@@ -1,18 +1,20 @@
-"""Public logs with a known verdict: the whole file where the shared folder is there, else the excerpt beside this."""
+"""Public logs with a known verdict: an excerpt of each lies beside this, and the whole files are outside."""
 
 from __future__ import annotations
 
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import pytest
+
 from causalcast.trace.importers import ShivizPatterns, shiviz, tla
+from tests.outside import PUBLIC_DATA
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from causalcast.trace.importers import Item
 
-SHARED = Path(__file__).resolve().parents[3] / "shared" / "data"
 EXCERPTS = Path(__file__).with_name("data")
 
 AKKA = ShivizPatterns(
@@ -45,12 +47,12 @@ EVENTS = {
 """Events in the whole file and in the excerpt."""
 
 
-def items(name: str, *, excerpt: bool = False) -> list[Item]:
+def items(name: str, *, excerpt: bool = True) -> list[Item]:
     """Import a public log."""
-    folder = EXCERPTS if excerpt or not SHARED.is_dir() else SHARED
+    folder = EXCERPTS if excerpt else PUBLIC_DATA
     return list(LOGS[name](folder / name))
 
 
-def folders() -> list[bool]:
-    """Whether to use the excerpts: these always, the whole files where they are."""
-    return [True, False] if SHARED.is_dir() else [True]
+excerpt_and_whole = pytest.mark.parametrize(
+    "excerpt", [pytest.param(True, id="excerpt"), pytest.param(False, id="whole", marks=pytest.mark.outside)]
+)

@@ -24,18 +24,18 @@ from causalcast.trace.importers import (
     write_import,
 )
 from tests.trace.inputs import AB, CHILD, LINKED, PARENT, clocked, document, rejections, rows, span, write
-from tests.trace.public_logs import AKKA, EVENTS, LOGS, folders, items
+from tests.trace.public_logs import AKKA, EVENTS, LOGS, excerpt_and_whole, items
 
 # ------------------------------------------------------------------------------------------- public logs
 
 
 @pytest.mark.parametrize("name", LOGS)
-def test_every_event_of_a_public_log_is_imported(name: str) -> None:
-    for excerpt in folders():
-        found = items(name, excerpt=excerpt)
+@excerpt_and_whole
+def test_every_event_of_a_public_log_is_imported(name: str, excerpt: bool) -> None:
+    found = items(name, excerpt=excerpt)
 
-        assert len(clocked(found)) == EVENTS[name][excerpt]
-        assert rejections(found) == []
+    assert len(clocked(found)) == EVENTS[name][excerpt]
+    assert rejections(found) == []
 
 
 def test_a_log_in_another_form_is_not_imported_in_part_as_if_it_were_whole(tmp_path: Path) -> None:

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from conformance.servers import program
+from tests.effort import examples
 from tests.store.differential import in_substance, pair
 from tests.store.drawn import GROUPS
 from tests.store.engine import test_groups_against_redis as groups
 
-RUNS = int(os.environ.get("CAUSALCAST_STORE_RUNS", "120"))
+RUNS = examples(gate=120, full=1200)
 WRONG_RANGES = "set K V; bitpos K N 0|x ?1|x ?bit|x ?x; bitcount K 0|x ?1|x ?bit|x ?x"
 """Redis 7.0 checks these only for a key that exists."""
 

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import math
-import os
 import time
 from functools import partial
 
 import pytest
 
 from conformance.servers import program
+from tests.effort import examples
 from tests.store.differential import pair
 from tests.store.drawn import VALUES
 
-RUNS = int(os.environ.get("CAUSALCAST_STORE_RUNS", "300"))
+RUNS = examples(gate=300, full=3000)
 SHARED = [
     """hset K V V ?V ?V; hset K V V; hdel K V; hscan K 0 ?novalues; hscan K 0 match P ?novalues;
     hscan K 0 novalues count 1|17; hscan K 0 match novalues""",

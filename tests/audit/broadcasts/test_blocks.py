@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 from functools import partial
 from typing import TYPE_CHECKING
@@ -40,7 +39,7 @@ def deliveries_first(rng: random.Random, rows: list[Row]) -> list[Row]:
 @pytest.mark.soak
 def test_blocks_of_any_width_give_the_same_clock_and_result(tmp_path: Path) -> None:
     cycles = 0
-    for seed in range(int(os.environ.get("CAUSALCAST_BLOCK_SEEDS", examples(gate=40, full=80)))):
+    for seed in range(examples(gate=20, full=200)):
         rng = random.Random(seed)
         rows, crashed = rng.choice((trace, history))(seed)
         rows = (rows, spoil(rng, rows), deliveries_first(rng, rows))[seed % 3]

@@ -18,7 +18,7 @@ from tests.audit.carried import breaches, executions
 from tests.audit.local import run_audit
 from tests.effort import examples
 from tests.trace.inputs import document, span
-from tests.trace.public_logs import LOGS, folders, items
+from tests.trace.public_logs import LOGS, excerpt_and_whole, items
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -28,15 +28,15 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.parametrize("name", LOGS)
-def test_the_clocks_of_public_logs_are_valid(name: str) -> None:
-    for excerpt in folders():
-        found = breaches(items(name, excerpt=excerpt))
+@excerpt_and_whole
+def test_the_clocks_of_public_logs_are_valid(name: str, excerpt: bool) -> None:
+    found = breaches(items(name, excerpt=excerpt))
 
-        missing = found.pop("unlogged-send", 0)
-        assert not found
-        assert (missing > 0) == name.startswith("ewd998")
-        if name.startswith("ewd998") and not excerpt:
-            assert missing == 128
+    missing = found.pop("unlogged-send", 0)
+    assert not found
+    assert (missing > 0) == name.startswith("ewd998")
+    if name.startswith("ewd998") and not excerpt:
+        assert missing == 128
 
 
 def test_the_audit_judges_a_public_log_and_its_clocks(tmp_path: Path) -> None:

@@ -9,13 +9,13 @@ import pytest
 from causalcast.audit.broadcasts.findings.outputs import to_json
 from tests.audit.foreign_traces import shiviz_reliable_broadcast, synthetic, write_jsonl
 from tests.audit.local import judge, run_audit
-from tests.trace.public_logs import EXCERPTS, SHARED
+from tests.outside import PUBLIC_DATA
+from tests.trace.public_logs import EXCERPTS
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-SYNTHETIC = SHARED / "synthetic"
-needs_synthetic = pytest.mark.skipif(not SYNTHETIC.is_dir(), reason=f"optional traces are not at {SYNTHETIC}")
+SYNTHETIC = PUBLIC_DATA / "synthetic"
 
 VERDICTS: dict[str, list[tuple[str, str | None, str | None, str | None]]] = {
     "ok": [],
@@ -28,8 +28,27 @@ VERDICTS: dict[str, list[tuple[str, str | None, str | None, str | None]]] = {
 }
 
 
+SMALL_TRACES = {
+    "in order": ("0 S 0 1; 1 D 0 1; 1 S 1 1; 0 D 1 1; 2 D 0 1; 2 D 1 1", []),
+    "overtaken": ("0 S 0 1; 1 D 0 1; 1 S 1 1; 0 D 1 1; 2 D 1 1; 2 D 0 1", [("causal-order", "p2", "p1:1", "p0:1")]),
+    "twice": ("0 S 0 1; 1 D 0 1; 1 D 0 1", [("duplicate", "p1", "p0:1", None)]),
+    "gap": ("0 S 0 1; 0 S 0 2; 1 D 0 2", [("undelivered", "p1", "p0:1", None)]),
+    "own delivery": ("0 S 0 1; 0 D 0 1; 1 D 0 1", []),
+}
+
+
+@pytest.mark.parametrize("name", SMALL_TRACES)
+def test_small_traces_have_their_verdict(name: str, tmp_path: Path) -> None:
+    lines, verdict = SMALL_TRACES[name]
+    (tmp_path / "trace.txt").write_text(lines.replace("; ", "\n"))
+
+    cases = judge(synthetic(tmp_path / "trace.txt"))
+
+    assert [(c.kind, c.process, c.message, c.cause) for c in cases if c.root] == verdict
+
+
 @pytest.mark.parametrize("name", VERDICTS)
-@needs_synthetic
+@pytest.mark.outside
 def test_synthetic_traces_have_their_verdict(name: str) -> None:
     rows = synthetic(SYNTHETIC / f"{name}.txt", late=[6] if name == "m_latejoin" else [])
 
@@ -38,14 +57,14 @@ def test_synthetic_traces_have_their_verdict(name: str) -> None:
     assert [(c.kind, c.process, c.message, c.cause) for c in cases if c.root] == VERDICTS[name]
 
 
-@needs_synthetic
+@pytest.mark.outside
 def test_what_follows_from_one_missing_message_is_no_root() -> None:
     cases = judge(synthetic(SYNTHETIC / "m_gap.txt"))
 
     assert {(c.kind, c.process, c.cause) for c in cases if not c.root} == {("missing-cause", "p4", "p1:5")}
 
 
-@needs_synthetic
+@pytest.mark.outside
 def test_a_late_joiner_that_is_not_known_as_one_is_held_to_everything() -> None:
     cases = judge(synthetic(SYNTHETIC / "m_latejoin.txt"))
 
@@ -68,7 +87,7 @@ def test_an_unexcused_crash_is_undelivered() -> None:
     assert judge(rows, crashed=["node1"]) == []
 
 
-@needs_synthetic
+@pytest.mark.outside
 def test_the_whole_pipeline_agrees_on_a_known_trace(tmp_path: Path) -> None:
     trace = write_jsonl(synthetic(SYNTHETIC / "m_causal.txt"), tmp_path / "trace.jsonl")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 import random
 from collections import Counter
 from dataclasses import asdict, replace
@@ -21,12 +20,13 @@ from tests.audit.executions import FAULTS, mutate
 from tests.audit.local import judge, run_audit, table
 from tests.audit.logs import log
 from tests.audit.steady import Coming, Steady, Subscribing, Turning
+from tests.effort import examples
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 Row = dict[str, Any]
-SEEDS = int(os.environ.get("CAUSALCAST_WATCH_SEEDS", "14"))
+SEEDS = examples(gate=8, full=60)
 """Traces of each kind."""
 
 

@@ -46,6 +46,7 @@ main()
 
 @pytest.mark.timeout(600)
 @pytest.mark.long
+@pytest.mark.thorough
 @pytest.mark.spark
 def test_a_cluster_with_its_own_configuration_says_what_one_process_says(tmp_path: Path) -> None:
     (tmp_path / "trace").mkdir()

@@ -31,13 +31,13 @@ from tests.audit.histories.transactions import (
     violated,
 )
 from tests.effort import examples
+from tests.outside import PUBLIC_DATA
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
 DATA = Path(__file__).with_name("data")
-SHARED = Path(__file__).resolve().parents[4] / "shared" / "data"
 
 
 # ---------------------------------------------------------------------------------------- known verdicts
@@ -62,10 +62,31 @@ def test_histories_of_awdit_have_their_verdict(name: str) -> None:
     assert check_history(DATA / name).verdict == PUBLIC[name]
 
 
-@pytest.mark.skipif(not SHARED.is_dir(), reason="elle-cli's histories (EPL-2.0) are not in the repository")
+@pytest.mark.outside  # elle-cli's histories are under EPL-2.0
 @pytest.mark.parametrize("name", JEPSEN)
 def test_histories_of_jepsen_have_their_verdict(name: str) -> None:
-    assert violated(check_history(SHARED / name)) == JEPSEN[name]
+    assert violated(check_history(PUBLIC_DATA / name)) == JEPSEN[name]
+
+
+@pytest.mark.parametrize(
+    ("write", "read", "verdict"),
+    [
+        (":write, :value [3 8]", "[3 8]", "pass"),
+        (":write, :value [3 8]", "[3 nil]", "fail"),
+        (":add, :value [3 8]", "[3 #{8}]", "pass"),
+        (":add, :value [3 8]", "[3 #{}]", "fail"),
+    ],
+)
+def test_independent_keys_are_judged_in_named_sessions_beside_a_nemesis(tmp_path: Path, write, read, verdict) -> None:
+    rows = [
+        f'{{:process "ada", :type :invoke, :f {write}}}',
+        f'{{:process "ada", :type :ok, :f {write}}}',
+        '{:process :nemesis, :type :info, :f :cut, :value {["paris" 1] :done}}',
+        '{:process "ada", :type :invoke, :f :read, :value [3 nil]}',
+        f'{{:process "ada", :type :ok, :f :read, :value {read}}}',
+    ]
+
+    assert check(tmp_path, "\n".join(rows), "h.edn").verdict == verdict
 
 
 def test_a_list_that_loses_an_append_of_its_session_is_found_with_its_operations(tmp_path: Path) -> None:

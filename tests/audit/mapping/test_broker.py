@@ -16,6 +16,7 @@ from harness.ports import HOST, free_port
 from harness.processes import SyncChild
 from tests.audit.internals import run_command
 from tests.audit.local import run_audit
+from tests.outside import SAMPLES
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).parents[3]
 EXAMPLE = ROOT / "examples" / "audit" / "nats"
 MAPPING = EXAMPLE / "mapping.toml"
-RECORDED = ROOT.parent / "shared" / "inputs" / "nats"
+RECORDED = SAMPLES / "nats"
 
 
 @pytest.fixture(scope="module")
@@ -60,7 +61,15 @@ def test_one_mapping_gives_the_right_verdict(url: str, tmp_path: Path, capsys: p
         assert found["message"] in Path(found["file"]).read_text().splitlines()[found["line"] - 1]
 
 
-@pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded logs are not part of the project")
+def test_the_same_mapping_reads_the_services_logs_in_one_file(url: str, tmp_path: Path) -> None:
+    asyncio.run(runpy.run_path(str(EXAMPLE / "services.py"))["run"](url, tmp_path, "overtake"))
+    merged = tmp_path / "merged.jsonl"
+    merged.write_text("".join(log.read_text() for log in sorted(tmp_path.glob("*.log"))))
+
+    assert run_audit(merged, mapping=MAPPING).counts == {"causal-order": 50}
+
+
+@pytest.mark.outside
 def test_the_same_mapping_reads_merged_logs_of_other_services() -> None:
     healthy, slow = (run_audit(RECORDED / f"{name}.jsonl", mapping=MAPPING) for name in ("ok", "overtake"))
 

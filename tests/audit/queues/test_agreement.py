@@ -21,7 +21,7 @@ from tests.audit.local import run_audit
 from tests.audit.mapping.logs import json_lines, write
 from tests.audit.queues.brute_force import cases_in, judge
 from tests.audit.queues.runs import LIFETIME, Setting, faulty_run, healthy_run, mapping
-from tests.effort import THOROUGH, examples
+from tests.effort import examples
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -95,7 +95,7 @@ def test_spark_finds_it_in_rows_of_any_order(spark: SparkSession, limits, seed: 
     assert not spark.sql("SHOW VIEWS LIKE 'causalcast_*_pieces'").collect()
 
 
-@pytest.mark.skipif(not THOROUGH, reason="another run on Spark is too dear for the gate")
+@pytest.mark.thorough
 def test_both_engines_write_the_same_on_files_in_pieces(spark: SparkSession, tmp_path: Path, limits) -> None:
     limits(reader, SPAN_BYTES=20_000)
     _, logged = faulty_run(random.Random(0), Setting())

@@ -12,13 +12,14 @@ import pytest
 from causalcast.audit import InputUnusable
 from harness.store_sites import redis_server
 from tests.audit.local import run_audit
+from tests.outside import SAMPLES
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ROOT = Path(__file__).parents[3]
 EXAMPLE = ROOT / "examples" / "audit" / "redis"
-RECORDED = ROOT.parent / "shared" / "inputs" / "queues"
+RECORDED = SAMPLES / "queues"
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +53,18 @@ def test_each_fault_is_named_and_nothing_else(url: str, tmp_path: Path, fault: s
         assert f'"{line.message}"' in line.text
 
 
-@pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded logs are not part of the project")
+def test_the_offered_mapping_judges_the_example(url: str, tmp_path: Path) -> None:
+    logs = tmp_path / "logs"
+    logs.mkdir()
+    subprocess.run([sys.executable, EXAMPLE / "billing.py", url, logs, "trim"], check=True)
+    with pytest.raises(InputUnusable) as refusal:
+        run_audit(logs)
+    (offered := tmp_path / "offered.toml").write_text(refusal.value.offer.replace("# grace = 60", "grace = 0"))
+
+    assert run_audit(logs, mapping=offered).counts == {"lost": 15}
+
+
+@pytest.mark.outside
 def test_the_offered_mapping_judges_recorded_runs_whose_clocks_disagree(tmp_path: Path) -> None:
     with pytest.raises(InputUnusable) as refusal:
         run_audit(RECORDED / "redis-ok")

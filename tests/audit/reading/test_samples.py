@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from causalcast.cli import app
+from tests.outside import SAMPLES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
 
     Command = Callable[..., tuple[Any, str]]
 
-SAMPLES = Path(__file__).resolve().parents[4] / "shared" / "inputs"
-pytestmark = pytest.mark.skipif(not SAMPLES.is_dir(), reason="the samples are not beside this checkout")
+pytestmark = pytest.mark.outside
 TLC = r'State \d+: <(?<event>.*)>\n/\\ Host = (?<host>\S+)\n/\\ Clock = "(?<clock>.*)"'
 LOCAL = ("--engine", "local", "--json")
 

@@ -1,12 +1,8 @@
-"""Every type against its specification: after each step of random schedules, and in all orders of a few operations.
-
-`DATATYPE_SCHEDULES=10000 DATATYPE_OPERATIONS=4` is the long form.
-"""
+"""Every type against its specification: after each step of random schedules, and in all orders of a few operations."""
 
 from __future__ import annotations
 
 import itertools
-import os
 import random
 
 import pytest
@@ -19,8 +15,9 @@ from tests.datatypes.schedules import (
     schedule,
 )
 from tests.datatypes.specification import value_of
+from tests.effort import examples
 
-OPERATIONS = int(os.environ.get("DATATYPE_OPERATIONS", "3"))
+OPERATIONS = examples(gate=3, full=4)
 
 
 @pytest.fixture(autouse=True)

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import os
 from collections import Counter
 
 import pytest
@@ -13,9 +12,10 @@ from causalcast.datatypes.crdts.register import Register
 from causalcast.testing import Cluster
 from tests.datatypes import internals
 from tests.datatypes.network import Network
+from tests.effort import examples
 
 MARKER = "stays-in-europe"
-SEEDS = int(os.environ.get("CAUSALCAST_SEEDS", "2"))
+SEEDS = examples(gate=1, full=20)
 
 
 @pytest.fixture

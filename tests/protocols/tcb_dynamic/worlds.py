@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 from typing import TYPE_CHECKING, Any
 
@@ -10,6 +9,7 @@ from causalcast.protocols import stack
 from causalcast.simulation.world.properties import Judge, own_tables
 from causalcast.simulation.world.steps import CrashStep, Fire, JoinStep, LeaveStep, Receive, Suspect, Take
 from causalcast.simulation.world.world import World
+from tests.effort import examples
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -138,4 +138,4 @@ CHURN: dict[str, dict[str, Any]] = {
 }
 
 
-SEEDS = range(int(os.environ.get("CAUSALCAST_SEEDS", "8")))
+SEEDS = range(examples(gate=5, full=100))

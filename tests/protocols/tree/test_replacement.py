@@ -1,8 +1,7 @@
-"""Inner nodes and roots of `locamu` that are replaced. CAUSALCAST_TREE_SCHEDULES sets how many random schedules."""
+"""Inner nodes and roots of `locamu` that are replaced."""
 
 from __future__ import annotations
 
-import os
 import random
 from dataclasses import replace
 
@@ -17,9 +16,10 @@ from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
 from causalcast.simulation.world import world as w
 from causalcast.simulation.world.properties import judge_world, own_tables
+from tests.effort import examples
 from tests.protocols.tree.schedules import Play
 
-SEEDS = range(int(os.environ.get("CAUSALCAST_TREE_SCHEDULES", "5")))
+SEEDS = range(examples(gate=3, full=50))
 
 
 def name_of(identity):

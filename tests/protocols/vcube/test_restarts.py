@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import replace
 
 import pytest
@@ -18,11 +17,11 @@ from causalcast.protocols.pubsub.vcube_ps import VCubePS
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
 from causalcast.simulation.world.world import Restart, World
+from tests.effort import examples
 from tests.protocols.vcube.worlds import Run
 
 CUBES = [name for name, entry in STACKS.items() if isinstance(entry, hypercube_state.CubeStack)]
-SEEDS = range(int(os.environ.get("CAUSALCAST_CUBE_SCHEDULES", "1")))
-"""CAUSALCAST_CUBE_SCHEDULES=100 is a thorough run."""
+SEEDS = range(examples(gate=1, full=20))
 
 
 def schedule(entry, seed, **faults):

@@ -17,6 +17,7 @@ from causalcast.runtime.hosts.dynamic import transfer
 from causalcast.runtime.hosts.state import StateTable, TableCopy
 from causalcast.runtime.journal.journal import Journal
 from tests.clock import until
+from tests.effort import examples
 from tests.runtime.cluster import run
 from tests.runtime.counters import counters
 from tests.runtime.crowd import audited, configuration
@@ -390,7 +391,7 @@ def test_closing_on_a_full_disk_says_that_writes_are_lost(tmp_path, monkeypatch,
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", range(int(os.environ.get("CAUSALCAST_DEPLOYS", "2"))))
+@pytest.mark.parametrize("seed", range(examples(gate=1, full=20)))
 def test_replicas_agree_after_overlapping_kills_deploys_and_lost_disks(tmp_path: Path, seed: int, limits) -> None:
     limits(WELCOME_S=0.1)
     draw = random.Random(seed)

@@ -1,7 +1,6 @@
 """A process is killed at random moments under load, and ends with the data of members that were not.
 
 It has two members: one keeps a state by `apply`, the other writes each message into SQLite by `redeliver`.
-`CAUSALCAST_KILLS=200` is the long form.
 """
 
 from __future__ import annotations
@@ -24,6 +23,7 @@ from causalcast.audit import assert_causal
 from causalcast.runtime.journal import journal
 from harness.ports import free_address
 from tests.clock import until
+from tests.effort import examples
 from tests.runtime.cluster import run
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from causalcast import Event, Group, Message
 
-KILLS = int(os.environ.get("CAUSALCAST_KILLS", "8"))
+KILLS = examples(gate=8, full=50)
 
 
 def member(name: str, folder: Path, at: dict[str, str], **options: Any) -> Group:

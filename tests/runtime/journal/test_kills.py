@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import signal
 import subprocess
@@ -19,6 +18,7 @@ import pytest
 from causalcast.trace.reader import read_jsonl
 from harness.ports import free_ports
 from harness.processes import SyncChild
+from tests.effort import examples
 from tests.runtime.journal.lives import Lifecycle
 from tests.waiting import PATIENCE_S
 
@@ -181,6 +181,5 @@ def kill_in_turn(members: Members, number: int, kills: Counter[str], draw: rando
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("stack", ["tcb", "tcb-dynamic"])
 def test_kills_at_any_moment(tmp_path: Path, stack: str) -> None:
-    """Six; `CAUSALCAST_KILLS=200` for a long run."""
-    number = int(os.environ.get("CAUSALCAST_KILLS", "6"))
+    number = examples(gate=6, full=50)
     kill_often(tmp_path, number, 15 * number, stack)

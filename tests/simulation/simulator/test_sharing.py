@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 from typing import Any
 
@@ -16,8 +15,9 @@ from causalcast.protocols import STACKS
 from causalcast.simulation import Broadcasts, Network, Publications, Simulator, Uniform, process_names
 from causalcast.simulation.model.distributions import NS_PER_MS
 from causalcast.simulation.simulator import shared_tcb as tcb_sharing
+from tests.effort import examples
 
-RUNS = int(os.environ.get("SHARING_RUNS", "30"))
+RUNS = examples(gate=15, full=200)
 
 
 def course(seed: int) -> list[object]:

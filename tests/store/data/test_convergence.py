@@ -1,4 +1,4 @@
-"""Random commands at several sites under random schedules. `CAUSALCAST_STORE_RUNS` lengthens the search."""
+"""Random commands at several sites under random schedules."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Journals that go back in time: members become equal or say that they cannot, and nothing is given up unseen."""
 
 import asyncio
-import os
 import random
 import shutil
 
@@ -13,6 +12,7 @@ from causalcast.runtime.hosts.dynamic.rejoin import Rejoin
 from causalcast.runtime.transport.frames import LinkError
 from harness.ports import free_address
 from tests.clock import run, until
+from tests.effort import examples
 from tests.runtime.internals import (
     BE_ADMITTED,
     COPY_STATE,
@@ -25,7 +25,7 @@ from tests.runtime.internals import (
     move_journals,
 )
 
-SEEDS = int(os.environ.get("CAUSALCAST_SEEDS", "4"))
+SEEDS = examples(gate=2, full=40)
 
 
 class Service:

@@ -30,10 +30,11 @@ from causalcast.runtime.hosts.dynamic import admission, bootstrap
 from causalcast.runtime.links.rpc import PeerAnswer, Question
 from causalcast.testing import Cluster
 from causalcast.trace import read_jsonl
+from tests.effort import examples
 from tests.runtime.internals import folder_of, reopen, start_task
 
 MARKER = b"stays-in-europe"
-SEEDS = int(os.environ.get("CAUSALCAST_SEEDS", "2"))
+SEEDS = examples(gate=1, full=20)
 
 
 class Site:

@@ -1,4 +1,4 @@
-"""Random schedules of sites with homes. `CAUSALCAST_STORE_RUNS=3000` gives 100 of each kind, and tries every rule."""
+"""Random schedules of sites with homes. `make test-thorough` draws 100 of each kind, and tries every rule."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import math
 import pytest
 
 from harness.linearizability import Call, is_linearizable
+from tests.effort import examples
 from tests.store.engine.homes.homes_rules import RULES, TABLES, take_out
 from tests.store.engine.homes.homes_world import SCENARIOS, ViolationError, run
-from tests.store.world import RUNS
 
 pytestmark = pytest.mark.usefixtures("two_databases")
 
-SEEDS = max(RUNS // 60, 1)
+SEEDS = examples(gate=1, full=50)
 QUICKLY_MISSED = {  # the first seed that misses it
     "an entry needs a majority": 0,
     "a term needs a majority": 0,
@@ -40,7 +40,7 @@ def test_rare_schedules_with_new_tables(seed):
     assert run(seed, TABLES)["table"]
 
 
-@pytest.mark.parametrize("rule", RULES if SEEDS > 1 else QUICKLY_MISSED)
+@pytest.mark.parametrize("rule", examples(gate=QUICKLY_MISSED, full=RULES))
 def test_a_schedule_fails_without_the_rule(monkeypatch, rule):
     scenario, *change = RULES[rule]
     take_out(monkeypatch, *change)

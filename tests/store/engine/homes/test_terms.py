@@ -15,8 +15,8 @@ from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
 from causalcast.store.data.operations import HomeEntry, LogId, Position, Term
 from causalcast.store.engine.homes.terms import NO_ENTRY, HomeLog, HomeTerms
+from tests.effort import examples
 from tests.store.engine.homes.homes_rules import RULES, take_out
-from tests.store.world import RUNS
 
 NOBODY = Roster(())
 
@@ -140,7 +140,7 @@ LARGE_CASES = {
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("case", CASES | LARGE_CASES if RUNS > 60 else CASES)
+@pytest.mark.parametrize("case", examples(gate=CASES, full=CASES | LARGE_CASES))
 def test_every_request_is_applied_once_and_in_one_order_everywhere(case):
     outcome = (CASES | LARGE_CASES)[case]()
     assert outcome.exhausted, outcome.found

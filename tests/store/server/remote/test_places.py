@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import os
 import random
 
 import pytest
@@ -12,11 +11,12 @@ import pytest
 from causalcast.store.data.operations import Place
 from causalcast.store.engine.places import moving
 from tests import clock
+from tests.effort import examples
 from tests.store.engine import internals
 from tests.store.server.nearby import ROUND_TRIP_S, run
 from tests.store.server.placed import EU, STRICT_EU, THREE, placed, whole
 
-RUNS = int(os.environ.get("CAUSALCAST_PLACES_RUNS", "1"))
+RUNS = examples(gate=1, full=10)
 
 pytestmark = pytest.mark.usefixtures("no_defects")
 
