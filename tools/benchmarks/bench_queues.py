@@ -27,7 +27,7 @@ from benchmarks.queue_logs import MAPPING, PLAIN_QUERIES, lost_among, write_logs
 from benchmarks.report import Case, write
 from benchmarks.spark_cluster import cluster
 from causalcast.audit import run_audit
-from causalcast.audit.engine.session import SQL_PARTITION_BYTES, spark_session
+from causalcast.audit.engine.session import spark_session
 from harness.processes import SyncChild
 
 if TYPE_CHECKING:
@@ -37,7 +37,6 @@ MILLION: Final = 1_000_000
 SIZES: Final = (5 * MILLION, 50 * MILLION)
 SMALL: Final = 5_000
 SMALL_ROUNDS: Final = 5
-_EVENTS_IN_A_PARTITION: Final = SQL_PARTITION_BYTES // 150
 _AS_A_BROADCAST: Final = {
     "fields": {"process": ["grp", "process"], "event": "kind", "id": "id", "topic": "topic", "time": "time"},
     "events": {"broadcast": "publish", "deliver": "handle"},
@@ -108,10 +107,6 @@ def descendants_cpu() -> float:
 def drive(logs: str, events: int, master: str) -> None:
     """Audit on the cluster, print the driver's memory, and wait while the executors still run."""
     with spark_session(master) as session:
-        # The cluster's own settings are for the quick start of small jobs.
-        session.conf.set("spark.sql.codegen.wholeStage", "true")
-        session.conf.set("spark.sql.codegen.factoryMode", "FALLBACK")
-        session.conf.set("spark.sql.shuffle.partitions", events // _EVENTS_IN_A_PARTITION + 2)
         check(run_audit(logs, mapping=MAPPING).counts, events)
         gateway: Any = session.sparkContext._gateway
         print(peak_mib("self") + peak_mib(gateway.proc.pid), flush=True)

@@ -11,7 +11,7 @@ from causalcast.extras import require
 
 if TYPE_CHECKING:
     from causalcast.audit.pipeline import SessionAudit, audit_in_session, run_audit
-    from causalcast.audit.queues.stream import monitor_queue
+    from causalcast.audit.queues.monitor.stream import as_kafka_records, monitor_queue
     from causalcast.audit.testing import assert_causal
     from causalcast.audit.watching import WatchResult, watch
 
@@ -24,6 +24,7 @@ __all__ = [
     "QueueFinding",
     "SessionAudit",
     "WatchResult",
+    "as_kafka_records",
     "assert_causal",
     "audit_in_session",
     "monitor_queue",
@@ -31,7 +32,8 @@ __all__ = [
     "watch",
 ]
 _MODULES = {
-    "monitor_queue": "queues.stream",
+    "monitor_queue": "queues.monitor.stream",
+    "as_kafka_records": "queues.monitor.stream",
     "assert_causal": "testing",
     "watch": "watching",
     "WatchResult": "watching",

@@ -27,6 +27,7 @@ from causalcast.audit.engine.frames import collected, is_frame
 from causalcast.audit.engine.progress import step
 from causalcast.audit.engine.session import is_connect, spark_session
 from causalcast.audit.errors import AuditError, InputUnusable
+from causalcast.audit.kafka import KafkaTopic
 from causalcast.audit.mapping.file import LogMapping, MappingSource, load_mapping
 from causalcast.audit.mapping.files import find_logs
 from causalcast.audit.mapping.offer import MOST_RECORDS, add_offer, offer_for, offer_for_rows
@@ -37,7 +38,7 @@ from causalcast.audit.rules import AuditRules, Wildcards
 from causalcast.model.properties import ACROSS_TOPICS, NAMED, is_further
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
     from pyspark.sql import DataFrame, SparkSession
 
@@ -68,6 +69,9 @@ def run_audit(  # noqa: PLR0913 - the options of the command
     across_topics: bool | None = None,
     wildcards: Wildcards = "auto",
     mapping: MappingSource | None = None,
+    topic: str | None = None,
+    group: str | None = None,
+    kafka_options: Mapping[str, str] | None = None,
     progress: Callable[[str], None] | None = None,
 ) -> AuditResult:
     """Audit traces, as `causalcast audit` does.
@@ -93,6 +97,9 @@ def run_audit(  # noqa: PLR0913 - the options of the command
             first of these that a subscription has the form of.
         mapping: for logs in their own shape, the path of a mapping file, the name of a preset, or the tables of a
             mapping as a dictionary. Its options count where these arguments say nothing.
+        topic: for a queue, `kafka://HOST:PORT/TOPIC`: its records are what was published.
+        group: the consumer group of `topic` that is audited. Its committed offsets tell skipped from waiting.
+        kafka_options: further settings of the client librdkafka, such as those for authentication.
         progress: called with a short sentence at the start of each step, and from another thread while it lasts.
 
     Raises:
@@ -106,6 +113,7 @@ def run_audit(  # noqa: PLR0913 - the options of the command
         raise InputUnusable(f"the local engine has no master: leave out {master}, or choose the engine spark")
     rules = AuditRules(members_throughout, grace, across_topics, wildcards)
     audit = replace(_Audit.of(sources, crashed, processes, properties, rules, mapping), gaps=gaps)
+    record = _record(audit.mapping, topic, group, kafka_options)
     with named_errors(out), contextlib.ExitStack() as stack:
         # Mistakes in paths show before Spark's start; a URI may need Spark's connectors.
         remote = engine == "spark" and any(map(is_remote, (*audit.names, out or "")))
@@ -118,7 +126,7 @@ def run_audit(  # noqa: PLR0913 - the options of the command
             session = audit.table.sparkSession
         elif engine == "spark" and session is None:
             session = stack.enter_context(_session(master, progress))
-        if (queue := audit.of_queue(progress)) is not None:
+        if (queue := audit.of_queue(progress, record)) is not None:
             return queue.run(session, folder, report=report)
         runner = LocalEngine(progress) if session is None else stack.enter_context(_spark(session, kept, progress))
         result = audit.of_broadcast().run(runner, kept, folder)
@@ -158,6 +166,9 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
     across_topics: bool | None = None,
     wildcards: Wildcards = "auto",
     mapping: MappingSource | None = None,
+    topic: str | None = None,
+    group: str | None = None,
+    kafka_options: Mapping[str, str] | None = None,
     progress: Callable[[str], None] | None = None,
 ) -> SessionAudit:
     """Audit paths or a DataFrame in a session, classic or Connect, which keeps its settings and goes on afterwards.
@@ -168,9 +179,10 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
 
     rules = AuditRules(members_throughout, grace, across_topics, wildcards)
     audit = _Audit.of(sources, crashed, processes, properties, rules, mapping)
+    record = _record(audit.mapping, topic, group, kafka_options)
     with named_errors(None), tempfile.TemporaryDirectory() as folder, _connectors_of(session), audit.offering(None):
         audit = audit.listed(None)
-        if (queue := audit.of_queue(progress)) is not None:
+        if (queue := audit.of_queue(progress, record)) is not None:
             result, tables = queue.in_session(session)
             return SessionAudit(result, **tables)
         with _spark(session, None, progress) as engine:
@@ -251,7 +263,7 @@ class _Audit:
         """Merge the arguments with the options of the mapping, check both, and tell what kind of source was given."""
         if (mapping := None if mapped is None else load_mapping(mapped)) is not None:
             if mapping.promise is not None:
-                _refuse_options_of_a_broadcast(crashed, processes, properties, rules)
+                refuse_options_of_a_broadcast(crashed, processes, properties, rules)
             said = mapping.options
             crashed = crashed or said.crashed
             rules = said.rules(rules)
@@ -286,7 +298,7 @@ class _Audit:
             return cls(("rows",), given, *asked)
         return cls(tuple(os.fspath(each) for each in given), None, *asked)
 
-    def of_queue(self, say: Callable[[str], None] | None) -> QueueAudit | None:
+    def of_queue(self, say: Callable[[str], None] | None, record: tuple[KafkaTopic, str] | None) -> QueueAudit | None:
         """Return the audit of a queue, if the mapping is that of one."""
         if self.mapping is None or self.mapping.promise is None:
             return None
@@ -294,7 +306,7 @@ class _Audit:
 
         frame = self.table if is_frame(self.table) else None
         table = self.table if frame is None else None
-        return QueueAudit(self.mapping, self.names, self.inputs, table, frame, self.rules.grace, say)
+        return QueueAudit(self.mapping, self.names, self.inputs, table, frame, self.rules.grace, say, record)
 
     def of_broadcast(self) -> BroadcastAudit:
         """Return the audit of a trace, or of the logs of a broadcast."""
@@ -326,9 +338,23 @@ class _Audit:
             raise
 
 
-def _refuse_options_of_a_broadcast(
+def _record(
+    mapping: LogMapping | None, topic: str | None, group: str | None, options: Mapping[str, str] | None
+) -> tuple[KafkaTopic, str] | None:
+    """Return the topic and the group that are audited, if any. Raises `InputUnusable` if only a part is given."""
+    if topic is None and group is None and not options:
+        return None
+    if not (topic and group):
+        raise InputUnusable("to compare the logs with a topic, give both --topic kafka://HOST:PORT/TOPIC and --group")
+    if mapping is None or mapping.promise is None:
+        raise InputUnusable("--topic needs the --mapping of a queue, with the fields partition and offset")
+    return KafkaTopic.at(topic, options), group
+
+
+def refuse_options_of_a_broadcast(
     crashed: Collection[str], processes: object, properties: Collection[str] | None, rules: AuditRules
 ) -> None:
+    """Raise `InputUnusable` if the audit of a queue is given an option that only a broadcast has."""
     given = {
         "crashed": crashed,
         "processes": processes,

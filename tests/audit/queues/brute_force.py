@@ -27,10 +27,8 @@ def cases_in(rows: Iterable[Record]) -> list[Case]:
     return sorted((Case(*(row[name] for name in Case._fields)) for row in rows), key=repr)
 
 
-def judge(
-    happened: list[Record], setting: Setting, *, has_lines: bool, by_lines: bool, forgets: bool = False
-) -> list[Case]:
-    """Return what is violated or undecided in a whole run. `forgets` is for a stream."""
+def judge(happened: list[Record], setting: Setting, *, has_lines: bool, by_lines: bool) -> list[Case]:
+    """Return what is violated or undecided in a whole run."""
     events = [each | {"line": n * has_lines, "sure_line": n * by_lines} for n, each in enumerate(happened)]
     events.sort(key=lambda each: (each["time"], each["line"], each["event"], each["process"], each["id"]))
     found = []
@@ -42,7 +40,7 @@ def judge(
                 (*verdict, message) for message in stories for verdict in _of_message(stories[message], setting)
             ]
             verdicts += _of_order(list(stories.values()), setting)
-            verdicts += [] if setting.has_publisher else _of_gaps(mine, setting, forgets)
+            verdicts += [] if setting.has_publisher else _of_gaps(mine, setting)
             found += [Case(kind, status, group, topic, *messages) for kind, status, *messages in verdicts]
     return sorted(found, key=repr)
 
@@ -110,13 +108,9 @@ def _of_order(stories: list[list[Record]], setting: Setting) -> Iterator[tuple[s
                 yield "out-of-order", "undecided", done["id"], next_done["id"]
 
 
-def _of_gaps(events: list[Record], setting: Setting, forgets: bool) -> Iterator[tuple[str, ...]]:
+def _of_gaps(events: list[Record], setting: Setting) -> Iterator[tuple[str, ...]]:
     for partition in (0, 1) if setting.delivery != "at-most-once" else ():
-        times: dict[int, list[int]] = {}
-        for each in events:
-            if each["partition"] == partition:
-                times.setdefault(each["offset"], []).append(each["time"])
-        for low, high in itertools.pairwise(sorted(times)):
+        offsets = {each["offset"] for each in events if each["partition"] == partition}
+        for low, high in itertools.pairwise(sorted(offsets)):
             if high > low + 1:
-                status = "undecided" if forgets and max(times[low]) > min(times[high]) else "violated"
-                yield "lost", status, f"{partition}/{low + 1}", f"{partition}/{high - 1}"
+                yield "lost", "violated", f"{partition}/{low + 1}", f"{partition}/{high - 1}"

@@ -1,10 +1,8 @@
-"""DuckDB, Spark and the stream find in random runs just what the brute-force judge finds."""
+"""Both engines find in random runs just what the brute-force judge finds."""
 
 from __future__ import annotations
 
-import json
 import random
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import pyarrow as pa
@@ -13,8 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from causalcast.audit import audit_in_session, monitor_queue
-from causalcast.audit.queues import batch
+from causalcast.audit import audit_in_session
+from causalcast.audit.queues import stages
 from causalcast.audit.reading import reader
 from harness.limits import set_limits
 from tests.audit.local import run_audit
@@ -28,7 +26,6 @@ if TYPE_CHECKING:
 
     from pyspark.sql import SparkSession
 
-    from tests.audit.queues.runs import Record
 
 COLUMNS = "time long, process string, event string, id string, topic string, group string, key string"
 COLUMNS += ", partition long, offset long"
@@ -53,7 +50,12 @@ def test_duckdb_finds_what_brute_force_finds(tmp_path_factory: pytest.TempPathFa
     table = pa.table({name: [each.get(name) for each in logged] for name in {k for each in logged for k in each}})
 
     with pytest.MonkeyPatch.context() as patch:
-        set_limits(batch, SLICE_ROWS=chance.choice([3, 40, 10**6]), assign=patch.setattr)
+        set_limits(
+            stages,
+            SLICE_ROWS=chance.choice([3, 40, 10**6]),
+            BUCKET_ROWS=chance.choice([300, 10**6]),
+            assign=patch.setattr,
+        )
         run_audit(chance.choice([logged, table]), mapping=mapped, out=out)
 
     assert cases_in(pq.read_table(out / "findings.parquet").to_pylist()) == judge(
@@ -80,7 +82,7 @@ def test_a_healthy_run_passes_wherever_its_logs_are_cut_and_fails_with_a_loss_in
 
 @pytest.mark.parametrize(("seed", "setting"), ON_SPARK)
 def test_spark_finds_it_in_rows_of_any_order(spark: SparkSession, limits, seed: int, setting: Setting) -> None:
-    limits(batch, SLICE_ROWS=40, MOST_BROADCAST=seed % 2 * 10**6)
+    limits(stages, SLICE_ROWS=40, BUCKET_ROWS=300)
     chance = random.Random(seed)
     happened, logged = faulty_run(chance, setting)
     chance.shuffle(logged)
@@ -92,7 +94,6 @@ def test_spark_finds_it_in_rows_of_any_order(spark: SparkSession, limits, seed: 
     handled = {(each["group"], each["id"]) for each in happened if each["event"] == "acknowledged"}
     assert sum(row.handled for row in audit.groups.collect()) == len(handled)
     assert sum(row.handled for row in audit.lag.collect()) == len(handled)
-    assert not spark.sql("SHOW VIEWS LIKE 'causalcast_*_pieces'").collect()
 
 
 @pytest.mark.thorough
@@ -109,48 +110,3 @@ def test_both_engines_write_the_same_on_files_in_pieces(spark: SparkSession, tmp
     for name in ("findings", "excused", "groups", "lag"):
         one, other = (pq.read_table(tmp_path / engine / f"{name}.parquet").to_pylist() for engine in ("local", "spark"))
         assert sorted(one, key=repr) == sorted(other, key=repr)
-
-
-def as_kafka(records: list[Record | str], first_offset: int) -> pa.Table:
-    rows = len(records)
-    return pa.table(
-        {
-            "key": pa.nulls(rows, pa.binary()),
-            "value": [(each if isinstance(each, str) else json.dumps(each)).encode() for each in records],
-            "topic": ["logs"] * rows,
-            "partition": pa.array([0] * rows, pa.int32()),
-            "offset": list(range(first_offset, first_offset + rows)),
-            "timestamp": [datetime.now(UTC)] * rows,
-        }
-    )
-
-
-@pytest.mark.parametrize(("seed", "setting"), ON_SPARK)
-def test_the_stream_finds_it_once_across_a_restart_and_then_forgets(
-    spark: SparkSession, tmp_path: Path, seed: int, setting: Setting
-) -> None:
-    happened, logged = faulty_run(random.Random(seed), setting, messages=500)
-    in_the_future = logged[0] | {"id": "odd", "time": 3 * 10**12}
-    much_later = logged[-1] | {"id": "last", "event": "acknowledged", "time": logged[-1]["time"] + 600_000}
-    middle = len(logged) * 9 // 10
-    parts = [[*logged[:middle], in_the_future, '{"event": "acknow'], [*logged[middle:], much_later]]
-    (source := tmp_path / "source").mkdir()
-    found_so_far = []
-
-    for number, part in enumerate(parts):
-        pq.write_table(as_kafka(part, number * len(parts[0])), source / f"{number}.parquet")
-        lines = spark.readStream.schema(KAFKA).parquet(str(source))
-        writer = monitor_queue(lines, setting.mapping(GRACE)).writeStream.trigger(availableNow=True)
-        query = writer.start(str(tmp_path / "found"), "parquet", checkpointLocation=str(tmp_path / "checkpoint"))
-        query.awaitTermination()
-        found_so_far.append(
-            [row for file in tmp_path.glob("found/*.parquet") for row in pq.read_table(file).to_pylist()]
-        )
-
-    unreadable = [row for row in found_so_far[-1] if row["kind"] == "unreadable"]
-    found = [row for row in found_so_far[-1] if row["kind"] != "unreadable"]
-    assert cases_in(found) == judge(happened, setting, has_lines=True, by_lines=False, forgets=True)
-    assert len(unreadable) < len(found_so_far[0]) < len(found)
-    places = sorted((line["file"], line["line"]) for row in unreadable for line in row["evidence"])
-    assert places == [("logs/0", middle), ("logs/0", middle + 1)]
-    assert max(operator["numRowsTotal"] for operator in query.lastProgress["stateOperators"]) == 1

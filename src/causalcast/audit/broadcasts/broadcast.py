@@ -22,12 +22,13 @@ from causalcast.audit.broadcasts.findings.file import FindingsFile
 from causalcast.audit.broadcasts.findings.outputs import ENTITLEMENTS, FINDINGS, write_table
 from causalcast.audit.broadcasts.intake import Intake, Translation, read_connected, read_files, read_tables
 from causalcast.audit.broadcasts.logs.further import check_names, judge_further
-from causalcast.audit.broadcasts.mapped.intake import numbered_rows, read_logs, read_rows
+from causalcast.audit.broadcasts.mapped.intake import read_logs, read_rows
 from causalcast.audit.broadcasts.stages import judge
 from causalcast.audit.engine.base import LocalEngine, StageEngine
 from causalcast.audit.engine.frames import collected, is_frame
 from causalcast.audit.engine.progress import step
 from causalcast.audit.errors import FolderNotShared, InputUnusable
+from causalcast.audit.mapping.frames import log_rows
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import BadRows, name_notes, parser_notes, time_notes, void_notes
 from causalcast.audit.reading.sources import Inputs, refuse_changed
@@ -102,7 +103,7 @@ class BroadcastAudit:
         if not is_frame(table):
             return read(engine, [table], self.names[0])
         if self.mapping is not None:
-            table = numbered_rows(table, self.mapping)
+            table = log_rows(table, self.mapping)
         if isinstance(engine, LocalEngine):
             return read(engine, [collected(table)], self.names[0])
         partitions = table.sparkSession.conf.get("spark.sql.shuffle.partitions") or ""

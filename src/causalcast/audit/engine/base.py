@@ -76,6 +76,9 @@ class StageEngine(Protocol):
     def run(self, name: str, stage: Callable[[Any], Iterable[T | Keep]], tasks: Tasks) -> Output[T]:
         """Run a stage on each task; `name` is shown as progress."""
 
+    def fetch(self, kept: Tasks) -> Iterator[list[Any]]:
+        """Yield the values of each kept task in this process, one task after the other."""
+
     def close(self) -> None:
         """Free the values that the stages so far have kept. The engine can still be used."""
 
@@ -95,6 +98,9 @@ class LocalEngine:
             for task in tasks:
                 done.append(list(stage(task)))
         return routed(value for values in done for value in values)
+
+    def fetch(self, kept: Tasks) -> Iterator[list[Any]]:
+        yield from kept
 
     def close(self) -> None:
         pass

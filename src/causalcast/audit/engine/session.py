@@ -25,6 +25,7 @@ from causalcast.audit.engine.tuning import (
     PANDAS_3,
     environment_for,
     is_local,
+    maven_name,
     settings_for,
     submit_arguments,
 )
@@ -40,10 +41,6 @@ CONNECT_SECONDS: Final = 15.0
 """The time that a Connect server has to accept the connection. PySpark itself would try for ten minutes."""
 _INTERRUPTED: Final = ("KeyboardInterrupt while sending command", "Exception while sending command")
 """What py4j logs on Ctrl-C. The second message appears if Ctrl-C comes while Spark starts."""
-COMPILED_FROM: Final = 8 * 2**20
-"""Bytes of logs from which on compiling the plans of SQL takes less time than it saves."""
-SQL_PARTITION_BYTES: Final = 64 * 2**20
-"""Bytes of logs for each partition of a shuffle in SQL."""
 _GIVEN: Final[ContextVar[SparkSession | None]] = ContextVar("session", default=None)
 
 
@@ -61,12 +58,14 @@ class _Own:
 
 
 @contextlib.contextmanager
-def spark_session(master: str | None, given: SparkSession | None = None) -> Iterator[SparkSession]:
+def spark_session(
+    master: str | None, given: SparkSession | None = None, *, connector: str | None = None
+) -> Iterator[SparkSession]:
     """Yield the session that runs in this process, whichever thread began it, or a new one that ends with the block.
 
     `master` is a Spark master URL, or the `sc://` URL of a Connect server. `None` is what `spark-submit` or
     `PYSPARK_SUBMIT_ARGS` name, and else local mode on all cores. A `given` session is used instead, by nested
-    calls too.
+    calls too. `connector` is a module of Spark, which a new session fetches from Maven unless the user names jars.
 
     Raises:
         EnvironmentUnusable: there is no suitable Java or PySpark, or the session does not start.
@@ -88,7 +87,7 @@ def spark_session(master: str | None, given: SparkSession | None = None) -> Iter
     with _Own.lock:
         if (session := _Own.session or _running()) is None:
             remote = _remote(master)
-            session = _Own.ending.enter_context(_connected(remote) if remote else _started(master))
+            session = _Own.ending.enter_context(_connected(remote) if remote else _started(master, connector))
             _Own.session = session
         _Own.users += 1
     try:
@@ -164,7 +163,7 @@ def _connected(url: str) -> Iterator[SparkSession]:
 
 
 @contextlib.contextmanager
-def _started(master: str | None) -> Iterator[SparkSession]:
+def _started(master: str | None, connector: str | None) -> Iterator[SparkSession]:
     """Yield a new classic session. Unless `spark-submit` began this process, the session ends with the block."""
     if not hasattr(sys.modules["pyspark"], "SparkContext"):
         raise EnvironmentUnusable("this PySpark is a client only: give --master sc://HOST, or use --engine local")
@@ -183,6 +182,8 @@ def _started(master: str | None) -> Iterator[SparkSession]:
         if SparkContext._gateway is None:
             stack.callback(_end_gateway)
         settings = settings_for(master, scratch)
+        if connector is not None and settings.keys().isdisjoint(("spark.jars", "spark.jars.packages")):
+            settings["spark.jars.packages"] = maven_name(connector)
         with _own_interrupts():
             session = _start(settings, environment_for(is_local(settings["spark.master"]), scratch))
         stack.callback(session.stop)
@@ -247,28 +248,6 @@ def compile_plans(session: SparkSession) -> None:
     if _may_tune(session):
         for name in INTERPRETED.keys() - submit_arguments():
             session.conf.unset(name)
-
-
-@contextlib.contextmanager
-def tuned_for_sql(session: SparkSession, size: int) -> Iterator[None]:
-    """Fit a session that this module started to queries over `size` bytes of logs, for the time of the block.
-
-    Plans are compiled where that pays, and shuffles get so many partitions that no task grows with the logs.
-    """
-    settings = {}
-    if _may_tune(session):
-        cores = session.sparkContext.defaultParallelism
-        settings["spark.sql.shuffle.partitions"] = str(size // SQL_PARTITION_BYTES + cores)
-        if size > COMPILED_FROM:
-            settings |= {"spark.sql.codegen.wholeStage": "true", "spark.sql.codegen.factoryMode": "FALLBACK"}
-    before = {name: session.conf.get(name) for name in settings.keys() - submit_arguments()}
-    try:
-        for name in before:
-            session.conf.set(name, settings[name])
-        yield
-    finally:
-        for name, value in before.items():
-            session.conf.set(name, value or "")
 
 
 def _end_gateway() -> None:

@@ -130,6 +130,27 @@ class SparkEngine:
             results, FrameTasks(_by_key(done.where("key is not null"), len(numbers)), partial(_kept, numbers))
         )
 
+    def fetch(self, kept: Tasks) -> Iterator[list[Any]]:
+        if isinstance(kept, list):
+            yield from map(_given, kept)
+            return
+        with jobs.named_failures():
+            for _, rows in itertools.groupby(kept.frame.toLocalIterator(), itemgetter(0)):
+                yield list(_joined(row[1:] for row in rows))
+
+    def to_frame(self, stage: Callable[[Any], Iterable[pa.Table]], kept: Tasks, schema: pa.Schema) -> DataFrame:
+        """Return the tables that a stage makes of kept tasks. The rows stay on the executors, and outlast `close`."""
+        from pyspark.sql.pandas.types import from_arrow_schema  # noqa: PLC0415 - imports pandas
+
+        on_disk: dict[str, Any] = {"storageLevel": StorageLevel.DISK_ONLY} if release() >= (4, 0) else {}
+        with jobs.named_failures():
+            (rows,) = self._rows(kept)
+            frame = rows.frame.mapInArrow(partial(_as_rows, stage, rows.unpack), from_arrow_schema(schema))
+            if is_connect(self.session) and release() < (4, 0):  # it has no checkpoints
+                frame.persist(StorageLevel.DISK_ONLY).count()
+                return frame
+            return frame.localCheckpoint(**on_disk)
+
     def _figures(self) -> str | None:
         counts = self.counted()
         return counts and f"{counts[0]} of {counts[1]} tasks"
@@ -236,8 +257,7 @@ def _run(
             raise FolderNotShared(f"{socket.gethostname()} cannot write to {folder.parent}")
         stage = pickle.loads(sent())
         for number, task in unpack(batches):
-            given = [value.get() for value in task.values] if isinstance(task, _Kept) else task
-            for ordinal, value in enumerate(stage(given)):
+            for ordinal, value in enumerate(stage(_given(task))):
                 if not isinstance(value, Keep):
                     yield from _batches(None, number, ordinal, store(value, folder))
                 elif folder is not None:
@@ -249,6 +269,19 @@ def _run(
         yield from _batches(None, number, -1, error)
     for _ in batches:  # Spark ends a worker that leaves input unread
         pass
+
+
+def _given(task: Any) -> Any:
+    """Return a task as its stage takes it, with the values that wait in the shared folder."""
+    return [value.get() for value in task.values] if isinstance(task, _Kept) else task
+
+
+def _as_rows(
+    stage: Callable[[Any], Iterable[pa.Table]], unpack: Unpack, batches: Iterable[pa.RecordBatch]
+) -> Iterator[pa.RecordBatch]:
+    for _, task in unpack(batches):
+        for table in stage(_given(task)):
+            yield from table.to_batches()
 
 
 def _batches(key: str | None, task: Order, ordinal: int, value: object) -> Iterator[pa.RecordBatch]:

@@ -45,6 +45,8 @@ PANDAS_3: Final = "PySpark does not yet fully support pandas"
 _CONNECT: Final = ("SPARK_REMOTE", "SPARK_LOCAL_REMOTE", "SPARK_API_MODE", "SPARK_CONNECT_MODE")
 _OPTIONS: Final = {
     "--master": "spark.master",
+    "--jars": "spark.jars",
+    "--packages": "spark.jars.packages",
     "--name": "spark.app.name",
     "--driver-memory": "spark.driver.memory",
     "--driver-class-path": "spark.driver.extraClassPath",
@@ -110,6 +112,12 @@ def busiest_jars() -> str:
     """Return the class path of the jars in which Java finds most classes."""
     jars = sorted(Path(_own_home() or importlib.import_module("pyspark").__path__[0], "jars").glob("*.jar"))
     return os.pathsep.join(str(jar) for name in _BUSIEST_JARS for jar in jars if jar.name.startswith(name))
+
+
+def maven_name(module: str) -> str:
+    """Return the coordinates of a module of Spark, such as a connector, that fits the installed PySpark."""
+    scala = "2.13" if release() >= (4, 0) else "2.12"
+    return f"org.apache.spark:{module}_{scala}:{importlib.import_module('pyspark').__version__}"
 
 
 def submit_arguments() -> dict[str, str]:

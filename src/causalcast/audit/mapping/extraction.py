@@ -252,7 +252,10 @@ class Extractor:
     def _lacking(self, table: pa.Table) -> Iterable[tuple[int, str]]:
         """Yield a row and a field for each field that a row's event needs and the row lacks."""
         event = np.asarray(table["event"])
-        needs = {"process": True, "id": event <= self.mapping.last_message_code, "peer": event == EVICT}
+        needs_id = event <= self.mapping.last_message_code
+        if "offset" in self.mapping.fields:  # an offset names a message too
+            needs_id &= np.asarray(table["offset"].is_null())
+        needs = {"process": True, "id": needs_id, "peer": event == EVICT}
         for name, needed in (needs | {"time": self.mapping.options.order == "time"}).items():
             if table[name].null_count:
                 yield from ((row, name) for row in np.flatnonzero(needed & np.asarray(table[name].is_null())).tolist())

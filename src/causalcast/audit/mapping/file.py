@@ -163,8 +163,8 @@ def load_broadcast_mapping(source: MappingSource) -> LogMapping:
     mapping = load_mapping(source)
     if mapping.promise is not None:
         raise InputUnusable(
-            f"{mapping.name} is that of a queue, and watch follows broadcasts: "
-            "run causalcast audit on the logs so far, or give a stream to causalcast.audit.monitor_queue"
+            f"{mapping.name} is that of a queue, and this function follows broadcasts: "
+            "run the command causalcast watch, or give a stream to causalcast.audit.monitor_queue"
         )
     return mapping
 

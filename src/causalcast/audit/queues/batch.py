@@ -1,178 +1,181 @@
-"""The checks over logs that are complete: from the table `$logged` to the tables `$all_cases`, `$totals` and `$lag`.
+"""The driver's part in the audit of complete logs: runs `stages` in turn, and joins their small results.
 
-Every step is a join, a group or a window that the database can spread and spill. None collects more than the first
-`TRAIL` lines of a delivery, and a lane is sorted in slices, so that no task grows with a hot key.
+The driver's tables grow with the processes, groups, topics and buckets, and hold no row for each message.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from causalcast.audit.queues import checks
-from causalcast.audit.queues.checks import MICROS, TRAIL
+import pyarrow as pa
+
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.queues import checks, stages
+from causalcast.audit.queues.checks import MICROS
+from causalcast.audit.queues.dates import dated
+from causalcast.audit.queues.stages import Block, LogExtent, StagePlan, put_blocks
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from causalcast.audit.engine.base import Keep, StageEngine, Tasks
     from causalcast.audit.queues.checks import CheckTerms
     from causalcast.audit.queues.database import SqlDatabase
+    from causalcast.audit.queues.reading import LocatedPiece
+    from causalcast.audit.queues.topic import TopicSnapshot
 
-SLICE_ROWS: Final = 250_000
-"""The items of one lane that one task sorts. Slices by offset have at most so many, slices by time about so many."""
-MOST_BROADCAST: Final = 50_000
-"""The most ids that Spark may send through the driver in a broadcast join, which spares the events a shuffle."""
-LAG_SLICES: Final = 60
-_LANE_ORDER: Final = "ordinal, item.sent, item.id"
-"""The sort key within a lane. It orders as whole items do, at less cost."""
+_PIECES: Final = pa.schema([("piece", pa.int64()), ("file", pa.int32()), ("lines_before", pa.int64())])
+
+
+@dataclass(slots=True)
+class Buckets:
+    """The rows that wait with an engine between two stages. Each stage replaces `tasks`, which frees the earlier."""
+
+    engine: StageEngine
+    count: int
+    tasks: Tasks
+    all_cores: bool
+
+    def run(self, name: str, stage: Callable[[list[Block]], Iterable[Block | Keep]]) -> list[Block]:
+        """Run a stage on each bucket, and return its blocks for the driver."""
+        output = self.engine.run(name, stage, self.tasks)
+        self.tasks = output.kept
+        return output.results
 
 
 @dataclass(frozen=True, slots=True)
-class LogExtent:
-    """The size of `$logged`. `first` and `last` are times in microseconds, and 0 if the logs have no times."""
+class RowPlaces:
+    """What turns the rows that were read into the table `logged`."""
 
-    events: int
-    first: int
-    last: int
-    without_topic: int
-    without_group: int
-    """The consumers' lines that name no group."""
-
-    @property
-    def lag_width(self) -> int:
-        """The microseconds in one slice of `$lag`."""
-        return (self.last - self.first) // LAG_SLICES + 1
+    pieces: Sequence[LocatedPiece]
+    has_lines: bool
+    date_shift: int
 
 
-def judge(database: SqlDatabase, terms: CheckTerms, grace: float | None) -> LogExtent:
-    """Run all checks, and define the tables `$all_cases`, `$totals` and `$lag`.
+def judge(
+    database: SqlDatabase,
+    buckets: Buckets,
+    places: RowPlaces,
+    terms: CheckTerms,
+    grace: float | None,
+    topic: TopicSnapshot | None,
+) -> LogExtent:
+    """Run all checks. `buckets` has the rows that were read, and afterwards all cases.
 
-    `$logged` has the columns of `$events`, as the lines give them. Its `file` is an index, from 1, into the array
-    `names` in the one row of `$files`.
+    The database must have `writers` and `readers`. It gets `totals`, `lag`, `limits`, `case_counts`, `first_cases` and
+    `first_losses`.
     """
-    extent = _measure(database)
-    _complete_events(database, terms, extent)
-    _gather_deliveries(database, terms)
-    database.keep("limits", _observed_limits(terms) if grace is None else _stated_limits(extent, grace))
-    _gather_cases(database, terms, has_grace=grace is not None)
-    found = [checks.of_messages(terms)]
-    if terms.checks_order:
-        slices = extent.events // SLICE_ROWS + 1
-        width = (extent.last - extent.first) // slices + 1 if terms.has_publisher else SLICE_ROWS
-        _pair_neighbours(database, "disorder", checks.order_items(terms), checks.breaks_order(terms), width)
-        found.append(checks.of_order(terms, "$disorder"))
-    if terms.checks_gaps:
-        _pair_neighbours(database, "gaps", checks.offset_items(), checks.LEAVES_GAP, SLICE_ROWS)
-        found.append(checks.of_gaps(terms, _gaps_with_edges(terms.tolerance if grace is None else 0)))
-    database.keep("all_cases", _with_file_names(" UNION ALL ".join(found)))
+    extent = _measure(database, places.date_shift)
+    files, pieces = _files_and_pieces(places.pieces, topic)
+    line = "line + lines_before" if places.has_lines else "CASE WHEN piece < 0 THEN line ELSE 0 END"
+    logged = f"""
+        SELECT * EXCLUDE (piece, lines_before) REPLACE ({line} AS line, {dated("micros", places.date_shift)} AS micros)
+        FROM read JOIN pieces USING (piece)
+    """
+    plan = StagePlan(terms, extent, grace is not None, buckets.count, logged, (), stages.SLICE_ROWS, buckets.all_cores)
+    of_topic: tuple[Block, ...] = ()
+    if topic is not None:
+        topic = topic.from_logs(_logged_offsets(database, topic), is_whole_run=grace == 0)
+        of_topic = (Block("audited", topic.audited), Block("positions", topic.positions(grace)))
+    if topic is not None or database.value("SELECT sum(without_id) FROM writers"):
+        buckets.run("Gathering each offset", partial(stages.by_offset, replace(plan, tables=of_topic), topic))
+        buckets.run("Naming the offsets", partial(stages.name_offsets, plan))
+
+    memberships = "SELECT process, min(grp) AS grp FROM writers GROUP BY process HAVING min(grp) = max(grp)"
+    plan = replace(plan, tables=(pieces, Block("memberships", database.table(memberships))))
+    subscriptions = _subscriptions(database, buckets, plan)
+    database.put("subscriptions", subscriptions)
+    plan = replace(plan, tables=(*plan.tables, Block("subscriptions", subscriptions)))
+    put_blocks(database, buckets.run("Checking the messages", partial(stages.deliver, plan)))
+
+    database.keep("limits", _limits(terms, extent, grace))
+    plan = replace(plan, tables=(files, Block("limits", database.table("FROM limits")), *of_topic))
+    put_blocks(database, buckets.run("Checking the order", partial(stages.judge_slices, plan)))
+    put_blocks(database, buckets.run("Gathering the findings", partial(stages.conclude, plan)))
     database.keep("totals", _TOTALS)
     database.keep("lag", _lag(extent))
     return extent
 
 
-def _with_file_names(cases: str) -> str:
-    """Return a query of cases whose evidence has the names of files instead of their numbers."""
-    named = checks.line_with("e", file="try_element_at(names, e.file)")
-    return f"""
-        SELECT /*+ BROADCAST(f) */ kind, status, reason, `group`, topic, `key`, message, other, `count`, micros,
-            transform(evidence, e -> {named}) AS evidence
-        FROM ({cases}) c CROSS JOIN $files f
-    """
-
-
-def _measure(database: SqlDatabase) -> LogExtent:
-    (row,) = database.rows("""
-        SELECT count(*) AS events, coalesce(min(nullif(micros, 0)), 0) AS `first`, coalesce(max(micros), 0) AS `last`,
-            count(CASE WHEN topic IS NULL THEN 1 END) AS without_topic,
-            count(CASE WHEN grp IS NULL AND event <> 'published' THEN 1 END) AS without_group
-        FROM $logged
+def _measure(database: SqlDatabase, date_shift: int) -> LogExtent:
+    (row,) = database.rows(f"""
+        SELECT coalesce(sum(events), 0) AS events, coalesce(min({dated("earliest", date_shift)}), 0) AS "first",
+            coalesce(max({dated("latest", date_shift)}), 0) AS "last"
+        FROM writers
     """)
     return LogExtent(**row)
 
 
-def _complete_events(database: SqlDatabase, terms: CheckTerms, extent: LogExtent) -> None:
-    """Define `$events`. A line such as `done id=7` gets its topic and group from other lines.
-
-    These are, in this order: the latest earlier line of the same process about the same id; for the topic, the only
-    one under which the id is known; for the group, the only one that the process names.
-    """
-    lacks_topics = 0 < extent.without_topic < extent.events
-    lacks_groups = terms.has_groups and extent.without_group > 0
-    rest = "event, process, id, message_key, partition_id, log_offset, micros, file, line"
-    source = "$logged"
-    if lacks_topics or lacks_groups:
-        # Lines without an id are subscriptions, of which a process has few.
-        source = f"""(
-            SELECT {rest}, last(topic, true) OVER so_far AS topic, last(grp, true) OVER so_far AS grp FROM $logged
-            WINDOW so_far AS (
-                PARTITION BY id, process ORDER BY micros, line, topic NULLS LAST, grp NULLS LAST
-                ROWS BETWEEN UNBOUNDED PRECEDING AND CURRENT ROW)
-        )"""
-        database.keep("inherited", f"SELECT * FROM {source} l")
-        source = "$inherited"
-    joins = ""
-    topic = "l.topic"
-    hint = ""
-    if lacks_topics:
-        strategy = _join_strategy(database, f"{source} WHERE topic IS NULL")
-        hint = f"/*+ {strategy}(t) */"
-        topic = "l.topic, t.topic"
-        joins += f"""
-            LEFT JOIN (
-                SELECT /*+ {strategy}(n) */ id, min(topic) AS topic
-                FROM {source} i SEMI JOIN (SELECT id FROM {source} WHERE topic IS NULL) n USING (id)
-                GROUP BY id HAVING min(topic) = max(topic)
-            ) t USING (id)"""
-    group = "l.grp"
-    if lacks_groups:
-        group = "coalesce(l.grp, m.grp)"
-        joins += """
-            LEFT JOIN (
-                SELECT process, min(grp) AS grp FROM $logged GROUP BY process HAVING min(grp) = max(grp)
-            ) m USING (process)"""
-    query = f"""
-        SELECT {hint} {rest}, coalesce({topic}, '') AS topic,
-            CASE WHEN event <> 'published' THEN {group} END AS grp
-        FROM {source} l {joins}
-    """
-    (database.keep if joins else database.view)("events", query)
+def _files_and_pieces(pieces: Sequence[LocatedPiece], topic: TopicSnapshot | None) -> tuple[Block, Block]:
+    """Return the tables `files` and `pieces`. A piece's `file` is an index, from 1, into the one list of `names`."""
+    located = [(each.receipt.piece, each.receipt.file, each.lines_before) for each in pieces]
+    located += [(-1 - index, file, 0) for index, file in enumerate(topic.files if topic else ())]
+    numbers = {file: number for number, file in enumerate(dict.fromkeys(file for _, file, _ in located), start=1)}
+    rows = [{"piece": piece, "file": numbers[file], "lines_before": before} for piece, file, before in located]
+    names = pa.table({"names": pa.array([list(numbers)], pa.list_(pa.string()))})
+    return Block("files", names), Block("pieces", pa.Table.from_pylist(rows, _PIECES))
 
 
-def _join_strategy(database: SqlDatabase, rows: str) -> str:
-    """Return how Spark should join some rows.
+def _logged_offsets(database: SqlDatabase, topic: TopicSnapshot) -> dict[str | None, tuple[int, int]]:
+    """Return the first and the last handled offset of each partition. Raises `InputUnusable` if no line has any."""
+    database.put("audited", topic.audited)
+    rows = database.rows("""
+        SELECT coalesce(partition_id, only_partition) AS number, min(first_offset) AS "first",
+            coalesce(max(last_handled), -1) AS "last"
+        FROM readers r, audited a
+        WHERE coalesce(r.topic, a.topic) = a.topic AND coalesce(r.grp, a.grp) = a.grp AND first_offset IS NOT NULL
+        GROUP BY ALL
+    """)
+    if not rows:
+        raise InputUnusable(
+            f"no line shows {topic.group} at an offset of {topic.source.topic}: check both names, and the mapping"
+        )
+    return {row["number"]: (row["first"], row["last"]) for row in rows}
 
-    Spark takes all that comes from Python for as small as the list of tasks, and would broadcast it through the driver.
-    """
-    (counted,) = database.rows(f"SELECT count(*) AS size FROM {rows}")
-    return "BROADCAST" if counted["size"] <= MOST_BROADCAST else "MERGE"
 
-
-def _gather_deliveries(database: SqlDatabase, terms: CheckTerms) -> None:
-    """Define `$subscriptions`, `$addressed` and `$deliveries`."""
-    groups = terms.promise.groups
-    if groups is None:
-        database.keep("subscriptions", "SELECT DISTINCT topic, grp FROM $events WHERE grp IS NOT NULL")
-    else:
-        database.put("subscriptions", checks.stated_subscriptions(groups))
-    database.view("addressed", checks.addressed(every_topic=isinstance(groups, tuple)))
-    database.keep("deliveries", checks.deliveries())
+def _subscriptions(database: SqlDatabase, buckets: Buckets, plan: StagePlan) -> pa.Table:
+    """Return the table `subscriptions`. It takes a stage only if the promise names no groups and lines are terse."""
+    if plan.terms.promise.groups is not None:
+        return checks.stated_subscriptions(plan.terms.promise.groups)
+    has_terse_lines = database.value("""
+        SELECT bool_or(event <> 'published' AND grp IS NULL)
+            OR (bool_or(event <> 'published' AND without_topic > 0) AND sum(without_topic) < sum(events))
+        FROM writers
+    """)
+    if not has_terse_lines:
+        return database.table("SELECT DISTINCT coalesce(topic, '') AS topic, grp FROM readers")
+    found = buckets.engine.run("Finding the groups", partial(stages.find_subscriptions, plan), buckets.tasks)
+    put_blocks(database, found.results)
+    return database.table("SELECT DISTINCT topic, grp FROM found")
 
 
 # --------------------------------------------------------------------------------------------- the edges of the logs
-# `$limits` has, for each group, the times `opens` and `closes` between which a missing message counts as lost.
 
 
-def _stated_limits(extent: LogExtent, grace: float) -> str:
-    """Return `$limits` for a given grace. Not judged are the grace after a group's first line, and the last grace."""
-    margin = round(grace * MICROS)
-    opens = f"coalesce(began, {extent.first}) + {margin}" if margin else "0"
+def _limits(terms: CheckTerms, extent: LogExtent, grace: float | None) -> str:
+    """Return the query of `limits`."""
+    if grace is not None:
+        return _stated_limits(terms, extent, round(grace * MICROS))
+    if terms.has_record:  # the commits decide, but for an attempt that is under way when the logs end
+        return _stated_limits(terms, extent, terms.tolerance)
+    return _observed_limits(terms)
+
+
+def _stated_limits(terms: CheckTerms, extent: LogExtent, margin: int) -> str:
+    """Return `limits` for a given grace. Not judged are the grace after a group's first line, and the last grace."""
+    opens = f"coalesce(min(began), {extent.first}) + {margin}" if margin else "0"
+    # The records of a topic go on after the logs of a whole run have ended.
+    closes = 2**62 if terms.has_record and not margin else extent.last - margin
     return f"""
-        SELECT grp, {opens} AS opens, {extent.last - margin} AS closes
-        FROM (SELECT DISTINCT grp FROM $deliveries) d
-        LEFT JOIN (SELECT grp, min(nullif(micros, 0)) AS began FROM $events GROUP BY grp) e USING (grp)
+        SELECT grp, {opens} AS opens, {closes} AS closes
+        FROM (FROM beginnings UNION ALL SELECT grp, NULL FROM subscriptions) GROUP BY grp
     """
 
 
 def _observed_limits(terms: CheckTerms) -> str:
-    """Return `$limits` without a grace: a message is judged if its group has clearly gone past it.
+    """Return `limits` without a grace: a message is judged if its group has clearly gone past it.
 
     The measure is the time at which the group's handled messages were published. A consumer's log that seems to end
     with the group's may have been truncated a little earlier, so the earliest such end counts. A message may still be
@@ -180,7 +183,7 @@ def _observed_limits(terms: CheckTerms) -> str:
     """
     near = 2 * terms.tolerance
     # Without a publisher, the lag is the time that handling takes, by one clock.
-    spread = "max(handled.micros - born)" + (" - min(handled.micros - born)" if terms.has_publisher else "")
+    spread = "max(most_lag)" + (" - min(least_lag)" if terms.has_publisher else "")
     return f"""
         SELECT grp,
             max(CASE WHEN earliest <= group_earliest + {near} THEN earliest END) + 2 * max(spread) AS opens,
@@ -189,118 +192,34 @@ def _observed_limits(terms: CheckTerms) -> str:
             SELECT *, min(earliest) OVER (PARTITION BY grp) AS group_earliest,
                 max(latest) OVER (PARTITION BY grp) AS group_latest
             FROM (
-                SELECT grp, min(born) AS earliest, max(born) AS latest, {spread} AS spread FROM $deliveries
-                WHERE handled.micros > 0 AND born > 0 {"AND published IS NOT NULL" if terms.has_publisher else ""}
-                GROUP BY grp, handled.process
-            ) consumers
-        ) c GROUP BY grp
+                SELECT grp, min(earliest) AS earliest, max(latest) AS latest, {spread} AS spread FROM lags
+                WHERE {"is_published" if terms.has_publisher else "true"} GROUP BY grp, process
+            )
+        ) GROUP BY grp
     """
-
-
-def _gather_cases(database: SqlDatabase, terms: CheckTerms, *, has_grace: bool) -> None:
-    """Define `$cases`: the deliveries that may have a fault, each with its first lines and its `edge`."""
-    edge = f"""
-        CASE WHEN {"published IS NULL" if terms.has_publisher else "false"} THEN 'start'
-            WHEN {"false" if has_grace else "last_retry = last_seen"} THEN 'retry'
-            WHEN born = 0 THEN NULL
-            WHEN closes IS NULL OR {"last_seen" if has_grace else "born"} > closes THEN 'end'
-            WHEN born < opens THEN 'start' END"""
-    database.view("suspects", f"SELECT * FROM $deliveries WHERE {checks.IS_SUSPECT}")
-    strategy = _join_strategy(database, "$suspects")
-    trails = f"""
-        SELECT topic, grp, id, sort_array(collect_list(entry)) AS trail FROM (
-            SELECT /*+ {strategy}(s) */ topic, grp, id, entry,
-                row_number() OVER (PARTITION BY topic, grp, id ORDER BY entry) AS nth
-            FROM $addressed a SEMI JOIN $suspects s USING (topic, grp, id)
-        ) n WHERE nth <= {TRAIL} GROUP BY topic, grp, id
-    """
-    database.view(
-        "cases",
-        f"""
-        SELECT /*+ MERGE(t) */ s.*, trail, {edge} AS edge
-        FROM $suspects s JOIN ({trails}) t USING (topic, grp, id) LEFT JOIN $limits l USING (grp)
-        """,
-    )
-
-
-def _gaps_with_edges(margin: int) -> str:
-    """Return `$gaps` with `edge`: the missing offsets may have been handled just outside the logs."""
-    return f"""(
-        SELECT g.*, CASE WHEN later.done.micros = 0 THEN NULL
-            WHEN closes IS NULL OR earlier.done.micros > closes - {margin} THEN 'end'
-            WHEN later.done.micros < opens + {margin} THEN 'start' END AS edge
-        FROM $gaps g LEFT JOIN $limits l USING (grp)
-    ) p"""
-
-
-# ------------------------------------------------------------------------------------------------------ neighbours
-
-
-def _pair_neighbours(database: SqlDatabase, name: str, items: str, condition: str, width: int) -> None:
-    """Define the pairs of neighbours among `items` that meet a condition.
-
-    Each lane is sorted in slices that are `width` wide, so that no task gets a whole hot key. The pairs that span two
-    slices are found by sorting only the first and last items of all slices.
-    """
-    database.keep(
-        f"{name}_in_slices",
-        f"""
-        SELECT * FROM (
-            SELECT topic, grp, lane, item AS later, lag(item) OVER in_slice AS earlier,
-                lead(ordinal) OVER in_slice IS NULL AS is_last
-            FROM ({items}) i
-            WINDOW in_slice AS (PARTITION BY topic, grp, lane, ordinal div {width} ORDER BY {_LANE_ORDER})
-        ) p WHERE earlier IS NULL OR is_last OR {condition}
-        """,
-    )
-    database.view(
-        name,
-        f"""
-        SELECT topic, grp, earlier, later FROM ${name}_in_slices WHERE earlier IS NOT NULL AND {condition}
-        UNION ALL
-        SELECT topic, grp, earlier, later FROM (
-            SELECT topic, grp, later, is_first,
-                lag(later) OVER (PARTITION BY topic, grp, lane ORDER BY later) AS earlier
-            FROM (
-                SELECT topic, grp, lane, later, earlier IS NULL AS is_first FROM ${name}_in_slices
-                WHERE earlier IS NULL OR is_last
-            ) ends
-        ) p WHERE is_first AND earlier IS NOT NULL AND {condition}
-        """,
-    )
 
 
 # -------------------------------------------------------------------------------------------------------- measures
 
 _TOTALS: Final = """
-    SELECT `group`, topic, CAST(sum(published) AS BIGINT) AS published, CAST(sum(handled) AS BIGINT) AS handled,
-        CAST(sum(redelivered) AS BIGINT) AS redelivered, CAST(sum(dead_lettered) AS BIGINT) AS dead_lettered,
-        CAST(sum(lost) AS BIGINT) AS lost, CAST(sum(not_judged) AS BIGINT) AS not_judged,
-        CAST(sum(unpublished) AS BIGINT) AS unpublished
-    FROM (
-        SELECT grp AS `group`, topic, count(published) AS published, count(handled) AS handled,
-            count(CASE WHEN attempts > 1 THEN 1 END) AS redelivered,
-            count(CASE WHEN dead_letters > 0 AND acknowledgements = 0 THEN 1 END) AS dead_lettered,
-            0 AS lost, 0 AS not_judged, count(*) - count(published) AS unpublished
-        FROM $deliveries GROUP BY grp, topic
+    SELECT "group", topic, CAST(sum(COLUMNS(* EXCLUDE ("group", topic))) AS BIGINT) FROM (
+        SELECT grp AS "group", topic, published, handled, redelivered, dead_lettered, 0 AS lost, 0 AS not_judged,
+            unpublished
+        FROM sums
         UNION ALL
-        SELECT `group`, topic, 0, 0, 0, 0,
-            sum(CASE WHEN status IN ('violated', 'allowed') THEN `count` ELSE 0 END),
-            sum(CASE WHEN status IN ('not-judged', 'undecided') THEN `count` ELSE 0 END), 0
-        FROM $all_cases WHERE kind = 'lost' GROUP BY `group`, topic
-    ) t GROUP BY `group`, topic
+        SELECT "group", topic, 0, 0, 0, 0, CASE WHEN status IN ('violated', 'allowed') THEN cases ELSE 0 END,
+            CASE WHEN status IN ('not-judged', 'undecided') THEN cases ELSE 0 END, 0
+        FROM case_counts WHERE kind = 'lost'
+    ) GROUP BY "group", topic
 """
 """The messages of each group and topic by what became of them. The group is null where a topic has no consumer."""
 
 
 def _lag(extent: LogExtent) -> str:
     """Return the time from a message's first line to its handling, by group and by the time of that first line."""
-    width = extent.lag_width
     return f"""
-        SELECT grp AS `group`, {extent.first} + nth * {width} AS micros, count(*) AS handled,
-            CAST(sum(lag) AS DOUBLE) / count(*) / 1000 AS mean_ms, CAST(max(lag) AS DOUBLE) / 1000 AS max_ms
-        FROM (
-            SELECT grp, (born - {extent.first}) div {width} AS nth, handled.micros - born AS lag FROM $deliveries
-            WHERE handled.micros > 0 AND born > 0
-        ) l GROUP BY grp, nth
+        SELECT grp AS "group", {extent.first} + nth * {extent.lag_width} AS micros,
+            CAST(sum(messages) AS BIGINT) AS handled, sum(all_lag) / sum(messages) / 1000 AS mean_ms,
+            CAST(max(most_lag) AS DOUBLE) / 1000 AS max_ms
+        FROM lags GROUP BY grp, nth
     """

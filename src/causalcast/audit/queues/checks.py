@@ -1,15 +1,14 @@
-"""The checks of a queue, in Spark's SQL. `database` translates them for DuckDB.
+"""The rules of a queue, as queries for DuckDB. The audit of complete logs and the monitor share all of them.
 
-`$name` is a table or view. No text of a log or mapping is ever part of a query. The queries here are those that a
-batch and a stream share: projections, and one aggregation. Where rows must meet their neighbours, `batch` uses window
-functions and `stream` uses Spark's state. `batch` and `stream` provide the inputs of these queries:
+No text of a log or mapping is ever part of a query. A query sees one bucket: all lines of some ids, or all items of
+some slices of lanes. The tables, in the order in which they are made:
 
-- `$events`: `event`, `process`, `id`, `topic`, `grp`, `message_key`, `partition_id`, `log_offset`, `micros`, `file` and
-  `line`. `file` is a name or a number. An unknown time or line is 0.
-  `grp` is null for a publisher, and where no line tells a consumer's group.
-- `$subscriptions`: `topic` and `grp`, for each group that is owed the messages of a topic.
-- `$addressed` and `$deliveries`: the results of the queries that `addressed` and `deliveries` return.
-- `$cases`: rows of `$deliveries`, with `trail`, their first lines, and `edge`, a reason not to judge their loss.
+- `logged`: `event`, `process`, `id`, `topic`, `grp`, `message_key`, `partition_id`, `log_offset`, `micros`, `file` and
+  `line`, as the lines give them. `file` is a name or a number. An unknown time or line is 0.
+- `events`: the same with topics and groups filled in. `grp` is null for a publisher, and where no line tells it.
+- `subscriptions`: `topic` and `grp`, for each group that is owed the messages of a topic.
+- `addressed`, `deliveries` and `suspects`: the results of the queries of these names.
+- `limits`: for each `grp`, the times `opens` and `closes` between which a missing message counts as lost.
 - pairs: `topic`, `grp`, and the items `earlier` and `later`, which are neighbours in one lane.
 
 - A *group* is a consumer group, and a *delivery* is what one group is owed of one message.
@@ -21,8 +20,8 @@ functions and `stream` uses Spark's state. `batch` and `stream` provide the inpu
 - In a query, `step` is the event of a line, or `ungrouped` for a consumer's line without a group. `entry` is the line.
 - The *promise* is what the mapping says that the queue guarantees, such as at-least-once delivery.
 
-Each check returns *cases*: rows with the columns of `case_columns`. The `status` of a case is `violated`, `undecided`,
-`allowed` by the promise, or `not-judged`. The input `$cases` is something else: the deliveries that may have a fault.
+Each check returns *cases*: rows with the columns `CASES`. The `status` of a case is `violated`, `undecided`,
+`allowed` by the promise, or `not-judged`.
 """
 
 from __future__ import annotations
@@ -37,6 +36,7 @@ from causalcast.audit.mapping.promise import DEFAULT_TOLERANCE
 if TYPE_CHECKING:
     from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.mapping.promise import Promise
+    from causalcast.audit.queues.database import SqlDatabase
 
 MICROS: Final = 10**6
 """Microseconds in a second."""
@@ -48,12 +48,34 @@ DEFAULT_GROUP: Final = "consumers"
 """The one group of logs that name none."""
 EVERY_TOPIC: Final = "*"
 
-LINE: Final = "struct(micros, file, line, event, process, id)"
-MOMENT: Final = "struct(micros, file, line, process)"
-ITEM: Final = "struct(ordinal, sent, id, done, message_key, partition_id, log_offset)"
-NO_TEXT: Final = "CAST(NULL AS STRING)"
-IS_REPORTED: Final = "status IN ('violated', 'undecided')"
-"""The cases that a user gets as findings."""
+LINE: Final = "struct_pack(micros, file, line, event, process, id)"
+MOMENT: Final = "struct_pack(micros, file, line, process)"
+ITEM: Final = "struct_pack(ordinal, sent, id, done, message_key, partition_id, log_offset)"
+LANE_ORDER: Final = "ordinal, item.sent, item.id, item.done"
+"""The sort key within a lane. It orders as whole items do, at less cost."""
+PLACE: Final = "coalesce(partition_id || '/', '') || log_offset"
+"""The name of a message of which only the offset is known."""
+NO_TEXT: Final = "CAST(NULL AS VARCHAR)"
+_EVIDENCE_LINE: Final = pa.struct(
+    [
+        ("micros", pa.int64()),
+        ("file", pa.string()),
+        ("line", pa.int64()),
+        *((name, pa.string()) for name in ("event", "process", "id")),
+    ]
+)
+CASES: Final = pa.schema(
+    [
+        *((name, pa.string()) for name in ("kind", "status", "reason", "group", "topic", "key", "message", "other")),
+        ("count", pa.int64()),
+        ("micros", pa.int64()),
+        ("evidence", pa.list_(_EVIDENCE_LINE)),
+    ]
+)
+"""The columns of a case. `docs/audit/queues.md` says what they mean."""
+REPORTED: Final = ("violated", "undecided")
+"""The statuses of the cases that a user gets as findings."""
+IS_REPORTED: Final = f"status IN {REPORTED}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +91,8 @@ class CheckTerms:
     has_groups: bool
     by_lines: bool
     """Whether the lines of one file are in the order of their events."""
+    has_record: bool = False
+    """Whether the rows `published` are the records of a Kafka topic, and the table `positions` has the commits."""
 
     @classmethod
     def of(cls, mapping: LogMapping, *, has_publisher: bool, by_lines: bool) -> CheckTerms:
@@ -90,6 +114,11 @@ class CheckTerms:
         return self.promise.order != "none" and (self.has_publisher or self.has_offsets)
 
     @property
+    def orders_by_time(self) -> bool:
+        """Whether the messages of a lane are sorted by the time of their publishing, and not by their offsets."""
+        return self.has_publisher and not self.has_record
+
+    @property
     def checks_gaps(self) -> bool:
         """Whether a gap between offsets is what shows a loss."""
         return self.has_offsets and not self.has_publisher and self.promise.offsets == "consecutive"
@@ -101,7 +130,7 @@ class CheckTerms:
 
 
 def stated_subscriptions(groups: tuple[str, ...] | dict[str, tuple[str, ...]]) -> pa.Table:
-    """Return `$subscriptions` for the `groups` of a promise."""
+    """Return `subscriptions` for the `groups` of a promise."""
     by_topic = groups if isinstance(groups, dict) else {EVERY_TOPIC: groups}
     pairs = sorted({(topic, group) for topic, names in by_topic.items() for group in names})
     rows = [{"topic": topic, "grp": group} for topic, group in pairs]
@@ -111,23 +140,80 @@ def stated_subscriptions(groups: tuple[str, ...] | dict[str, tuple[str, ...]]) -
 # ---------------------------------------------------------------------------------------------------- deliveries
 
 
-def addressed(*, every_topic: bool, carried: str = "") -> str:
-    """Return the query of `$addressed`: `$events`, with each line without a group repeated for every owed group.
+def named(lines: str) -> str:
+    """Return the query of some lines, in which a line with only an offset has the id of other lines with that offset.
 
-    `every_topic` says that `$subscriptions` is for `EVERY_TOPIC`. `carried` is a further column, with its comma.
+    The id stays null if no line tells it, or if several topics have that offset and the line names none of them.
+    """
+    return f"""
+        FROM {lines} WHERE id IS NOT NULL OR log_offset IS NULL
+        UNION ALL
+        SELECT l.* REPLACE (n.id AS id) FROM {lines} l LEFT JOIN (
+            SELECT w.topic, w.partition_id, log_offset, min(k.id) AS id
+            FROM (SELECT DISTINCT topic, partition_id, log_offset FROM {lines} WHERE id IS NULL) w
+            JOIN {lines} k USING (log_offset)
+            WHERE k.id IS NOT NULL AND k.partition_id IS NOT DISTINCT FROM w.partition_id
+                AND coalesce(k.topic = w.topic, true)
+            GROUP BY ALL HAVING min(k.topic) IS NOT DISTINCT FROM max(k.topic)
+        ) n ON n.log_offset = l.log_offset AND n.topic IS NOT DISTINCT FROM l.topic
+            AND n.partition_id IS NOT DISTINCT FROM l.partition_id
+        WHERE l.id IS NULL AND l.log_offset IS NOT NULL
+    """
+
+
+def complete_events(database: SqlDatabase, terms: CheckTerms) -> None:
+    """Define `events` from `logged`. A line such as `done id=7` gets its topic and group from other lines.
+
+    These are, in this order: the latest earlier line of the same process about the same id; for the topic, the only
+    one under which the id is known; for the group, the only one that the process names, which the table `memberships`
+    has as `process` and `grp`.
+    """
+    (lacking,) = database.rows("""
+        SELECT count(topic) BETWEEN 1 AND count(*) - 1 AS topics,
+            bool_or(grp IS NULL AND event NOT IN ('published', 'aborted')) AS groups
+        FROM logged
+    """)
+    lacks_topics_or_groups = lacking["topics"] or (terms.has_groups and lacking["groups"])
+    if not lacks_topics_or_groups:
+        database.view("events", "SELECT * REPLACE (coalesce(topic, '') AS topic) FROM logged")
+        return
+    database.keep(
+        "completed",
+        """
+        SELECT l.* REPLACE (
+            coalesce(l.topic, t.topic, '') AS topic,
+            CASE WHEN event NOT IN ('published', 'aborted') THEN coalesce(l.grp, m.grp) END AS grp)
+        FROM (
+            SELECT * REPLACE (
+                last_value(topic IGNORE NULLS) OVER so_far AS topic, last_value(grp IGNORE NULLS) OVER so_far AS grp)
+            FROM logged WINDOW so_far AS (
+                PARTITION BY id, process ORDER BY micros, line, topic NULLS LAST, grp NULLS LAST
+                ROWS BETWEEN UNBOUNDED PRECEDING AND CURRENT ROW)
+        ) l
+        LEFT JOIN (SELECT id, min(topic) AS topic FROM logged GROUP BY id HAVING min(topic) = max(topic)) t USING (id)
+        LEFT JOIN memberships m USING (process)
+        """,
+    )
+    database.view("events", "FROM completed")
+
+
+def addressed(*, every_topic: bool, owner: str = "e.grp") -> str:
+    """Return the query of `addressed`: `events`, with each line without a group repeated for every owed group.
+
+    `every_topic` says that `subscriptions` is for `EVERY_TOPIC`. `owner` is the expression for the one group that a
+    line is for, if any.
     """
     topic = f"'{EVERY_TOPIC}'" if every_topic else "e.topic"
     return f"""
-        SELECT {carried} e.topic, coalesce(e.grp, s.grp) AS grp, id, message_key, partition_id, log_offset, micros,
-            CASE WHEN e.grp IS NULL AND event <> 'published' THEN 'ungrouped' ELSE event END AS step,
-            {LINE} AS entry, {MOMENT} AS moment
-        FROM $events e LEFT JOIN $subscriptions s ON s.topic = CASE WHEN e.grp IS NULL THEN {topic} END
+        SELECT e.* REPLACE (coalesce({owner}, s.grp) AS grp),
+            CASE WHEN e.grp IS NULL AND event NOT IN ('published', 'aborted') THEN 'ungrouped' ELSE event END AS step
+        FROM events e LEFT JOIN subscriptions s ON s.topic = CASE WHEN {owner} IS NULL THEN {topic} END
         WHERE event <> 'subscribed'
     """
 
 
-def deliveries(*, further_columns: str = "", further_keys: str = "") -> str:
-    """Return the query of `$deliveries`: a row for each message and group. Arguments must end with a comma.
+def deliveries() -> str:
+    """Return the query of `deliveries`: a row for each message and group.
 
     `born` is the time of publishing, or the time of the earliest line if no line shows the publishing. `attempts`
     counts the receipts, or the outcomes where the logs show more outcomes than receipts.
@@ -137,56 +223,100 @@ def deliveries(*, further_columns: str = "", further_keys: str = "") -> str:
             coalesce(published.micros, first_seen) AS born,
             acknowledgements = 0 AND dead_letters = 0 AS is_missing
         FROM (
-            SELECT {further_columns} topic, grp, id,
+            SELECT topic, grp, id,
                 min(message_key) AS message_key, min(partition_id) AS partition_id, min(log_offset) AS log_offset,
-                min(CASE WHEN step = 'published' THEN moment END) AS published,
-                min(CASE WHEN step = 'acknowledged' THEN moment END) AS handled,
+                min(CASE WHEN step = 'published' THEN {MOMENT} END) AS published,
+                min(CASE WHEN step = 'acknowledged' THEN {MOMENT} END) AS handled,
                 count(CASE WHEN step = 'received' THEN 1 END) AS receipts,
                 count(CASE WHEN step = 'acknowledged' THEN 1 END) AS acknowledgements,
                 count(CASE WHEN step = 'failed' THEN 1 END) AS failures,
                 count(CASE WHEN step = 'retried' THEN 1 END) AS retries,
                 count(CASE WHEN step = 'dead_lettered' THEN 1 END) AS dead_letters,
                 count(CASE WHEN step = 'ungrouped' THEN 1 END) AS ungrouped,
+                count(CASE WHEN step = 'aborted' THEN 1 END) AS aborts,
                 min(micros) AS first_seen,
                 max(micros) AS last_seen,
                 max(CASE WHEN step = 'retried' THEN micros END) AS last_retry
-            FROM $addressed GROUP BY {further_keys} topic, grp, id
+            FROM addressed GROUP BY topic, grp, id
         ) d
     """
 
 
-IS_SUSPECT: Final = "grp IS NOT NULL AND (is_missing OR attempts > 1)"
-"""The deliveries in which `of_messages` can find anything."""
+SUSPECTS: Final = f"""
+    WITH suspect AS (FROM deliveries WHERE grp IS NOT NULL AND (is_missing OR attempts > 1 OR aborts > 0))
+    FROM suspect JOIN (
+        SELECT topic, grp, id, list(entry ORDER BY entry) AS trail FROM (
+            SELECT topic, grp, id, {LINE} AS entry FROM addressed SEMI JOIN suspect USING (topic, grp, id)
+            QUALIFY row_number() OVER (PARTITION BY topic, grp, id ORDER BY entry) <= {TRAIL}
+        ) GROUP BY topic, grp, id
+    ) USING (topic, grp, id)
+"""
+"""The query of `suspects`: the deliveries in which `of_messages` can find anything, with their first lines."""
 
 
 # ------------------------------------------------------------------------------------------- checks of one message
 
 
-def of_messages(terms: CheckTerms) -> str:
-    """Return the cases `lost`, `duplicate` and `overlap` among `$cases`."""
+def of_messages(terms: CheckTerms, *, has_grace: bool) -> str:
+    """Return the cases `lost`, `overdue`, `aborted`, `duplicate` and `overlap` among `suspects`."""
+    placed = _by_commits() if terms.has_record else _by_times(terms, has_grace=has_grace)
+    is_undecided = "ungrouped > 0"
+    if terms.promise.offsets == "sparse":  # the broker no longer knows whether an expired offset held a message
+        is_undecided += " OR fate = 'expired'"
     status = f"""
         CASE kind
-            WHEN 'lost' THEN CASE WHEN is_missing THEN {_loss_status(terms, "ungrouped > 0")} END
+            WHEN 'lost' THEN CASE WHEN is_missing AND aborts = 0 AND fate IS DISTINCT FROM 'overdue'
+                THEN {_loss_status(terms, is_undecided)} END
+            WHEN 'overdue' THEN CASE WHEN is_missing AND aborts = 0 AND fate = 'overdue' THEN 'violated' END
+            WHEN 'aborted' THEN CASE WHEN aborts > 0 AND acknowledgements > 0 THEN 'violated' END
             WHEN 'duplicate' THEN CASE WHEN {_is_duplicate(terms)} THEN 'violated' END
-            WHEN 'overlap' THEN CASE WHEN size(sure) > 0 THEN 'violated' WHEN size(possible) > 0 THEN 'undecided' END
+            WHEN 'overlap' THEN CASE WHEN len(sure) > 0 THEN 'violated' WHEN len(possible) > 0 THEN 'undecided' END
         END"""
     case = case_columns(
         kind="kind",
         status=status,
-        reason="CASE WHEN kind = 'lost' THEN edge END",
+        reason="CASE WHEN kind = 'lost' THEN coalesce(edge, fate) END",
         key="message_key",
         message="id",
         micros="born",
-        evidence=f"""
-            CASE WHEN kind = 'overlap' THEN sort_array(try_element_at(sure || possible, 1))
-            ELSE slice(trail, 1, {EVIDENCE}) END""",
+        evidence=f"CASE WHEN kind = 'overlap' THEN list_sort((sure || possible)[1]) ELSE trail[1:{EVIDENCE}] END",
     )
+    kinds = "unnest(['lost', 'overdue', 'aborted', 'duplicate', 'overlap'])"
     return f"""
-        SELECT * FROM (
-            SELECT {case} FROM (
-                SELECT *, explode(array('lost', 'duplicate', 'overlap')) AS kind FROM ({_overlaps(terms)}) o
-            ) k
-        ) c WHERE status IS NOT NULL
+        FROM (SELECT {case} FROM (SELECT *, {kinds} AS kind FROM ({_overlaps(terms, placed)})))
+        WHERE status IS NOT NULL
+    """
+
+
+def _by_times(terms: CheckTerms, *, has_grace: bool) -> str:
+    """Return `suspects` with `edge`, a reason not to judge the loss of a message, and without a `fate`."""
+    return f"""
+        SELECT s.*, {NO_TEXT} AS fate,
+            CASE WHEN {"published IS NULL" if terms.has_publisher else "false"} THEN 'start'
+                WHEN {"false" if has_grace else "last_retry = last_seen"} THEN 'retry'
+                WHEN born = 0 THEN NULL
+                WHEN closes IS NULL OR {"last_seen" if has_grace else "born"} > closes THEN 'end'
+                WHEN born < opens THEN 'start' END AS edge
+        FROM suspects s LEFT JOIN limits USING (grp)
+    """
+
+
+def _by_commits() -> str:
+    """Return `suspects` with `edge`, and with the `fate` that the broker shows: skipped, expired or overdue.
+
+    `positions` has for each partition its `log_start`, the group's `committed` offset, the `last_handled` offset in the
+    logs, and the time `due` before which a record that waits is overdue. The group may have gone on since its logs
+    were collected, so a commit beyond the last handled offset proves a loss only where the grace has passed.
+    """
+    return """
+        SELECT s.*,
+            CASE WHEN log_offset < log_start THEN 'expired' WHEN log_offset < committed THEN 'skipped'
+                WHEN born < due THEN 'overdue' END AS fate,
+            CASE WHEN published IS NULL THEN 'start'
+                WHEN fate IS NULL THEN 'waiting'
+                WHEN log_offset > last_handled AND (due IS NULL OR last_seen > closes) THEN 'end'
+                WHEN receipts > 0 AND last_seen > closes THEN 'end' END AS edge
+        FROM suspects s LEFT JOIN limits USING (grp) LEFT JOIN positions USING (partition_id)
     """
 
 
@@ -207,33 +337,33 @@ def _is_duplicate(terms: CheckTerms) -> str:
     }[terms.promise.delivery]
 
 
-def _overlaps(terms: CheckTerms) -> str:
-    """Return `$cases` with the lines of each two attempts that are `sure` or `possible` to have overlapped.
+def _overlaps(terms: CheckTerms, suspects: str) -> str:
+    """Return some suspects with the lines of each two attempts that are `sure` or `possible` to have overlapped.
 
     An attempt is an array: the line of a receipt, and the next line of that process if it ends the attempt. An attempt
     without an end, as after a crash, is known to last only for the moment of its receipt.
     """
-    following = f"filter(trail, e -> e.process = r.process AND e <> r AND (e > r OR {_is_tied('e', 'r')}))"
+    following = f"list_filter(trail, lambda e: e.process = r.process AND e <> r AND (e > r OR {_is_tied('e', 'r')}))"
     # Rows without lines may have equal times. An end that could be that of another receipt is not taken.
-    tied_receipts = f"filter(trail, x -> x.event = 'received' AND x <> r AND {_is_tied('x', 'e')})"
-    end = (
-        f"filter(slice({following}, 1, 1), e -> e.event NOT IN ('published', 'received') AND size({tied_receipts}) = 0)"
-    )
-    attempts = f"transform(filter(trail, r -> r.event = 'received' AND r.micros > 0), r -> array(r) || {end})"
+    tied_receipts = f"list_filter(trail, lambda x: x.event = 'received' AND x <> r AND {_is_tied('x', 'e')})"
+    is_end = f"e.event NOT IN ('published', 'received') AND len({tied_receipts}) = 0"
+    end = f"list_filter(({following})[1:1], lambda e: {is_end})"
+    receipts = "list_filter(trail, lambda r: r.event = 'received' AND r.micros > 0)"
+    attempts = f"list_transform({receipts}, lambda r: [r] || {end})"
     are_rivals = f"""
-        try_element_at(a, 1) < try_element_at(b, 1) AND {_of("a", 1, "process")} <> {_of("b", 1, "process")}
-        AND size(a) + size(b) > 2"""
+        a[1] < b[1] AND {_of("a", 1, "process")} <> {_of("b", 1, "process")}
+        AND len(a) + len(b) > 2"""
     # Each attempt begins at least so long before the other ends.
     depth = f"""
         least({_of("a", -1, "micros")} - {_of("b", 1, "micros")}, {_of("b", -1, "micros")} - {_of("a", 1, "micros")})"""
 
     def pairs(condition: str) -> str:
-        rivals = f"filter(tries, b -> {are_rivals} AND {condition})"
-        return f"flatten(transform(tries, a -> transform({rivals}, b -> a || b)))"
+        rivals = f"list_filter(tries, lambda b: {are_rivals} AND {condition})"
+        return f"flatten(list_transform(tries, lambda a: list_transform({rivals}, lambda b: a || b)))"
 
     return f"""
         SELECT *, {pairs(f"{depth} > {terms.tolerance}")} AS sure, {pairs(f"{depth} >= -{terms.tolerance}")} AS possible
-        FROM (SELECT *, {attempts} AS tries FROM $cases) t
+        FROM (SELECT *, {attempts} AS tries FROM ({suspects})) t
     """
 
 
@@ -244,16 +374,16 @@ def _is_tied(line: str, other: str) -> str:
 
 def _of(attempt: str, index: int, field: str) -> str:
     """Return the expression for a field of an attempt's first line (`index` 1) or last line (`index` -1)."""
-    return f"(try_element_at({attempt}, {index})).{field}"
+    return f"({attempt}[{index}]).{field}"
 
 
 # ------------------------------------------------------------------------------------------ checks of neighbours
 
 
-def order_items(terms: CheckTerms, carried: str = "") -> str:
-    """Return the handled messages of `$deliveries` as items, ordered by their publishing or else by their offset."""
+def order_items(terms: CheckTerms) -> str:
+    """Return the handled messages of `deliveries` as items, ordered by their publishing or else by their offset."""
     lane = "message_key" if terms.promise.order == "key" else "partition_id"
-    if terms.has_publisher:
+    if terms.orders_by_time:
         ordinal = "published.micros"
         sent = "published"
         whole_lane = lane
@@ -262,8 +392,8 @@ def order_items(terms: CheckTerms, carried: str = "") -> str:
         sent = "handled"
         whole_lane = f"coalesce(partition_id, '') || '/' || {lane}"  # offsets of two partitions say nothing
     return f"""
-        SELECT {carried} topic, grp, lane, ordinal, {ITEM} AS item FROM (
-            SELECT *, {whole_lane} AS lane, {ordinal} AS ordinal, {sent} AS sent, handled AS done FROM $deliveries
+        SELECT topic, grp, lane, ordinal, {ITEM} AS item FROM (
+            SELECT *, {whole_lane} AS lane, {ordinal} AS ordinal, {sent} AS sent, handled AS done FROM deliveries
         ) d WHERE done IS NOT NULL AND lane IS NOT NULL AND ordinal IS NOT NULL
     """
 
@@ -284,7 +414,7 @@ def of_order(terms: CheckTerms, pairs: str) -> str:
         message="earlier.id",
         other="later.id",
         micros="earlier.done.micros",
-        evidence=f"array({', '.join(published + handled if terms.has_publisher else handled)})",
+        evidence=f"[{', '.join(published + handled if terms.orders_by_time else handled)}]",
     )
     return f"SELECT {case} FROM {pairs}"
 
@@ -292,13 +422,13 @@ def of_order(terms: CheckTerms, pairs: str) -> str:
 def line_with(source: str, **given: str) -> str:
     """Return the expression for a line that has the `given` fields, and takes the others from the struct `source`."""
     names = ("micros", "file", "line", "event", "process", "id")
-    fields = (f"'{name}', {given.get(name, f'{source}.{name}')}" for name in names)
-    return f"named_struct({', '.join(fields)})"
+    fields = (f"{name} := {given.get(name, f'{source}.{name}')}" for name in names)
+    return f"struct_pack({', '.join(fields)})"
 
 
 def _agreement(terms: CheckTerms) -> str:
     """Return an expression that is 1 if a pair was handled in the order of sending, -1 if reversed, else 0."""
-    by_publisher = _precedes(terms, "earlier.sent", "later.sent") if terms.has_publisher else "0"
+    by_publisher = _precedes(terms, "earlier.sent", "later.sent") if terms.orders_by_time else "0"
     sent = f"""
         CASE WHEN coalesce(earlier.partition_id, '') = coalesce(later.partition_id, '')
             AND earlier.log_offset <> later.log_offset THEN sign(later.log_offset - earlier.log_offset)
@@ -319,12 +449,12 @@ def _precedes(terms: CheckTerms, first: str, second: str) -> str:
         WHEN abs({apart}) > {terms.tolerance} THEN sign({apart}) ELSE 0 END"""
 
 
-def offset_items(carried: str = "") -> str:
-    """Return the consumers' lines of `$events` as items, ordered by their offset."""
+def offset_items() -> str:
+    """Return the consumers' lines of `addressed` as items, ordered by their offset."""
     return f"""
-        SELECT {carried} topic, grp, lane, ordinal, {ITEM} AS item FROM (
+        SELECT topic, grp, lane, ordinal, {ITEM} AS item FROM (
             SELECT *, coalesce(partition_id, '') AS lane, log_offset AS ordinal, {MOMENT} AS sent, {LINE} AS done
-            FROM $events WHERE grp IS NOT NULL AND log_offset IS NOT NULL AND event <> 'subscribed'
+            FROM addressed WHERE step NOT IN ('published', 'ungrouped') AND log_offset IS NOT NULL
         ) e
     """
 
@@ -332,20 +462,49 @@ def offset_items(carried: str = "") -> str:
 LEAVES_GAP: Final = "later.ordinal - earlier.ordinal > 1"
 
 
-def of_gaps(terms: CheckTerms, pairs: str, *, is_undecided: str = "false") -> str:
-    """Return a case `lost` for each pair that meets `LEAVES_GAP`. `pairs` must have the column `edge`."""
+def of_gaps(terms: CheckTerms, pairs: str, *, has_grace: bool) -> str:
+    """Return a case `lost` for each pair that meets `LEAVES_GAP`."""
+    margin = 0 if has_grace else terms.tolerance
+    # The missing offsets may have been handled just outside the logs.
+    edge = f"""
+        CASE WHEN later.done.micros = 0 THEN NULL
+            WHEN closes IS NULL OR earlier.done.micros > closes - {margin} THEN 'end'
+            WHEN later.done.micros < opens + {margin} THEN 'start' END"""
     partition = "coalesce(earlier.partition_id || '/', '')"
     case = case_columns(
         kind="'lost'",
-        status=_loss_status(terms, is_undecided),
+        status=_loss_status(terms, "false"),
         reason="edge",
-        message=f"{partition} || CAST(earlier.ordinal + 1 AS STRING)",
-        other=f"{partition} || CAST(later.ordinal - 1 AS STRING)",
+        message=f"{partition} || CAST(earlier.ordinal + 1 AS VARCHAR)",
+        other=f"{partition} || CAST(later.ordinal - 1 AS VARCHAR)",
         number="later.ordinal - earlier.ordinal - 1",
         micros="later.done.micros",
-        evidence="array(earlier.done, later.done)",
+        evidence="[earlier.done, later.done]",
     )
-    return f"SELECT {case} FROM {pairs}"
+    return f"SELECT {case} FROM (SELECT *, {edge} AS edge FROM {pairs} LEFT JOIN limits USING (grp))"
+
+
+@dataclass(frozen=True, slots=True)
+class LaneCheck:
+    """A check of the neighbours in each lane."""
+
+    name: str
+    items: str
+    """The query of the items, with `topic`, `grp`, `lane`, `ordinal` and `item`."""
+    condition: str
+    """The condition that a pair is a case."""
+    cases: str
+    """The query of the cases among the table `pairs`, whose rows all meet the condition."""
+
+
+def lane_checks(terms: CheckTerms, *, has_grace: bool) -> list[LaneCheck]:
+    """Return the checks of neighbours that the terms allow."""
+    found = []
+    if terms.checks_order:
+        found.append(LaneCheck("disorder", order_items(terms), breaks_order(terms), of_order(terms, "pairs")))
+    if terms.checks_gaps:
+        found.append(LaneCheck("gaps", offset_items(), LEAVES_GAP, of_gaps(terms, "pairs", has_grace=has_grace)))
+    return found
 
 
 def case_columns(  # noqa: PLR0913 - one for each column
@@ -360,8 +519,8 @@ def case_columns(  # noqa: PLR0913 - one for each column
     other: str = NO_TEXT,
     number: str = "1",
 ) -> str:
-    """Return the columns of a case, given the expression for each. `docs/audit/queues.md` says what they mean."""
+    """Return the columns of a case, given the expression for each."""
     return f"""
-        {kind} AS kind, {status} AS status, {reason} AS reason, grp AS `group`, topic, {key} AS `key`,
-        {message} AS message, {other} AS other, CAST({number} AS BIGINT) AS `count`, {micros} AS micros,
+        {kind} AS kind, {status} AS status, {reason} AS reason, grp AS "group", topic, {key} AS "key",
+        {message} AS message, {other} AS other, CAST({number} AS BIGINT) AS "count", {micros} AS micros,
         {evidence} AS evidence"""

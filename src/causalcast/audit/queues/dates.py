@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from causalcast.audit.mapping.extraction import SpanTally
-    from causalcast.audit.queues.database import SqlDatabase
 
 _HOUR: Final = 3600 * MICROS
 _DAY: Final = 24 * _HOUR
@@ -24,8 +23,13 @@ _UNDATED_UNTIL: Final = 2 * _DAY
 _NANOSECONDS_IN_A_MICROSECOND: Final = 1000
 
 
-def complete_dates(database: SqlDatabase, tallies: Iterable[SpanTally], sources: str) -> None:
-    """Give the undated rows of `$logged` the date of the other rows, if there are both kinds.
+def dated(column: str, shift: int) -> str:
+    """Return the expression for a column of times, with the undated ones moved by the result of `date_shift`."""
+    return f"{column} + CASE WHEN {column} > 0 AND {column} < {_UNDATED_UNTIL} THEN {shift} ELSE 0 END"
+
+
+def date_shift(tallies: Iterable[SpanTally], sources: str) -> int:
+    """Return the microseconds that give the undated rows the date of the other rows, or 0 unless there are both kinds.
 
     Raises:
         InputUnusable: the day of an undated row cannot be told. The message calls the logs `sources`.
@@ -35,19 +39,11 @@ def complete_dates(database: SqlDatabase, tallies: Iterable[SpanTally], sources:
     undated = [time for time in times if time < _UNDATED_UNTIL]
     days = {time // _DAY for time in times if time >= _UNDATED_UNTIL}
     if not undated:
-        return
+        return 0
     if max(undated) - min(undated) > 23 * _HOUR:
         raise InputUnusable(f"{sources}: the times have no date and cross midnight: log the date too")
     if len(days) > 1:
         raise InputUnusable(f"{sources}: some times have no date, and the others are of several days: log the date too")
     if not days:
-        return
-    shift = (days.pop() - 1) * _DAY
-    database.view(
-        "logged",
-        f"""
-        SELECT event, process, id, topic, grp, message_key, partition_id, log_offset, file, line,
-            CASE WHEN micros > 0 AND micros < {_UNDATED_UNTIL} THEN micros + {shift} ELSE micros END AS micros
-        FROM $logged l
-        """,
-    )
+        return 0
+    return (days.pop() - 1) * _DAY

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.audit.queues.batch import LAG_SLICES
+from causalcast.audit.queues.stages import IN_ORDER, LAG_SLICES, SAMPLE
 from causalcast.audit.report.words import plural
 from causalcast.audit.result import MOST_LOST, GroupTotals, LogLine, LostMessage, QueueFinding, TimeSeries
 
@@ -14,22 +14,19 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from causalcast.audit.mapping.promise import Promise
-    from causalcast.audit.queues.batch import LogExtent
     from causalcast.audit.queues.database import SqlDatabase
+    from causalcast.audit.queues.stages import LogExtent
 
-SAMPLE: Final = 50
-"""The most findings of one kind and status in a result."""
 MOST_GROUPS: Final = 200
 """The most groups in a result."""
 MOST_CHARTS: Final = 24
 """The most groups whose lag over time is in a result."""
-_IN_ORDER: Final = "micros, `group`, topic, message, other"
 _NANOSECONDS_IN_A_MICROSECOND: Final = 1000
 
 
 def case_counts(database: SqlDatabase) -> Counter[tuple[str, str, str | None]]:
     """Return the number of cases by kind, status and reason. A gap counts as its messages."""
-    rows = database.rows("SELECT kind, status, reason, sum(`count`) AS cases FROM $all_cases GROUP BY 1, 2, 3")
+    rows = database.rows("SELECT kind, status, reason, sum(cases) AS cases FROM case_counts GROUP BY 1, 2, 3")
     return Counter({(row["kind"], row["status"], row["reason"]): int(row["cases"]) for row in rows})
 
 
@@ -37,19 +34,14 @@ def sample(database: SqlDatabase, promise: Promise, status: str, kinds: Iterable
     """Return the earliest cases of each of some kinds that have a status."""
     found = []
     for kind in kinds:
-        query = f"SELECT * FROM $all_cases WHERE kind = '{kind}' AND status = '{status}' ORDER BY {_IN_ORDER}"
+        query = f"FROM first_cases WHERE kind = '{kind}' AND status = '{status}' ORDER BY {IN_ORDER}"
         found += [finding_of(row, promise) for row in database.rows(f"{query} LIMIT {SAMPLE}")]
     return found
 
 
-def lost_messages(database: SqlDatabase, statuses: Sequence[str]) -> tuple[LostMessage, ...]:
-    """Return the earliest missing messages that have one of some statuses."""
-    rows = database.rows(f"""
-        SELECT `group`, topic, message, other, `count`,
-            (try_element_at(evidence, 1)).file AS file, (try_element_at(evidence, 1)).line AS line
-        FROM $all_cases WHERE kind = 'lost' AND status IN ({", ".join(f"'{status}'" for status in statuses)})
-        ORDER BY {_IN_ORDER} LIMIT {MOST_LOST}
-    """)
+def lost_messages(database: SqlDatabase) -> tuple[LostMessage, ...]:
+    """Return the earliest lost messages, also those whose loss the promise allows."""
+    rows = database.rows(f"FROM first_losses ORDER BY {IN_ORDER} LIMIT {MOST_LOST}")
     return tuple(
         LostMessage(row["group"], row["topic"], _missing(row), row["count"], row["file"], row["line"] or None)
         for row in rows
@@ -62,8 +54,8 @@ def group_totals(database: SqlDatabase) -> list[GroupTotals]:
     sums = ", ".join(f"CAST(sum({name}) AS BIGINT) AS {name}" for name in measures)
     rows = database.rows(f"""
         SELECT * FROM (
-            SELECT `group`, count(*) AS topics, {sums} FROM $totals WHERE `group` IS NOT NULL GROUP BY `group`
-        ) g ORDER BY lost DESC, `group` LIMIT {MOST_GROUPS}
+            SELECT "group", count(*) AS topics, {sums} FROM totals WHERE "group" IS NOT NULL GROUP BY "group"
+        ) g ORDER BY lost DESC, "group" LIMIT {MOST_GROUPS}
     """)
     return [GroupTotals(**row) for row in rows]
 
@@ -71,10 +63,10 @@ def group_totals(database: SqlDatabase) -> list[GroupTotals]:
 def with_lag(database: SqlDatabase, groups: Sequence[GroupTotals], extent: LogExtent) -> tuple[GroupTotals, ...]:
     """Return the groups, with the lag over time added to the first `MOST_CHARTS` of them."""
     rows = database.rows(f"""
-        SELECT l.* FROM $lag l JOIN (
-            SELECT `group`, sum(lost) AS all_lost FROM $totals WHERE `group` IS NOT NULL GROUP BY `group`
-            ORDER BY all_lost DESC, `group` LIMIT {MOST_CHARTS}
-        ) g USING (`group`)
+        SELECT l.* FROM lag l JOIN (
+            SELECT "group", sum(lost) AS all_lost FROM totals WHERE "group" IS NOT NULL GROUP BY "group"
+            ORDER BY all_lost DESC, "group" LIMIT {MOST_CHARTS}
+        ) g USING ("group")
     """)
     slices: dict[str, dict[int, Mapping[str, Any]]] = {}
     for row in rows:
@@ -92,7 +84,7 @@ def with_lag(database: SqlDatabase, groups: Sequence[GroupTotals], extent: LogEx
 
 
 def finding_of(case: Mapping[str, Any], promise: Promise) -> QueueFinding:
-    """Return a row of `$all_cases` as a finding."""
+    """Return a case as a finding."""
     evidence = tuple(map(_log_line, case["evidence"] or ()))
     is_order = case["kind"] == "out-of-order"
     at_fault = evidence[-1]
@@ -141,6 +133,14 @@ def _detail(case: Mapping[str, Any], evidence: Sequence[LogLine], promise: Promi
     if case["kind"] == "duplicate":
         verb = "was given" if promise.delivery == "at-most-once" else "handled"
         return f"{group} {verb} {message} more than once"
+    if case["kind"] == "aborted":
+        return f"{group} handled {message}, whose transaction was aborted"
+    if case["kind"] == "overdue":
+        return f"{group} has not got to {message}, which has waited for longer than the grace"
+    if case["reason"] == "skipped":
+        return f"{group} committed an offset beyond {message} without having handled it"
+    if case["reason"] == "expired":
+        return f"the broker deleted {message}, which {group} had not handled"
     if case["other"] is not None:
         skipped = f"{plural(case['count'], 'offset')}{on_topic}: {_missing(case)}"
         return f"{group} {'skipped' if is_sure else 'may have skipped'} {skipped}"

@@ -6,6 +6,8 @@ import json
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
+import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from causalcast.audit.broadcasts.findings.outputs import (
@@ -15,7 +17,7 @@ from causalcast.audit.broadcasts.findings.outputs import (
     write_quarantine,
     write_whole,
 )
-from causalcast.audit.queues.checks import IS_REPORTED
+from causalcast.audit.queues.checks import CASES, REPORTED
 from causalcast.audit.result import QueueFinding
 from causalcast.version import __version__
 from causalcast.whole_files import put_in_place
@@ -27,23 +29,24 @@ if TYPE_CHECKING:
     from causalcast.audit.queues.database import SqlDatabase
     from causalcast.audit.result import AuditResult, Finding
 
-TABLES: Final = {
-    "findings": f"SELECT * FROM $all_cases WHERE {IS_REPORTED}",
-    "excused": f"SELECT * FROM $all_cases WHERE NOT {IS_REPORTED}",
-    "groups": "SELECT * FROM $totals",
-    "lag": "SELECT * FROM $lag",
-}
-"""The query of each table that a user gets, as a Parquet file or a DataFrame."""
+SUMMARIES: Final = {"groups": "FROM totals", "lag": "FROM lag"}
+"""The query of each table that a user gets besides the cases, as a Parquet file or a DataFrame."""
 
 
-def write_outputs(database: SqlDatabase, result: AuditResult, out: Path) -> None:
+def write_outputs(database: SqlDatabase, cases: Iterable[pa.Table], result: AuditResult, out: Path) -> None:
     """Write the tables and then `audit.json`. Each file is written whole or not at all."""
-    for name, query in TABLES.items():
-        path = out / f"{name}.parquet"
-        batches = database.batches(query)
-        with pq.ParquetWriter(unfinished(path), batches.schema, compression="zstd") as writer:
-            for batch in batches:
-                writer.write_batch(batch)
+    paths = {name: out / f"{name}.parquet" for name in ("findings", "excused", *SUMMARIES)}
+    with (
+        pq.ParquetWriter(unfinished(paths["findings"]), CASES, compression="zstd") as findings,
+        pq.ParquetWriter(unfinished(paths["excused"]), CASES, compression="zstd") as excused,
+    ):
+        for table in cases:
+            is_reported = pc.is_in(table["status"], pa.array(REPORTED))
+            findings.write_table(table.filter(is_reported))
+            excused.write_table(table.filter(pc.invert(is_reported)))
+    for name, query in SUMMARIES.items():
+        pq.write_table(database.table(query), unfinished(paths[name]), compression="zstd")
+    for path in paths.values():
         put_in_place(unfinished(path), path)
     write_quarantine(result, out)
     write_whole(out / "audit.json", (json.dumps(to_json(result), indent=2, ensure_ascii=False) + "\n").encode())

@@ -1,4 +1,4 @@
-"""From logs to the rows of the table `$read`, on the driver or on an executor of Spark.
+"""From logs to rows of events, on the driver or on an executor of Spark.
 
 The input comes in *pieces*: spans of files, or ranges of a table's rows. A piece is read without knowing the others, so
 its lines count from its own start, and its `Receipt` tells later how many it had.
@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.files import events_in
+from causalcast.audit.mapping.frames import pieces_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
 from causalcast.audit.queues.checks import CheckTerms
 from causalcast.audit.reading import reader
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
 
     from causalcast.audit.mapping.extraction import SpanTally
     from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.queues.database import SqlDatabase
     from causalcast.audit.reading.formats import File
 
 ROWS: Final = pa.schema(
@@ -56,18 +56,16 @@ def spans_of(files: Iterable[File]) -> list[reader.FileSpan]:
     return [span for file in files for span in reader.split_file(file)]
 
 
-def read_spans(
-    mapping: LogMapping, spans: Sequence[reader.FileSpan], pieces: Iterable[int]
-) -> Iterator[pa.Table | Receipt]:
-    """Yield the rows of the spans with some numbers, each followed by its receipt.
+def read_spans(mapping: LogMapping, spans: Iterable[tuple[int, reader.FileSpan]]) -> Iterator[pa.Table | Receipt]:
+    """Yield the rows of some numbered spans, each followed by its receipt.
 
     Raises:
         InputUnusable: the file cannot be read.
     """
-    for piece in pieces:
-        file = spans[piece].file
+    for piece, span in spans:
+        file = span.file
         extractor = Extractor(mapping, file.path, file.partition)
-        for events in events_in(spans[piece], extractor):
+        for events in events_in(span, extractor):
             yield as_rows(mapping, events, piece)
         yield Receipt(piece, file.path, extractor.tally)
 
@@ -107,40 +105,18 @@ def as_rows(mapping: LogMapping, events: pa.Table, piece: int) -> pa.Table:
     return pa.table(columns).cast(ROWS)
 
 
-def load(database: SqlDatabase, found: Iterable[pa.Table | Receipt]) -> list[Receipt]:
-    """Put rows that this process reads into `$read`, and return the receipts among them."""
-    tables = [ROWS.empty_table()]
-    receipts = []
-    for each in found:
-        if isinstance(each, Receipt):
-            receipts.append(each)
-        else:
-            tables.append(each)
-    database.put("read", pa.concat_tables(tables))
-    return receipts
+def read_frame_rows(mapping: LogMapping, table: pa.Table) -> Iterator[pa.Table | Receipt]:
+    """Yield the rows and receipts of a part of `frames.log_rows`, with one piece for each range from one file."""
+    for piece in pieces_of(mapping, table):
+        yield as_rows(mapping, piece.events, piece.position)
+        yield Receipt(piece.position, piece.file, piece.tally)
 
 
-def locate(database: SqlDatabase, receipts: Sequence[Receipt], *, has_lines: bool) -> list[LocatedPiece]:
-    """Define `$logged`, which is `$read` with each row's file and line, and `$files`. Return the pieces in order."""
+def locate(receipts: Sequence[Receipt]) -> list[LocatedPiece]:
+    """Return the pieces in order, each with the number of lines that precede it in its file."""
     lines = Counter[str]()
     pieces = []
     for receipt in sorted(receipts, key=lambda each: each.piece):
         pieces.append(LocatedPiece(receipt, lines[receipt.file]))
         lines[receipt.file] += receipt.tally.facts.lines
-    numbers = {file: number for number, file in enumerate(lines, start=1)}
-    database.put("files", pa.table({"names": pa.array([list(numbers)], pa.list_(pa.string()))}))
-    columns = {
-        "piece": pa.array([each.receipt.piece for each in pieces], pa.int64()),
-        "file": pa.array([numbers[each.receipt.file] for each in pieces], pa.int32()),
-        "lines_before": pa.array([each.lines_before for each in pieces], pa.int64()),
-    }
-    database.put("pieces", pa.table(columns))
-    database.view(
-        "logged",
-        f"""
-        SELECT /*+ BROADCAST(p) */ event, process, id, topic, grp, message_key, partition_id, log_offset, micros, file,
-            {"line + lines_before" if has_lines else "CAST(0 AS BIGINT)"} AS line
-        FROM $read r JOIN $pieces p USING (piece)
-        """,
-    )
     return pieces

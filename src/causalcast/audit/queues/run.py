@@ -1,31 +1,53 @@
-"""The audit of a queue from end to end, on DuckDB or in a Spark session."""
+"""The audit of a queue from end to end, in this process or in a Spark session."""
 
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from causalcast.audit.engine.progress import step
-from causalcast.audit.queues import reading, verdict
+from causalcast.audit.engine.base import LocalEngine
+from causalcast.audit.engine.frames import collected
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.mapping.frames import OFFSET_COLUMN, log_rows
+from causalcast.audit.mapping.promise import Promise
+from causalcast.audit.queues import checks, reading, stages, verdict
+from causalcast.audit.queues.batch import Buckets
 from causalcast.audit.queues.database import duck_database
-from causalcast.audit.queues.outputs import TABLES, write_outputs
+from causalcast.audit.queues.outputs import SUMMARIES, write_outputs
+from causalcast.audit.queues.topic import TopicSnapshot
 from causalcast.audit.queues.verdict import Logs
+from causalcast.audit.reading import parquet_rows, reader
 from causalcast.audit.reading.sources import refuse_changed
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Sequence
     from pathlib import Path
 
+    import pyarrow as pa
     from pyspark.sql import DataFrame, SparkSession
 
+    from causalcast.audit.engine.base import Output, StageEngine, Tasks
+    from causalcast.audit.kafka import KafkaTopic
     from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.queues.database import SqlDatabase
-    from causalcast.audit.queues.on_spark import SparkDatabase
+    from causalcast.audit.reading.formats import File
     from causalcast.audit.reading.sources import Inputs
     from causalcast.audit.result import AuditResult
 
 _BYTES_OF_A_LINE: Final = 150
+
+
+class _Source(NamedTuple):
+    """The tasks that read the logs, the function that reads one task, and about how many events there are."""
+
+    read: Callable[[Any], Iterable[pa.Table | reading.Receipt]]
+    tasks: Tasks
+    events: int
+    has_lines: bool = True
+    spans: Sequence[reader.FileSpan] = ()
+    is_kafka: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,71 +64,115 @@ class QueueAudit:
     frame: DataFrame | None
     grace: float | None
     say: Callable[[str], None] | None
+    record: tuple[KafkaTopic, str] | None = None
+    """The topic that is the record of what was published, and the group that is audited."""
 
     def run(self, session: SparkSession | None, out: Path | None, *, report: bool) -> AuditResult:
-        """Judge on Spark, or on DuckDB without a session, and write the outputs. Raises as `run_audit` does."""
-        with self._read_here() if session is None else self._read_on(session) as (database, logs):
-            result = self._judge(database, logs)
+        """Judge on Spark, or in this process without a session, and write the outputs. Raises as `run_audit` does."""
+        with self._engine(session) as engine, duck_database() as database:
+            result, cases = self._judge(engine, session, database)
             if out is not None:
                 if report:
                     from causalcast.audit.report import write_report  # noqa: PLC0415 - slow to import
 
                     write_report(result, out / "report.html")
-                write_outputs(database, result, out)
+                tables = (table for blocks in engine.fetch(cases) for table in stages.cases_of(blocks))
+                write_outputs(database, tables, result, out)
         return result
 
     def in_session(self, session: SparkSession) -> tuple[AuditResult, dict[str, DataFrame]]:
-        """Return the result, and each of `TABLES` as a DataFrame that stays on the executors."""
-        with self._read_on(session) as (database, logs):
-            result = self._judge(database, logs)
-            return result, {name: database.kept(query) for name, query in TABLES.items()}
+        """Return the result, and its tables as DataFrames. Those of cases stay on the executors."""
+        from causalcast.audit.engine.spark import as_frame, running  # noqa: PLC0415 - needs PySpark
 
-    @property
-    def _size(self) -> int:
-        """The estimated bytes of the logs as text. A DataFrame counts as 0, since its size is unknown."""
-        if self.table is not None:
-            return len(self.table) * _BYTES_OF_A_LINE
-        return sum(file.text_size for file in self.inputs.files)
+        with running(session, None, self.say) as engine, duck_database() as database:
+            result, kept = self._judge(engine, session, database)
+            cases = engine.to_frame(stages.cases_of, kept, checks.CASES)
+            tables = {name: as_frame(session, database.table(query)) for name, query in SUMMARIES.items()}
+        tables["findings"] = cases.where(checks.IS_REPORTED)
+        tables["excused"] = cases.where(f"NOT {checks.IS_REPORTED}")
+        return result, tables
 
-    def _judge(self, database: SqlDatabase, logs: Logs) -> AuditResult:
+    @contextlib.contextmanager
+    def _engine(self, session: SparkSession | None) -> Iterator[StageEngine]:
+        if session is None:
+            yield LocalEngine(self.say)
+            return
+        from causalcast.audit.engine.spark import running  # noqa: PLC0415 - the local engine needs no PySpark
+
+        with running(session, None, self.say) as engine:
+            yield engine
+
+    def _judge(
+        self, engine: StageEngine, session: SparkSession | None, database: SqlDatabase
+    ) -> tuple[AuditResult, Tasks]:
+        """Return the result, and the tasks that have all cases."""
+        if self.record is not None and "offset" not in self.mapping.fields:
+            raise InputUnusable(f"{self.mapping.name}: to be matched with a topic, lines need partition and offset")
+        topic = None if self.record is None else TopicSnapshot.take(*self.record)
+        source = self._source(session)
+        count = source.events // stages.BUCKET_ROWS + 1
+        read: Output[Any] = engine.run("Reading the logs", partial(stages.read, source.read, count), source.tasks)
         refuse_changed(self.inputs)
-        with step(self.say, "Checking the messages"):
-            return verdict.judge(database, self.mapping, logs, self.grace)
+        receipts = [each for each in read.results if isinstance(each, reading.Receipt)]
+        stages.put_blocks(database, (each for each in read.results if isinstance(each, stages.Block)))
+        buckets = Buckets(engine, count, read.kept, all_cores=session is None)
+        del read  # the local engine keeps each stage's rows in memory for as long as they have a name
+        logs = Logs(self.names, receipts, source.has_lines, source.spans, self.inputs.unread, source.is_kafka, topic)
+        return verdict.judge(database, buckets, self.mapping, logs, self.grace), buckets.tasks
 
-    @contextlib.contextmanager
-    def _read_here(self) -> Iterator[tuple[SqlDatabase, Logs]]:
-        """Yield a database of DuckDB into which this process has read the logs."""
-        with duck_database(self._size) as database:
-            with step(self.say, "Reading the logs"):
-                logs = self._read_by_driver(database)
-            yield database, logs
-
-    @contextlib.contextmanager
-    def _read_on(self, session: SparkSession) -> Iterator[tuple[SparkDatabase, Logs]]:
-        """Yield a database in a Spark session into which the logs were read."""
-        from causalcast.audit.queues import on_spark  # noqa: PLC0415 - the local engine needs no PySpark
-
-        files = self.inputs.files
-        with on_spark.spark_database(session, self._size) as database:
-            with step(self.say, "Reading the logs"):
-                if self.frame is not None:
-                    logs = Logs(self.names, on_spark.load_frame(database, self.mapping, self.frame), has_lines=False)
-                elif self.table is not None:
-                    logs = self._read_by_driver(database)
-                else:
-                    receipts, spans = on_spark.load_files(database, self.mapping, files)
-                    logs = Logs(self.names, receipts, bool(spans), spans, self.inputs.unread)
-            yield database, logs
-
-    def _read_by_driver(self, database: SqlDatabase) -> Logs:
-        """Read the logs in this process, and put their rows into the database."""
+    def _source(self, session: SparkSession | None) -> _Source:
+        """Return how the logs are read. The driver reads only what the executors cannot."""
+        mapping = self.mapping
+        if self.record is not None:  # lines that name no group are the audited group's
+            mapping = replace(mapping, promise=Promise(groups=(self.record[1],)))
         if self.frame is not None:
-            from causalcast.audit.queues.on_spark import read_collected  # noqa: PLC0415 - see _read_on
-
-            return Logs(self.names, reading.load(database, read_collected(self.mapping, self.frame)), has_lines=False)
+            return _of_frame(mapping, self.frame, on_executors=session is not None)
         if self.table is not None:
-            receipts = reading.load(database, reading.read_table(self.mapping, self.names[0], self.table))
-            return Logs(self.names, receipts, has_lines=True)
-        spans = reading.spans_of(self.inputs.files)
-        receipts = reading.load(database, reading.read_spans(self.mapping, spans, range(len(spans))))
-        return Logs(self.names, receipts, True, spans, self.inputs.unread)
+            return _Source(iter, [list(reading.read_table(mapping, self.names[0], self.table))], len(self.table))
+        files = self.inputs.files
+        spans = reading.spans_of(files)
+        source = _Source(
+            partial(reading.read_spans, mapping), _in_tasks(spans), sum(map(_events_in, files)), True, spans
+        )
+        if session is None:
+            return source
+        from causalcast.audit.engine.jobs import named_failures  # noqa: PLC0415 - see _engine
+        from causalcast.audit.queues import on_spark  # noqa: PLC0415
+
+        with named_failures():
+            if (frame := on_spark.fetched(session, mapping, files)) is not None:
+                return _of_frame(mapping, frame, on_executors=True)
+            if on_spark.executors_can_read(session, files):
+                return source
+        return source._replace(read=iter, tasks=[list(source.read(task)) for task in source.tasks])
+
+
+def _of_frame(mapping: LogMapping, frame: DataFrame, *, on_executors: bool) -> _Source:
+    from causalcast.audit.engine.jobs import named_failures  # noqa: PLC0415 - see QueueAudit._engine
+
+    with named_failures():
+        rows = log_rows(frame, mapping)
+        is_kafka = OFFSET_COLUMN in rows.columns
+        tasks = rows if on_executors else [collected(rows)]
+        return _Source(partial(reading.read_frame_rows, mapping), tasks, frame.count(), is_kafka, (), is_kafka)
+
+
+def _events_in(file: File) -> int:
+    """Return about how many events a file has."""
+    if file.form != "parquet":
+        return file.text_size // _BYTES_OF_A_LINE
+    with reader.located(file.path):
+        return sum(parquet_rows.group_sizes(file))
+
+
+def _in_tasks(spans: Sequence[reader.FileSpan]) -> list[list[tuple[int, reader.FileSpan]]]:
+    """Return the numbered spans in tasks. Small files share a task."""
+    tasks: list[list[tuple[int, reader.FileSpan]]] = []
+    size = reader.SPAN_BYTES
+    for number, span in enumerate(spans):
+        if size >= reader.SPAN_BYTES:
+            tasks.append([])
+            size = 0
+        tasks[-1].append((number, span))
+        size += span.file.text_size
+    return tasks

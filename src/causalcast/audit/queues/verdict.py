@@ -13,7 +13,7 @@ from causalcast.audit.broadcasts.mapped.ordering import order_in
 from causalcast.audit.errors import InputUnusable, NothingJudged
 from causalcast.audit.queues import batch, findings, reading
 from causalcast.audit.queues.checks import MICROS, CheckTerms
-from causalcast.audit.queues.dates import complete_dates
+from causalcast.audit.queues.dates import date_shift
 from causalcast.audit.queues.quoting import quoted
 from causalcast.audit.reading.quarantine import bad_rows
 from causalcast.audit.report.words import count, plural
@@ -26,23 +26,25 @@ if TYPE_CHECKING:
     from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.queues.database import SqlDatabase
     from causalcast.audit.queues.reading import LocatedPiece, Receipt
+    from causalcast.audit.queues.topic import TopicSnapshot
     from causalcast.audit.reading.quarantine import BadRows, Facts
     from causalcast.audit.reading.reader import FileSpan
     from causalcast.audit.reading.sources import Unread
 
-KINDS: Final = ("lost", "duplicate", "overlap", "out-of-order")
+KINDS: Final = ("lost", "overdue", "aborted", "duplicate", "overlap", "out-of-order")
 _TORN: Final = ("not JSON", "it seems to be an event")
 """The beginnings of the reasons for which a line is set aside when a part of the line is missing."""
 _EDGES: Final = {
     "start": "at the start of the logs",
     "end": "at the end of the logs",
     "retry": "waiting for a retry",
+    "waiting": "waiting in the topic",
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Logs:
-    """The logs in the table `$read` of a database."""
+    """The logs that were read."""
 
     names: tuple[str, ...]
     """The sources, as the user gave them."""
@@ -52,27 +54,37 @@ class Logs:
     spans: Sequence[FileSpan] = ()
     """For files, the span of each piece."""
     unread: Sequence[Unread] = ()
+    is_kafka: bool = False
+    """Whether the lines are records of Kafka. Those of one process may then lie in several partitions at once."""
+    topic: TopicSnapshot | None = None
+    """The topic that is the record of what was published."""
 
 
-def judge(database: SqlDatabase, mapping: LogMapping, logs: Logs, grace: float | None) -> AuditResult:
+def judge(
+    database: SqlDatabase, buckets: batch.Buckets, mapping: LogMapping, logs: Logs, grace: float | None
+) -> AuditResult:
     """Run the checks, and return the result. The database then has the tables of `batch.judge`.
 
     Raises:
         InputUnusable: the mapping does not fit the logs, or there is nothing to judge.
     """
-    pieces = reading.locate(database, logs.receipts, has_lines=logs.has_lines)
+    pieces = reading.locate(logs.receipts)
     account = _account(mapping, pieces, logs)
     account.refuse_misfit()
-    if logs.has_lines:
+    if logs.has_lines and not logs.is_kafka:
         order_in(mapping, account.paths, [(file, tally) for file, _, tally in account.spans])
     seen = account.events_seen
     by_lines = logs.has_lines and mapping.options.order == "lines"
     terms = CheckTerms.of(mapping, has_publisher="published" in seen, by_lines=by_lines)
     if "retried" in seen and seen.isdisjoint(("received", "acknowledged")):
         grace = None  # such logs show only failures, so a message without news may well have been handled
+    if logs.topic is not None:
+        promise = msgspec.structs.replace(terms.promise, groups={logs.topic.source.topic: (logs.topic.group,)})
+        terms = replace(terms, promise=promise, has_publisher=True, has_record=True)
+    shift = 0
     if not mapping.options.time_unit:  # with a unit, small numbers count from some start and not from midnight
-        complete_dates(database, (receipt.tally for receipt in logs.receipts), listed(logs.names))
-    extent = batch.judge(database, terms, grace)
+        shift = date_shift((receipt.tally for receipt in logs.receipts), listed(logs.names))
+    extent = batch.judge(database, buckets, batch.RowPlaces(pieces, logs.has_lines, shift), terms, grace, logs.topic)
     totals = findings.group_totals(database)
     if not totals:
         raise NothingJudged(
@@ -92,8 +104,11 @@ def judge(database: SqlDatabase, mapping: LogMapping, logs: Logs, grace: float |
     torn = sum(facts.bad for _, facts in as_read) - bad.count
     unreadable = list(_unreadable(bad, logs.unread))
     counts = violated | ({"unreadable": len(unreadable)} if unreadable else {})
-    is_lost = any(kind == "lost" and status in ("violated", "allowed") for kind, status, _ in cases)
-    edges = {reason: number for (_, status, reason), number in sorted(cases.items(), key=str) if reason}
+    edges = {
+        reason: number
+        for (_, status, reason), number in sorted(cases.items(), key=str)
+        if reason and status == "not-judged"
+    }
     not_judged = dict(_not_judged(database, terms, seen, edges))
     (overall,) = database.rows(_OVERALL)
     report = QueueReport(
@@ -127,7 +142,7 @@ def judge(database: SqlDatabase, mapping: LogMapping, logs: Logs, grace: float |
         sources=logs.names,
         roots=counts,
         not_judged=not_judged,
-        lost=findings.lost_messages(database, ("violated", "allowed")) if is_lost else (),
+        lost=findings.lost_messages(database),
         queue=report,
     )
 
@@ -136,17 +151,17 @@ _OVERALL: Final = """
     SELECT CAST(sum(group_count) AS BIGINT) AS group_count, CAST(sum(handled) AS BIGINT) AS handled,
         CAST(sum(unpublished) AS BIGINT) AS unpublished, CAST(sum(messages) AS BIGINT) AS messages
     FROM (
-        SELECT count(DISTINCT `group`) AS group_count, sum(handled) AS handled, 0 AS messages,
-            sum(CASE WHEN `group` IS NOT NULL THEN unpublished ELSE 0 END) AS unpublished
-        FROM $totals
+        SELECT count(DISTINCT "group") AS group_count, sum(handled) AS handled, 0 AS messages,
+            sum(CASE WHEN "group" IS NOT NULL THEN unpublished ELSE 0 END) AS unpublished
+        FROM totals
         UNION ALL
-        SELECT 0, 0, max(published + unpublished), 0 FROM $totals GROUP BY topic
+        SELECT 0, 0, max(published + unpublished), 0 FROM totals GROUP BY topic
     ) t
 """
 _PROCESSES: Final = """
-    SELECT process, count(*) AS events, count(CASE WHEN event = 'published' THEN 1 END) AS broadcasts,
-        count(CASE WHEN event = 'acknowledged' THEN 1 END) AS deliveries
-    FROM $read GROUP BY process ORDER BY process
+    SELECT process, sum(w.events) AS events, sum(CASE WHEN event = 'published' THEN w.events ELSE 0 END) AS broadcasts,
+        sum(CASE WHEN event = 'acknowledged' THEN w.events ELSE 0 END) AS deliveries
+    FROM writers w GROUP BY process ORDER BY process
 """
 
 
@@ -159,7 +174,8 @@ def _account(mapping: LogMapping, pieces: Sequence[LocatedPiece], logs: Logs) ->
 
 
 def _by_kind(cases: Counter[tuple[str, str, str | None]], status: str) -> dict[str, int]:
-    return {kind: cases[kind, status, None] for kind in KINDS if cases[kind, status, None]}
+    totals = {kind: sum(number for key, number in cases.items() if key[:2] == (kind, status)) for kind in KINDS}
+    return {kind: number for kind, number in totals.items() if number}
 
 
 def _without_torn_lines(pieces: Sequence[LocatedPiece]) -> list[tuple[str, Facts]]:
@@ -207,7 +223,7 @@ def _not_judged(
         where = ", ".join(f"{count(number)} {_EDGES[reason]}" for reason, number in edges.items())
         yield "edges", f"{plural(sum(edges.values()), 'unfinished message')} ({where})"
         blind = database.rows("""
-            SELECT `group` FROM $totals t LEFT JOIN $limits l ON l.grp = t.`group`
+            SELECT "group" FROM totals t LEFT JOIN limits l ON l.grp = t."group"
             WHERE not_judged > 0 AND (closes IS NULL OR closes < opens) ORDER BY 1 LIMIT 1
         """)
         for row in blind:
@@ -215,7 +231,7 @@ def _not_judged(
             yield QUEUE_LOSS, f"loss in {row['group']}, since all of its messages lie at the edges: {advice}"
     (unowed,) = database.rows("""
         SELECT count(*) AS topics, min(topic) AS example, sum(published + unpublished) AS messages
-        FROM $totals WHERE `group` IS NULL
+        FROM totals WHERE "group" IS NULL
     """)
     if unowed["topics"]:
         topics = f"{plural(unowed['topics'], 'topic')}, such as {unowed['example'] or 'the one without a name'}"
@@ -234,10 +250,12 @@ def _assumptions(terms: CheckTerms, grace: float | None, report: QueueReport, un
             "undecided. If yours agree better, lower tolerance in [options]."
         )
     has_missing_messages = report.edges or any(group.lost for group in report.groups)
-    if grace is None and has_missing_messages:
+    if grace is None and terms.has_record and report.edges:
+        yield "To have records that wait for too long reported as overdue, set grace in [options]."
+    elif grace is None and has_missing_messages and not terms.has_record:
         yield (
             "A missing message counts as lost where its group has clearly gone past it. "
             "To give each message a fixed time instead, set grace in [options]."
         )
-    if terms.has_publisher and unpublished:
+    if terms.orders_by_time and unpublished:
         yield f"No line shows the publishing of {plural(unpublished, 'message')}, as is usual at the start of logs."

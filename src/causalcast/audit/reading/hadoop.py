@@ -46,6 +46,7 @@ class Connector:
         self._root = root
         self._new_path = jvm.org.apache.hadoop.fs.Path
         self._system = self._path("/").getFileSystem(settings)
+        self._is_hdfs = root.startswith("hdfs:")
 
     def get_file_info(self, what: str | fs.FileSelector) -> Any:
         """Return the `FileInfo` of a path, or a list of those of all files below a selector's folder."""
@@ -53,13 +54,13 @@ class Connector:
             if isinstance(what, str):
                 path = self._path(what)
                 known = self._system.exists(path)
-                return _info(what, self._system.getFileStatus(path)) if known else fs.FileInfo(what)
+                return self._info(what, self._system.getFileStatus(path)) if known else fs.FileInfo(what)
             found = []
             folders = [what.base_dir]
             while folders:
                 folder = folders.pop().rstrip("/")
                 for status in self._system.listStatus(self._path(f"{folder}/")):
-                    found.append(_info(f"{folder}/{status.getPath().getName()}", status))
+                    found.append(self._info(f"{folder}/{status.getPath().getName()}", status))
                     if not found[-1].is_file:
                         folders.append(found[-1].path)
             return found
@@ -67,7 +68,7 @@ class Connector:
     def open_input_file(self, path: str) -> io.RawIOBase:
         with os_errors():
             at = self._path(path)
-            return _Input(self._jvm, self._system.getFileStatus(at).getLen(), self._system.open(at))
+            return _Input(self._jvm, self._size(self._system.getFileStatus(at)), self._system.open(at))
 
     @contextlib.contextmanager
     def open_output_stream(self, path: str, _compression: None) -> Iterator[IO[bytes]]:
@@ -84,6 +85,19 @@ class Connector:
     def delete_file(self, path: str) -> None:
         with os_errors():
             self._system.delete(self._path(path), False)
+
+    def _info(self, path: str, status: Any) -> fs.FileInfo:
+        if status.isDirectory():
+            return fs.FileInfo(path, fs.FileType.Directory)
+        changed = status.getModificationTime() * 10**6
+        return fs.FileInfo(path, fs.FileType.File, size=self._size(status), mtime_ns=changed)
+
+    def _size(self, status: Any) -> int:
+        """Return the bytes that a reader gets. HDFS lists an old length for a file that its writer still has open."""
+        if not self._is_hdfs or self._system.isFileClosed(status.getPath()):
+            return int(status.getLen())
+        with contextlib.closing(self._system.open(status.getPath())) as stream:
+            return int(stream.getVisibleLength())
 
     def _path(self, path: str) -> Any:
         return self._new_path(self._root + path)
@@ -125,12 +139,6 @@ class _Input(io.RawIOBase):
             super().close()
             with os_errors():
                 self._stream.close()
-
-
-def _info(path: str, status: Any) -> fs.FileInfo:
-    if status.isDirectory():
-        return fs.FileInfo(path, fs.FileType.Directory)
-    return fs.FileInfo(path, fs.FileType.File, size=status.getLen(), mtime_ns=status.getModificationTime() * 10**6)
 
 
 @contextlib.contextmanager

@@ -23,6 +23,8 @@ FINDINGS_SHOWN: Final = 2
 LOST_SHOWN: Final = 20
 MEANINGS: Final = {
     "lost": "A group never handled a message that it was owed.",
+    "overdue": "A message has waited in its topic for longer than the grace.",
+    "aborted": "A group handled a message whose transaction was aborted.",
     "duplicate": "A group handled a message more often than the promise allows.",
     "overlap": "Two consumers of one group worked on one message at the same time.",
     "out-of-order": "A group handled a message after the next one of its key or partition.",

@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 import time
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import msgspec
@@ -68,6 +69,14 @@ WildcardsOption = Annotated[
     Literal["auto", "nats", "mqtt", "amqp", "glob", "none"],
     typer.Option(help="The syntax of subscriptions to patterns; auto tells it from each."),
 ]
+KafkaOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="KEY=VALUE|FILE",
+        help="A setting of Kafka's client, such as security.protocol=SASL_SSL, or a file with one on each line. "
+        "Repeatable.",
+    ),
+]
 
 
 def audit(  # noqa: PLR0913, PLR0917 - the options of the command
@@ -101,6 +110,14 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     across_topics: AcrossOption = None,
     wildcards: WildcardsOption = "auto",
     mapping: MappingOption = None,
+    topic: Annotated[
+        str | None,
+        typer.Option(metavar="URL", help="For a queue: kafka://HOST:PORT/TOPIC is the record of what was published."),
+    ] = None,
+    group: Annotated[
+        str | None, typer.Option(metavar="NAME", help="The consumer group of --topic, whose commits are read.")
+    ] = None,
+    kafka_option: KafkaOption = None,
 ) -> None:
     """Check the logs of a queue or a broadcast for lost, repeated and misordered messages, and measure them.
 
@@ -116,6 +133,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     - `causalcast audit logs --mapping mapping.toml`
 
     - `causalcast audit worker-logs --mapping celery --engine local`
+
+    - `causalcast audit consumer-logs --mapping mapping.toml --topic kafka://localhost:9092/orders --group billing`
 
     - `causalcast audit build/traces --grace 0.5 --across-topics`
 
@@ -157,6 +176,9 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
                 grace=grace,
                 across_topics=across_topics,
                 mapping=mapping,
+                topic=topic,
+                group=group,
+                kafka_options=kafka_options(kafka_option),
                 wildcards=wildcards,
                 progress=progress,
             )
@@ -173,7 +195,12 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
             print_result(result, out, stdout_console())
     except BrokenPipeError:
         forget_stdout()
-    raise typer.Exit(EXIT_PASS if result.verdict == "pass" else EXIT_VIOLATED)
+    raise typer.Exit(exit_status(result))
+
+
+def exit_status(result: AuditResult) -> int:
+    """Return the exit status for a verdict."""
+    return EXIT_PASS if result.verdict == "pass" else EXIT_VIOLATED
 
 
 def _as_json(result: AuditResult) -> str:
@@ -193,6 +220,28 @@ def expected(processes: list[str] | None) -> int | list[str] | None:
     elif names := [name.strip() for text in processes for name in text.split(",") if name.strip()]:
         return names
     raise CommandError(f"--processes: {processes[0]!r} names no process; write a number from 1, or paris,london", 2)
+
+
+def kafka_options(given: list[str] | None) -> dict[str, str]:
+    """Return the values of `--kafka-option`. No message quotes one, since it may be a password."""
+    options = {}
+    for number, each in enumerate(given or (), start=1):
+        lines = [each]
+        if "=" not in each:
+            try:
+                text = Path(each).read_text(encoding="utf-8-sig")
+            except (OSError, UnicodeError):
+                raise CommandError(
+                    f"--kafka-option number {number} is neither KEY=VALUE nor a file of text", 2
+                ) from None
+            lines = re.sub(r"\\\n\s*", "", text).splitlines()  # as in Java's files, a backslash continues a line
+        for line in (line.strip() for line in lines):
+            if line and not line.startswith(("#", "!")):
+                key, has_value, value = line.partition("=")
+                if not has_value:
+                    raise CommandError(f"{each} has a line that is not KEY=VALUE", 2)
+                options[key.strip()] = value.strip()
+    return options
 
 
 @contextlib.contextmanager

@@ -6,6 +6,7 @@ import contextlib
 import signal
 import time
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -19,13 +20,16 @@ from causalcast.cli.auditing.audit import (
     AcrossOption,
     EngineOption,
     GraceOption,
+    KafkaOption,
     MappingOption,
     ProcessesOption,
     ThroughoutOption,
     WildcardsOption,
     expected,
+    kafka_options,
     showing_progress,
 )
+from causalcast.cli.auditing.watch_queue import QueueOptions, conclude_queue, follow_queue
 from causalcast.cli.common.console import stderr_console, stdout_console
 from causalcast.cli.common.errors import EXIT_PASS, EXIT_VIOLATED, CommandError
 from causalcast.extras import require
@@ -41,7 +45,12 @@ if TYPE_CHECKING:
 
 
 def watch(  # noqa: PLR0913, PLR0917 - the options of the command
-    folder: Annotated[Path, typer.Argument(metavar="TRACE_DIR", help="The folder that the members write to.")],
+    folder: Annotated[
+        str,
+        typer.Argument(
+            metavar="TRACE_DIR", help="The folder that the members write to; for a queue also kafka://HOST:PORT/TOPIC."
+        ),
+    ],
     until_quiet: Annotated[
         float | None,
         typer.Option(metavar="SECONDS", min=1.0, help="End when no line came for so long. Without: until Ctrl-C."),
@@ -60,8 +69,26 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     across_topics: AcrossOption = None,
     wildcards: WildcardsOption = "auto",
     mapping: MappingOption = None,
+    lateness: Annotated[
+        float | None,
+        typer.Option(metavar="SECONDS", help="For a queue: how late a new pod's log may begin. Default: the grace."),
+    ] = None,
+    silence: Annotated[
+        float | None,
+        typer.Option(
+            metavar="SECONDS",
+            help="For a queue: when a log without new lines is no longer waited for. Default: 5 graces, at least 300.",
+        ),
+    ] = None,
+    metrics: Annotated[
+        str | None, typer.Option(metavar="[HOST:]PORT", help="For a queue: serve Prometheus's metrics there.")
+    ] = None,
+    findings_topic: Annotated[
+        str | None, typer.Option(metavar="TOPIC", help="For logs in Kafka: send the findings to this topic too.")
+    ] = None,
+    kafka_option: KafkaOption = None,
 ) -> None:
-    """Judge the traces of running members, line by line as they come.
+    """Judge the traces of running members, or the logs of a queue, line by line as they come.
 
     Findings are shown within seconds. Ctrl-C ends it, or --until-quiet; then comes the verdict, which is the one that
     `causalcast audit` gives. Started again, it goes on where it was.
@@ -73,13 +100,15 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     - `causalcast watch build/traces`
 
     - `causalcast watch build/traces --until-quiet 10 --json`
+
+    - `causalcast watch kafka://localhost:9092/logs --mapping mapping.toml --grace 60 --state state --metrics 9464`
     """
-    require("watch", "audit", *NEEDED, *(("pyspark", "pandas") if engine == "spark" else ()))
+    require("watch", "audit", *NEEDED)
     from causalcast.audit.broadcasts.live.watcher import FolderWatcher  # noqa: PLC0415
     from causalcast.audit.engine.session import spark_session  # noqa: PLC0415
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark
-    from causalcast.audit.mapping.file import load_broadcast_mapping  # noqa: PLC0415
-    from causalcast.audit.pipeline import named_errors  # noqa: PLC0415
+    from causalcast.audit.mapping.file import load_mapping  # noqa: PLC0415
+    from causalcast.audit.pipeline import named_errors, refuse_options_of_a_broadcast  # noqa: PLC0415
     from causalcast.audit.rules import AuditRules  # noqa: PLC0415
     from causalcast.audit.watching import conclude  # noqa: PLC0415
 
@@ -87,29 +116,40 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
 
     try:
         rules = AuditRules(members_throughout, grace, across_topics, wildcards)
+        loaded = None if mapping is None else load_mapping(mapping)
+        of_queue = QueueOptions(lateness, silence, metrics, findings_topic, kafka_options(kafka_option))
+        if loaded is not None and loaded.promise is not None:
+            refuse_options_of_a_broadcast(crashed or (), processes, None, rules)
+            with _collecting_interrupts() as stopped:
+                watched = follow_queue(folder, loaded, grace, state, of_queue, partial(_ends, stopped, until_quiet))
+            raise typer.Exit(conclude_queue(watched, engine, json=json))
+        of_queue.refuse_for_a_broadcast(folder)
+        require("watch", "audit", *(("pyspark", "pandas") if engine == "spark" else ()))
         watcher = FolderWatcher(
-            folder,
+            Path(folder),
             state,
             crashed or (),
             engine=engine,
             processes=expected(processes),
             rules=rules,
-            mapping=None if mapping is None else load_broadcast_mapping(mapping),
+            mapping=loaded,
             say=screen.say,
         )
         with named_errors(watcher.state), contextlib.ExitStack() as stack:
             with _collecting_interrupts() as stopped, screen:
                 if engine == "spark":  # one session, for the audit at the end too
                     stack.enter_context(spark_session(None))
-                watcher.run(
-                    screen.show, lambda quiet: bool(stopped) or (until_quiet is not None and quiet > until_quiet)
-                )
+                watcher.run(screen.show, partial(_ends, stopped, until_quiet))
             with showing_progress(console) as say:
                 result = conclude(watcher, say)
     except AuditError as error:
         raise CommandError(str(error), error.exit_code, error.offer) from error
     _print(result, json=json)
     raise typer.Exit(EXIT_PASS if result.verdict == "pass" else EXIT_VIOLATED)
+
+
+def _ends(stopped: list[int], until_quiet: float | None, quiet: float) -> bool:
+    return bool(stopped) or (until_quiet is not None and quiet > until_quiet)
 
 
 def _print(result: WatchResult, *, json: bool) -> None:

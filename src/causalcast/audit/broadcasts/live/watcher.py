@@ -105,12 +105,8 @@ class FolderWatcher:
         mapping: LogMapping | None = None,
         say: Callable[[str], None] = lambda _: None,
     ) -> None:
-        if not folder.is_dir():
-            raise InputUnusable(f"{folder}: no such folder; watch needs the folder that the members write to")
         self.folder = folder
-        self.state = state or folder / WATCH_STATE
-        if _is_followed(self.state.resolve(), folder.resolve()):
-            raise InputUnusable(f"{self.state}: lies among the traces and would be followed: name another --state")
+        self.state = state_folder(folder, state)
         self.engine = engine
         self.mapping = mapping
         if mapping is not None:
@@ -276,6 +272,16 @@ def _engine(name: EngineName) -> Iterator[StageEngine]:
 
 def _parse(task: list[Lines]) -> Iterator[reader.RowBatch]:
     return (reader.from_lines(lines.data, lines.path, lines.before) for lines in task)
+
+
+def state_folder(folder: Path, state: Path | None) -> Path:
+    """Return the folder for the state of a watch. Raises `InputUnusable` if either folder will not do."""
+    if not folder.is_dir():
+        raise InputUnusable(f"{folder}: no such folder; watch needs the folder that the members write to")
+    state = state or folder / WATCH_STATE
+    if _is_followed(state.resolve(), folder.resolve()):
+        raise InputUnusable(f"{state}: lies among the traces and would be followed: name another --state")
+    return state
 
 
 def _is_followed(state: Path, folder: Path) -> bool:

@@ -18,15 +18,13 @@ from causalcast.audit.engine.progress import step
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.extraction import Extractor, SpanTally
-from causalcast.audit.mapping.files import is_used, records_in
-from causalcast.audit.mapping.frames import FILE_COLUMN, chunks_by_file, with_file_names
+from causalcast.audit.mapping.files import records_in
+from causalcast.audit.mapping.frames import FILE_COLUMN, pieces_of
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.storage import by_connector
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
-
-    from pyspark.sql import DataFrame
 
     from causalcast.audit.broadcasts.mapped.numbering import Odd
     from causalcast.audit.engine.base import Keep, Output, StageEngine, Tasks
@@ -39,7 +37,6 @@ ROWS_PER_PARTITION: Final = 1_000_000
 """Events for each partition of the later shuffles. A reading task also hands on its events at this number."""
 FEW_EVENTS: Final = 100_000
 """Events below which one partition is enough."""
-_POSITION: Final = "causalcast_position"
 
 
 class _PieceTally(NamedTuple):
@@ -80,17 +77,8 @@ def read_logs(engine: StageEngine, mapping: LogMapping, files: Sequence[File]) -
     return _numbered(engine, mapping, engine.run("Reading the logs", stage, tasks), [file.path for file in files])
 
 
-def numbered_rows(frame: DataFrame, mapping: LogMapping) -> DataFrame:
-    """Return the columns of a DataFrame that a mapping needs, with each row's position and file.
-
-    Spark reads files in any order, the largest first, and so the files are ordered as those of a folder are.
-    """
-    used = [f"`{name.replace('`', '``')}`" for name in frame.columns if is_used(mapping, name)]
-    return with_file_names(frame.selectExpr(*(used or ["*"]), f"monotonically_increasing_id() as {_POSITION}"))
-
-
 def read_rows(mapping: LogMapping, engine: StageEngine, tasks: Tasks, name: str, partitions: int = 0) -> Intake:
-    """Read one task that is a list of records or an Arrow table, or `numbered_rows`; messages call it `name`.
+    """Read one task that is a list of records or an Arrow table, or `frames.log_rows`; messages call it `name`.
 
     The errors are those of `read_logs`.
     """
@@ -169,22 +157,20 @@ def _read_pieces(mapping: LogMapping, partitions: int, pieces: list[_Piece]) -> 
 
 def _read_rows(mapping: LogMapping, name: str, partitions: int, rows: Any) -> Iterator[_PieceTally | Keep]:
     """The stage that reads records or a table. Rows of a DataFrame make one piece for each range from one file."""
-    chunks = [(0, name, rows)]
-    if isinstance(rows, pa.Table) and FILE_COLUMN in rows.column_names:
-        by_file = chunks_by_file([rows])
-        chunks = [(chunk[_POSITION][0].as_py(), file, chunk.drop_columns(_POSITION)) for file, chunk in by_file]
     tallies = []
 
     def tables() -> Iterator[tuple[int, pa.Table]]:
-        for piece, file, chunk in chunks:
-            extractor = Extractor(mapping, file)
-            given = (
-                records.rows_of(chunk, mapping.paths_in(chunk.column_names)) if isinstance(chunk, pa.Table) else chunk
-            )
-            with reader.located(file):
-                for some in records.from_rows(map(reader.as_mapping, given)):
-                    yield piece, extractor.events(some)
-            tallies.append(_PieceTally(piece, file, extractor.tally))
+        if isinstance(rows, pa.Table) and FILE_COLUMN in rows.column_names:
+            for piece in pieces_of(mapping, rows):
+                yield piece.position, piece.events
+                tallies.append(_PieceTally(piece.position, piece.file, piece.tally))
+            return
+        extractor = Extractor(mapping, name)
+        given = records.rows_of(rows, mapping.paths_in(rows.column_names)) if isinstance(rows, pa.Table) else rows
+        with reader.located(name):
+            for some in records.from_rows(map(reader.as_mapping, given)):
+                yield 0, extractor.events(some)
+        tallies.append(_PieceTally(0, name, extractor.tally))
 
     yield from _by_process(tables(), partitions)
     yield from tallies

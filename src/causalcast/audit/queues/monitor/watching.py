@@ -1,0 +1,246 @@
+"""`causalcast watch` for a queue: follows a folder in this process, or a Kafka topic on Spark.
+
+Spark's file source never reads a file twice, so it cannot follow logs that grow. A folder is polled as that of a
+broadcast is, and since its lines are then in this process, one window judges them here.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from causalcast.audit.broadcasts.findings.outputs import write_whole
+from causalcast.audit.broadcasts.live.attempts import Attempts
+from causalcast.audit.broadcasts.live.follow import poll
+from causalcast.audit.broadcasts.state import locked
+from causalcast.audit.engine.session import spark_session
+from causalcast.audit.errors import InputUnusable, JobFailed
+from causalcast.audit.mapping import records
+from causalcast.audit.mapping.extraction import Extractor
+from causalcast.audit.queues.checks import CASES
+from causalcast.audit.queues.monitor.arrivals import ArrivalMaker
+from causalcast.audit.queues.monitor.journal import FindingsJournal
+from causalcast.audit.queues.monitor.metrics import MonitorFigures
+from causalcast.audit.queues.monitor.stream import STATUS, as_kafka_records, cases_and_status
+from causalcast.audit.queues.monitor.window import BucketStatus, MessageWindow
+from causalcast.audit.reading import reader
+from causalcast.audit.reading.formats import partition_in
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+    from pathlib import Path
+
+    from pyspark.sql import DataFrame, SparkSession
+
+    from causalcast.audit.broadcasts.live.follow import Lines
+    from causalcast.audit.kafka import KafkaTopic
+    from causalcast.audit.mapping.file import LogMapping
+    from causalcast.audit.queues.monitor.arrivals import Case
+    from causalcast.audit.queues.monitor.terms import MonitorTerms
+
+PERIOD: Final = 1.0
+"""Seconds from one step on a folder to the next."""
+TRIGGER_SECONDS: Final = 5
+"""Seconds from one step on a topic to the next."""
+RECORDS_IN_A_STEP: Final = 400_000
+_CONNECTOR: Final = "spark-sql-kafka-0-10"
+_SAVED: Final = "window.msgpack"
+
+
+class _Saved(msgspec.Struct):
+    """The checkpoint of a folder."""
+
+    step: int
+    offsets: str
+    window: bytes
+
+
+@dataclass(slots=True)
+class QueueWatcher:
+    """Follows the logs of one queue. `stop` is asked often, with the seconds for which no line has come."""
+
+    mapping: LogMapping
+    terms: MonitorTerms
+    state: Path
+    stop: Callable[[float], bool]
+    show: Callable[[Sequence[Case]], None]
+    """Called with the findings of each step, once they are written."""
+    say: Callable[[str], None]
+    figures: MonitorFigures = field(default_factory=MonitorFigures)
+
+    def follow_folder(self, folder: Path) -> None:
+        """Judge the logs in a folder while they grow.
+
+        Raises:
+            InputUnusable: the folder cannot be listed, or another watch uses the state.
+        """
+        terms = replace(self.terms, buckets=1)
+        with self._journal(str(folder.resolve())) as journal:
+            saved, window = self._restored(journal, terms)
+            due = time.monotonic()
+            busy = due
+            while not self.stop(due - PERIOD - busy):
+                if (now := time.monotonic()) < due:
+                    time.sleep(min(0.2, due - now))
+                    continue
+                lines, offsets = poll(folder, saved.offsets, self.mapping)
+                micros = time.time_ns() // 1000
+                arrivals = self._maker(lines, terms).arrivals(micros) if lines else []
+                cases = window.step(0, arrivals, micros, terms)
+                if cases or offsets != saved.offsets:
+                    journal.write(saved.step, cases)
+                    saved = _Saved(saved.step + 1, offsets, window.saved())
+                    write_whole(journal.checkpoint / _SAVED, msgspec.msgpack.encode(saved))
+                self._publish(journal, cases, [window.status(0)])
+                due = now + PERIOD
+                if lines:
+                    busy = time.monotonic()
+
+    def follow_topic(self, source: KafkaTopic, findings_topic: str | None) -> None:
+        """Judge the log lines in a Kafka topic, and send the findings to `findings_topic` of the same brokers too.
+
+        Raises:
+            InputUnusable: the findings would go to an audited topic, or another watch uses the state.
+            EnvironmentUnusable: Spark cannot run, or failed too often in a row.
+        """
+        sink = None if findings_topic is None else replace(source, topic=findings_topic)
+        groups = self.terms.groups
+        if sink is not None and sink.topic in (source.topic, *(groups if isinstance(groups, dict) else ())):
+            raise InputUnusable(_is_audited(sink))
+        with self._journal(str(source)) as journal, spark_session(None, connector=_CONNECTOR) as session:
+            attempts = Attempts(self.say)
+            while not self.stop(0.0):
+                if not attempts.due:
+                    time.sleep(0.2)
+                    continue
+                try:
+                    self._run_query(session, source, sink, journal, attempts)
+                    return
+                except JobFailed as error:
+                    attempts.failed(error)
+
+    @contextlib.contextmanager
+    def _journal(self, source: str) -> Iterator[FindingsJournal]:
+        mapping = self.mapping
+        patterns = [pattern.text for pattern in mapping.patterns]
+        made_for = {
+            "source": source,
+            "mapping": repr((mapping.fields, mapping.events, patterns, mapping.options.time_unit, mapping.promise)),
+        }
+        with locked(self.state, f"{self.state}: another watch is writing there; end it, or name another --state"):
+            journal = FindingsJournal(self.state, made_for, self.say)
+            self.figures.findings = dict(journal.counts)
+            yield journal
+
+    def _publish(self, journal: FindingsJournal, cases: Sequence[Case], statuses: Sequence[BucketStatus]) -> None:
+        figures = self.figures
+        figures.buckets = figures.buckets | {status.bucket: status for status in statuses}
+        figures.findings = dict(journal.counts)
+        figures.last_step = time.time()
+        self.show(cases)
+
+    # ------------------------------------------------------------------------------------------------ a folder
+
+    def _restored(self, journal: FindingsJournal, terms: MonitorTerms) -> tuple[_Saved, MessageWindow]:
+        if (file := journal.checkpoint / _SAVED).exists():
+            with contextlib.suppress(msgspec.MsgspecError):
+                saved = msgspec.msgpack.decode(file.read_bytes(), type=_Saved)
+                window, is_discarded = MessageWindow.restored(saved.window, terms)
+                if not is_discarded:
+                    return saved, window
+            journal.begin_anew("is damaged")
+        return _Saved(0, "", b""), MessageWindow.restored(None, terms)[0]
+
+    def _maker(self, found: Sequence[Lines], terms: MonitorTerms) -> ArrivalMaker:
+        maker = ArrivalMaker(self.mapping, terms)
+        for path, data, before, header in found:
+            extractor = Extractor(self.mapping, path, partition_in(path))
+            if header is None:
+                chunks = records.from_lines([data])
+            else:
+                chunks = records.from_csv([data], self.mapping, header if before else None)
+            with reader.located(path, before=before):
+                events = [
+                    table.set_column(table.column_names.index("line"), "line", pc.add(table["line"], before))
+                    for table in map(extractor.events, chunks)
+                ]
+            facts = extractor.tally.facts
+            facts.sample = [(line + before, reason, text) for line, reason, text in facts.sample]
+            maker.add(path, data.count(b"\n"), events, extractor.tally)
+        return maker
+
+    # ------------------------------------------------------------------------------------------------- a topic
+
+    def _run_query(
+        self,
+        session: SparkSession,
+        source: KafkaTopic,
+        sink: KafkaTopic | None,
+        journal: FindingsJournal,
+        attempts: Attempts,
+    ) -> None:
+        """Run the query until `stop` says so. Raises `JobFailed` if Spark fails it."""
+        from causalcast.audit.engine.jobs import named_failures  # noqa: PLC0415 - a folder needs no PySpark
+
+        refusals: list[InputUnusable] = []
+        with named_failures():
+            session.conf.set("spark.sql.shuffle.partitions", self.terms.buckets)
+            session.conf.set("spark.sql.streaming.minBatchesToRetain", 2)  # each has a copy of the windows
+            options = {"subscribe": source.topic, "startingOffsets": "earliest", **source.for_spark()}
+            lines = session.readStream.load(format="kafka", maxOffsetsPerTrigger=RECORDS_IN_A_STEP, **options)
+            cases = cases_and_status(lines, self.mapping, self.terms, timers=True)
+            writer = cases.writeStream.foreachBatch(partial(self._take_batch, journal, sink, refusals))
+            query = writer.trigger(processingTime=f"{TRIGGER_SECONDS} seconds").start(
+                checkpointLocation=f"file://{journal.checkpoint.resolve()}"
+            )
+            try:
+                busy = time.monotonic()
+                steps_before = self.figures.last_step
+                while query.isActive and not self.stop(time.monotonic() - busy):
+                    time.sleep(0.2)
+                    status = query.status
+                    is_starting = query.lastProgress is None and not status["message"].startswith("Waiting for")
+                    if status["isDataAvailable"] or is_starting:
+                        busy = time.monotonic()
+                    if self.figures.last_step > steps_before:
+                        attempts.succeeded()
+                if refusals:
+                    raise refusals[0]
+                if not query.isActive:
+                    raise query.exception() or JobFailed("the streaming query was stopped from outside")
+            finally:
+                query.stop()
+
+    def _take_batch(
+        self,
+        journal: FindingsJournal,
+        sink: KafkaTopic | None,
+        refusals: list[InputUnusable],
+        batch: DataFrame,
+        step: int,
+    ) -> None:
+        """Write, send and show the findings of a micro-batch. Spark passes on only the text of an error."""
+        from causalcast.audit.engine.spark import as_frame  # noqa: PLC0415 - see _run_query
+
+        rows = [row.asDict(recursive=True) for row in batch.collect()]
+        cases = [row for row in rows if row["kind"] != STATUS]
+        statuses = [msgspec.json.decode(row["reason"], type=BucketStatus) for row in rows if row["kind"] == STATUS]
+        journal.write(step, cases)
+        if sink is not None and cases:
+            if any(sink.topic in status.topics for status in statuses):
+                refusals.append(InputUnusable(_is_audited(sink)))
+                raise refusals[0]
+            frame = as_frame(batch.sparkSession, pa.Table.from_pylist(cases, CASES))
+            as_kafka_records(frame).coalesce(1).write.save(format="kafka", topic=sink.topic, **sink.for_spark())
+        self._publish(journal, cases, statuses)
+
+
+def _is_audited(sink: KafkaTopic) -> str:
+    return f"--findings-topic: {sink.topic} is audited, and its consumers would get the findings: name another topic"

@@ -1,0 +1,295 @@
+"""What the tasks of a queue's audit do. `batch` runs these stages in turn, on either engine.
+
+A task gets one bucket as a list of blocks. It yields blocks for the next stage's buckets, and small blocks for the
+driver. No task collects more than the first `TRAIL` lines of a delivery, and a lane is sorted in slices, so that no
+task grows with a hot key.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import pyarrow as pa
+
+from causalcast.audit.engine.base import Keep
+from causalcast.audit.queues import checks
+from causalcast.audit.queues.checks import LANE_ORDER
+from causalcast.audit.queues.database import duck_database
+from causalcast.audit.queues.reading import ROWS, Receipt
+from causalcast.audit.queues.topic import OF_AUDITED_GROUP
+from causalcast.audit.result import MOST_LOST
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from causalcast.audit.queues.checks import CheckTerms, LaneCheck
+    from causalcast.audit.queues.database import SqlDatabase
+    from causalcast.audit.queues.topic import TopicSnapshot
+
+BUCKET_ROWS: Final = 500_000
+"""About the events in one bucket. A reading task also hands on its events at this number."""
+SLICE_ROWS: Final = 250_000
+"""The items of one lane that one task sorts. Slices by offset have at most so many, slices by time about so many."""
+LAG_SLICES: Final = 60
+SAMPLE: Final = 50
+"""The most findings of one kind and status in a result."""
+IN_ORDER: Final = 'micros, "group", topic, message, other'
+"""The order in which cases are shown."""
+_FEW_ROWS: Final = 30_000
+"""The rows below which further threads cost more than they save."""
+
+
+class Block(NamedTuple):
+    """Some rows of the table `name`."""
+
+    name: str
+    rows: pa.Table
+    bucket: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class LogExtent:
+    """The size of the logs. `first` and `last` are times in microseconds, and 0 if the logs have no times."""
+
+    events: int
+    first: int
+    last: int
+
+    @property
+    def lag_width(self) -> int:
+        """The microseconds in one slice of the table `lag`."""
+        return (self.last - self.first) // LAG_SLICES + 1
+
+
+@dataclass(frozen=True, slots=True)
+class StagePlan:
+    """What every task of a stage is told."""
+
+    terms: CheckTerms
+    extent: LogExtent
+    has_grace: bool
+    buckets: int
+    logged: str
+    """The query of `logged`, from the rows that were `read` and the table `pieces`."""
+    tables: tuple[Block, ...]
+    """The small tables that the queries need."""
+    slice_rows: int
+    all_cores: bool
+    """Whether a task has the machine for itself."""
+
+    @property
+    def lanes(self) -> list[LaneCheck]:
+        """The checks of neighbours."""
+        return checks.lane_checks(self.terms, has_grace=self.has_grace)
+
+    @property
+    def slice_of_lane(self) -> str:
+        """The expressions that name an item's slice of its lane."""
+        width = self.slice_rows
+        if self.terms.orders_by_time:
+            width = (self.extent.last - self.extent.first) // (self.extent.events // self.slice_rows + 1) + 1
+        return f"topic, grp, lane, ordinal // {width}"
+
+
+def put_blocks(database: SqlDatabase, blocks: Iterable[Block]) -> None:
+    """Make one table of all blocks with one name."""
+    parts: dict[str, list[pa.Table]] = {}
+    for block in blocks:
+        parts.setdefault(block.name, []).append(block.rows)
+    for name, tables in parts.items():
+        database.put(name, pa.concat_tables(tables))
+
+
+@contextlib.contextmanager
+def _opened(plan: StagePlan, blocks: list[Block]) -> Iterator[SqlDatabase]:
+    is_large = sum(len(block.rows) for block in blocks) > _FEW_ROWS
+    with duck_database(all_cores=plan.all_cores and is_large) as database:
+        put_blocks(database, (*plan.tables, *blocks))
+        yield database
+
+
+def _scattered(database: SqlDatabase, name: str, query: str, key: str, buckets: int) -> Iterator[Keep]:
+    """Yield the rows of a query for the next stage. Every bucket gets a block, so every task has every table."""
+    return (Keep(number, Block(name, rows, number)) for number, rows in database.split(query, key, buckets))
+
+
+# ------------------------------------------------------------------------------------------------------- reading
+
+_SUMMARIES: Final = {
+    "writers": """
+        SELECT process, grp, event, count(*) AS events, count(*) - count(topic) AS without_topic,
+            count(CASE WHEN id IS NULL AND event <> 'subscribed' THEN 1 END) AS without_id,
+            min(nullif(micros, 0)) AS earliest, max(micros) AS latest
+        FROM read GROUP BY ALL""",
+    "readers": """
+        SELECT topic, grp, partition_id, min(log_offset) AS first_offset,
+            max(CASE WHEN event IN ('acknowledged', 'dead_lettered') THEN log_offset END) AS last_handled
+        FROM read WHERE event <> 'published' GROUP BY ALL""",
+}
+
+
+def read(
+    source: Callable[[Any], Iterable[pa.Table | Receipt]], buckets: int, task: Any
+) -> Iterator[Receipt | Block | Keep]:
+    """Read a task's pieces. Rows are kept by id. The driver gets the receipts, `writers` and `readers`."""
+    gathered = [ROWS.empty_table()]
+    for each in source(task):
+        if isinstance(each, Receipt):
+            yield each
+            continue
+        if sum(map(len, gathered)) >= BUCKET_ROWS:
+            yield from _summed_and_scattered(gathered, buckets)
+            gathered = []
+        gathered.append(each)
+    yield from _summed_and_scattered(gathered, buckets)
+
+
+def _summed_and_scattered(tables: list[pa.Table], buckets: int) -> Iterator[Block | Keep]:
+    with duck_database() as database:
+        database.put("read", pa.concat_tables(tables))
+        yield from (Block(name, database.table(query)) for name, query in _SUMMARIES.items())
+        yield from _scattered(database, "read", "FROM read", f"coalesce(id, {checks.PLACE})", buckets)
+
+
+def by_offset(plan: StagePlan, topic: TopicSnapshot | None, blocks: list[Block]) -> Iterator[Keep]:
+    """Keep the rows by their offset, so that all lines with one offset meet.
+
+    With a `topic`, only the lines of its group go on, and each task adds its share of the topic's records.
+    """
+    key = f"coalesce({checks.PLACE}, id)"
+    with _opened(plan, blocks) as database:
+        yield from _scattered(database, "read", "FROM read" if topic is None else OF_AUDITED_GROUP, key, plan.buckets)
+        for records in () if topic is None else topic.records(blocks[0].bucket, plan.buckets):
+            database.put("records", records)
+            yield from _scattered(database, "read", "FROM records", key, plan.buckets)
+
+
+def name_offsets(plan: StagePlan, blocks: list[Block]) -> Iterator[Keep]:
+    """Give the rows that have only an offset their id, and keep all rows by id again."""
+    with _opened(plan, blocks) as database:
+        # An aborted record that no line mentions is no message.
+        query = f"""
+            SELECT * REPLACE (coalesce(id, {checks.PLACE}) AS id) FROM ({checks.named("read")})
+            WHERE event <> 'aborted' OR id IS NOT NULL
+        """
+        yield from _scattered(database, "read", query, "id", plan.buckets)
+
+
+# ---------------------------------------------------------------------------------------------------- deliveries
+
+
+def find_subscriptions(plan: StagePlan, blocks: list[Block]) -> Iterator[Block]:
+    """Tell the driver which groups read which topics, where that shows only once the lines are completed."""
+    with _opened(plan, blocks) as database:
+        database.view("logged", plan.logged)
+        checks.complete_events(database, plan.terms)
+        yield Block("found", database.table("SELECT DISTINCT topic, grp FROM events WHERE grp IS NOT NULL"))
+
+
+def deliver(plan: StagePlan, blocks: list[Block]) -> Iterator[Block | Keep]:
+    """Make the deliveries of a bucket of ids. Keep the suspects, the items of lanes and the sums of each topic."""
+    terms = plan.terms
+    with _opened(plan, blocks) as database:
+        database.view("logged", plan.logged)
+        checks.complete_events(database, terms)
+        database.view("addressed", checks.addressed(every_topic=isinstance(terms.promise.groups, tuple)))
+        database.keep("deliveries", checks.deliveries())
+        yield from _scattered(database, "suspects", checks.SUSPECTS, "id", plan.buckets)
+        yield from _scattered(database, "sums", _SUMS, "topic", plan.buckets)
+        for check in plan.lanes:
+            yield from _scattered(database, check.name, check.items, plan.slice_of_lane, plan.buckets)
+        yield Block("beginnings", database.table(_BEGINNINGS))
+        yield Block("lags", database.table(_lags(plan.extent)))
+
+
+_SUMS: Final = """
+    SELECT grp, topic, count(published) AS published, count(handled) AS handled,
+        count(CASE WHEN attempts > 1 THEN 1 END) AS redelivered,
+        count(CASE WHEN dead_letters > 0 AND acknowledgements = 0 THEN 1 END) AS dead_lettered,
+        count(*) - count(published) AS unpublished
+    FROM deliveries GROUP BY grp, topic
+"""
+_BEGINNINGS: Final = "SELECT grp, min(nullif(micros, 0)) AS began FROM events GROUP BY grp"
+
+
+def _lags(extent: LogExtent) -> str:
+    """Return the time from a message's first line to its handling, by consumer and by the time of that first line."""
+    return f"""
+        SELECT grp, handled.process AS process, published IS NOT NULL AS is_published,
+            (born - {extent.first}) // {extent.lag_width} AS nth, count(*) AS messages,
+            min(born) AS earliest, max(born) AS latest, min(handled.micros - born) AS least_lag,
+            max(handled.micros - born) AS most_lag, CAST(sum(handled.micros - born) AS DOUBLE) AS all_lag
+        FROM deliveries WHERE handled.micros > 0 AND born > 0 GROUP BY ALL
+    """
+
+
+# --------------------------------------------------------------------------------------------------------- cases
+
+
+def judge_slices(plan: StagePlan, blocks: list[Block]) -> Iterator[Block | Keep]:
+    """Judge suspects, and the neighbours within slices. Keep the cases, and by lane the ends of each slice."""
+    with _opened(plan, blocks) as database:
+        yield Block("sums", database.table(_SUMS_OF_SUMS))
+        database.keep("cases", checks.of_messages(plan.terms, has_grace=plan.has_grace))
+        for check in plan.lanes:
+            database.keep(
+                "in_slices",
+                f"""
+                FROM (
+                    SELECT topic, grp, lane, item AS later, lag(item) OVER in_slice AS earlier,
+                        lead(ordinal) OVER in_slice IS NULL AS is_last
+                    FROM {check.name} WINDOW in_slice AS (PARTITION BY {plan.slice_of_lane} ORDER BY {LANE_ORDER})
+                ) WHERE earlier IS NULL OR is_last OR {check.condition}
+                """,
+            )
+            _add_cases(database, check, "FROM in_slices")
+            ends = (
+                "SELECT topic, grp, lane, later, earlier IS NULL AS is_first FROM in_slices WHERE is_first OR is_last"
+            )
+            yield from _scattered(database, check.name, ends, "topic, grp, lane", plan.buckets)
+        yield from _scattered(database, "cases", "FROM cases", "message", plan.buckets)
+
+
+_SUMS_OF_SUMS: Final = "SELECT grp, topic, CAST(sum(COLUMNS(* EXCLUDE (grp, topic))) AS BIGINT) FROM sums GROUP BY ALL"
+
+
+def _add_cases(database: SqlDatabase, check: LaneCheck, pairs: str) -> None:
+    database.view("pairs", f"FROM ({pairs}) WHERE earlier IS NOT NULL AND {check.condition}")
+    database.keep("cases", f"FROM cases UNION ALL {check.cases}")
+
+
+def conclude(plan: StagePlan, blocks: list[Block]) -> Iterator[Block | Keep]:
+    """Judge the neighbours that span two slices. Keep all cases, and tell the driver their counts and the first."""
+    with _opened(plan, blocks) as database:
+        for check in plan.lanes:
+            across = f"""
+                SELECT *, lag(later) OVER (PARTITION BY topic, grp, lane ORDER BY later) AS earlier
+                FROM {check.name} QUALIFY is_first
+            """
+            _add_cases(database, check, across)
+        evidence = f"list_transform(evidence, lambda e: {checks.line_with('e', file='names[e.file]')})"
+        database.keep("all_cases", f"SELECT c.* REPLACE ({evidence} AS evidence) FROM cases c, files")
+        for name, query in _OF_CASES.items():
+            yield Block(name, database.table(query))
+        yield Keep(blocks[0].bucket, Block("cases", database.table("FROM all_cases")))
+
+
+_OF_CASES: Final = {
+    "case_counts": """
+        SELECT kind, status, reason, "group", topic, CAST(sum("count") AS BIGINT) AS cases
+        FROM all_cases GROUP BY ALL""",
+    "first_cases": f"""
+        FROM all_cases WHERE {checks.IS_REPORTED}
+        QUALIFY row_number() OVER (PARTITION BY kind, status ORDER BY {IN_ORDER}) <= {SAMPLE}""",
+    "first_losses": f"""
+        SELECT micros, "group", topic, message, other, "count", evidence[1].file AS file, evidence[1].line AS line
+        FROM all_cases WHERE kind = 'lost' AND status IN ('violated', 'allowed')
+        ORDER BY {IN_ORDER} LIMIT {MOST_LOST}""",
+}
+
+
+def cases_of(blocks: list[Block]) -> Iterator[pa.Table]:
+    """Yield the cases that `conclude` kept, in the columns `CASES`."""
+    return (block.rows.cast(checks.CASES) for block in blocks if len(block.rows))

@@ -1,0 +1,270 @@
+"""The monitor ends with the audit's findings however the logs arrive, and says when it cannot see."""
+
+from __future__ import annotations
+
+import json
+import random
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from causalcast.audit import as_kafka_records, audit_in_session, monitor_queue
+from causalcast.audit.mapping import records as record_chunks
+from causalcast.audit.mapping.extraction import Extractor
+from causalcast.audit.mapping.file import load_mapping
+from causalcast.audit.queues.monitor import progress, window
+from causalcast.audit.queues.monitor.arrivals import ArrivalMaker, unpacked
+from causalcast.audit.queues.monitor.terms import MonitorTerms
+from causalcast.audit.queues.monitor.window import MessageWindow
+from tests.audit.local import run_audit
+from tests.audit.queues.brute_force import cases_in
+from tests.audit.queues.runs import GROUPS, LIFETIME, START, Setting, faulty_run, mapping, story
+from tests.effort import examples
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from pyspark.sql import SparkSession
+
+KAFKA = "key binary, value binary, topic string, partition int, offset long, timestamp timestamp"
+GRACE = LIFETIME // 1000 + 1
+ONE_GROUP = mapping({"group": None}, grace=10)
+A_DAY_LATER = (START + 86_400_000) * 1000
+
+
+class Monitor:
+    """The windows of all buckets, with a wall clock that the test moves. They are saved and restored in every step."""
+
+    def __init__(self, mapped: dict, *, by_lines: bool = False, now: int = A_DAY_LATER) -> None:
+        self.mapping = load_mapping(mapped)
+        self.terms = MonitorTerms.of(self.mapping, None, None, None, by_lines=by_lines)
+        self.saved = [None] * self.terms.buckets
+        self.now = now
+        self.cases = []
+
+    def step(self, records: list[dict] = (), *, after: float = 1, partitions: dict | None = None) -> list[dict]:
+        """Add the lines of one file, or those of some `partitions` of Kafka, so many seconds after the last step."""
+        self.now += round(after * 10**6)
+        maker = ArrivalMaker(self.mapping, self.terms)
+        for file, lines in (partitions or {"rows": records}).items():
+            extractor = Extractor(self.mapping, file)
+            numbers = [each.get("line", 0) for each in lines]
+            chunk = record_chunks.RecordChunk(list(lines), numbers, [None] * len(lines))
+            maker.add(file, len(lines), [extractor.events(chunk)] if lines else [], extractor.tally)
+            if partitions:
+                maker.add_partition(file, self.now)
+        arrivals = maker.arrivals(self.now) if maker.read else None
+        found = []
+        for bucket, saved in enumerate(self.saved):
+            state, is_discarded = MessageWindow.restored(saved, self.terms)
+            assert not is_discarded
+            found += state.step(bucket, [arrivals[bucket]] if arrivals else [], self.now, self.terms)
+            self.saved[bucket] = state.saved()
+        self.cases += found
+        return found
+
+    def named(self, kind: str) -> list[str]:
+        return sorted(case["message"] for case in self.cases if case["kind"] == kind)
+
+    def count(self, kind: str) -> int:
+        return sum(case["count"] for case in self.cases if case["kind"] == kind)
+
+    def held(self) -> list[int]:
+        states = (MessageWindow.restored(saved, self.terms)[0] for saved in self.saved)
+        return [len(unpacked(state.tables["held"])) for state in states]
+
+
+def published(seconds) -> list[dict]:
+    return story(*(f"{n} api published m{n}" for n in seconds))
+
+
+def handled(seconds, pod: str = "a", without=()) -> list[dict]:
+    return story(*(f"{n + 0.1} billing-{pod} acknowledged m{n}" for n in seconds if n not in without))
+
+
+def framed(logged: list[dict], setting: Setting) -> tuple[list[dict], list[dict]]:
+    """Return a first line of every process, and the run followed by two late lines of each, all numbered."""
+    pods = [{"process": f"{group}-{pod}", "group": group} for group in GROUPS["orders"] for pod in "abc"]
+    pods = [pod | {"event": "subscribed", "topic": "orders"} for pod in pods]
+    if setting.has_publisher:
+        pods += [{"process": name, "event": "published", "topic": "unread", "id": name} for name in ("api-1", "api-2")]
+    first = [pod | {"time": START - 60_000} for pod in pods]
+    last = [pod | {"time": logged[-1]["time"] + 600_000, "id": "last"} for pod in pods]
+    numbered = [each | {"line": line} for line, each in enumerate([*first, *logged, *last], start=1)]
+    return numbered[: len(first)], numbered[len(first) :]
+
+
+@settings(max_examples=examples(gate=3, full=200))
+@given(seed=st.integers(0, 2**32))
+def test_however_the_logs_are_delayed_and_cut_it_ends_with_the_findings_of_the_audit(tmp_path_factory, seed) -> None:
+    chance = random.Random(seed)
+    setting = Setting.draw(chance)
+    first, rest = framed(faulty_run(chance, setting, messages=300)[1], setting)
+    mapped = setting.mapping(GRACE)
+    out = tmp_path_factory.mktemp("out")
+    run_audit(first + rest, mapping=mapped, out=out)
+    logs = {each["process"]: [] for each in first}
+    for each in rest:
+        logs[each["process"]].append(each)
+    monitor = Monitor(mapped, by_lines=True)
+
+    monitor.step(first)
+    while any(logs.values()):
+        batch = []
+        for lines in logs.values():
+            size = chance.choice([0, 0, 20, 70, 70, 1000])
+            batch += lines[:size]
+            del lines[:size]
+        monitor.step(batch, after=0.001)
+
+    expected = cases_in(pq.read_table(out / "findings.parquet").to_pylist())
+    assert expected
+    assert cases_in(monitor.cases) == expected
+
+
+def test_a_log_that_is_behind_holds_the_verdict_back_and_one_wrong_time_moves_nothing() -> None:
+    monitor = Monitor(ONE_GROUP)
+    far_ahead = story("9000 billing-a acknowledged odd")
+
+    monitor.step(published(range(300)) + handled(range(0, 60, 2)) + far_ahead + handled([1], "b") + handled([60]))
+    monitor.step(handled(range(62, 300, 2), without=[100]))
+    assert monitor.cases == []
+    monitor.step(handled(range(3, 300, 2), "b", without=[201]))
+
+    assert (monitor.named("lost"), len(monitor.cases)) == (["m100", "m201"], 2)
+
+
+def test_a_pod_that_has_gone_is_reported_and_not_waited_for_and_a_loss_that_was_none_is_withdrawn() -> None:
+    monitor = Monitor(ONE_GROUP)
+    monitor.step(published(range(200)) + handled(range(30), "old") + handled(range(30, 200), without=[50, 60]))
+    for minute in range(6):
+        assert monitor.cases == []
+        monitor.step(published([200 + minute]) + handled([200 + minute]), after=60)
+    assert (monitor.named("silent"), monitor.named("lost")) == (["billing-old"], ["m50", "m60"])
+
+    monitor.step(handled([50, 199], "old"))
+
+    assert (monitor.named("withdrawn"), monitor.named("lost")) == (["m50"], ["m50", "m60"])
+
+
+def test_a_replay_goes_by_each_partition_and_does_not_wait_for_a_pod_that_was_replaced() -> None:
+    monitor = Monitor(ONE_GROUP)
+    # The first lines of the pod `late` lie behind those of another process in their partition.
+    monitor.step(partitions={"0": published(range(100)), "1": handled(range(0, 150, 2)), "2": handled([1], "early")})
+    monitor.step(partitions={"0": published(range(100, 300)), "2": handled(range(3, 150, 2), "late", without=[41])})
+    monitor.step(partitions={"2": handled(range(150, 300), "new", without=[200])})
+    monitor.step()
+
+    assert (monitor.named("lost"), len(monitor.cases)) == (["m200", "m41"], 2)
+
+
+def test_a_stopped_queue_and_a_renamed_field_are_findings_once_and_an_idle_queue_is_none() -> None:
+    monitor = Monitor(ONE_GROUP)
+    monitor.step(published(range(30)) + handled(range(30)))
+    assert monitor.step(after=30) == []
+
+    monitor.step(published(range(30, 80)), after=30)
+    monitor.step([{"kind": "done", "id": "m30"}] * 7, after=30)
+    monitor.step([{"kind": "done", "id": "m31"}], after=30)
+
+    assert (monitor.count("stalled"), monitor.count("misfit"), monitor.count("lost")) == (50, 7, 0)
+
+
+def test_the_time_in_which_the_monitor_did_not_run_is_no_silence() -> None:
+    monitor = Monitor(ONE_GROUP)
+    monitor.step(published(range(99)) + handled(range(20)) + handled([20], "b"))
+
+    assert monitor.terms.silence > progress.LONGEST_STEP
+    assert monitor.step(handled(range(60, 99)), after=86_400) == []
+
+
+@pytest.mark.parametrize("behind", ["publisher", "consumer"])
+def test_the_state_is_bounded_while_a_log_is_behind_and_what_is_forced_out_is_never_called_lost(limits, behind) -> None:
+    limits(window, MOST_WAITING=100, MOST_REMEMBERED=20)
+    monitor = Monitor(mapping({"group": None, "offset": "offset"}, grace=10))
+    logs = {"publisher": published(range(1, 500)), "consumer": handled(range(1, 500), without=[450])}
+    late = logs.pop(behind)
+    (ahead,) = logs.values()
+    monitor.step(published([0]) + handled([0]))
+
+    for first in range(0, 500, 250):
+        monitor.step(ahead[first : first + 250])
+        assert max(monitor.held()) <= 120
+    monitor.step(late)
+
+    assert monitor.count("overflow") >= 398
+    assert set(monitor.named("lost")) <= {"m450"}
+
+
+def test_a_group_that_has_stopped_does_not_hold_back_another() -> None:
+    monitor = Monitor(mapping(grace=10, groups=["billing", "mail"]))
+
+    monitor.step(published(range(99)) + handled(range(99), without=[40]) + story("0 mail-a acknowledged m0"))
+    assert [(case["group"], case["message"]) for case in monitor.cases] == [("billing", "m40")]
+    monitor.step(story(*(f"{n} mail-a acknowledged m{n}" for n in range(1, 99) if n != 50)))
+
+    assert [(case["group"], case["message"]) for case in monitor.cases[1:]] == [("mail", "m50")]
+
+
+def test_a_line_with_only_an_offset_names_the_message_of_a_line_that_comes_later() -> None:
+    mapped = mapping({"group": None, "partition": "partition", "offset": "offset"}, grace=10)
+    logs = [each | {"partition": 0, "offset": int(each["id"][1:])} for each in published(range(99))]
+    given_up = story("40.2 billing-a dead_lettered - id= partition=0 offset=40")
+    monitor = Monitor(mapped)
+
+    monitor.step(handled(range(40)) + given_up)
+    monitor.step(logs + handled(range(41, 99), without=[50]))
+
+    assert (monitor.named("lost"), len(monitor.cases)) == (["m50"], 1)
+    audit = run_audit(logs + handled(range(40)) + given_up + handled(range(41, 99), without=[50]), mapping=mapped)
+    assert (audit.counts, audit.queue.groups[0].dead_lettered) == ({"lost": 1}, 1)
+
+
+def as_kafka(records: list[dict | str], first_offset: int) -> pa.Table:
+    rows = len(records)
+    return pa.table(
+        {
+            "key": pa.nulls(rows, pa.binary()),
+            "value": [(each if isinstance(each, str) else json.dumps(each)).encode() for each in records],
+            "topic": ["logs"] * rows,
+            "partition": pa.array([0] * rows, pa.int32()),
+            "offset": list(range(first_offset, first_offset + rows)),
+            "timestamp": [datetime.now(UTC)] * rows,
+        }
+    )
+
+
+def test_on_spark_it_finds_what_the_audit_of_kafkas_rows_finds_once_across_a_restart(
+    spark: SparkSession, tmp_path: Path
+) -> None:
+    setting = Setting(has_publisher=False, has_offsets=True)
+    first, rest = framed(faulty_run(random.Random(0), setting, messages=500)[1], setting)
+    middle = len(rest) * 9 // 10
+    parts = [[*first, *rest[:middle], '{"event": "acknow'], rest[middle:]]
+    (source := tmp_path / "source").mkdir()
+    found_so_far = []
+
+    for number, part in enumerate(parts):
+        pq.write_table(as_kafka(part, number * len(parts[0])), source / f"{number}.parquet")
+        lines = spark.readStream.schema(KAFKA).parquet(str(source))
+        writer = monitor_queue(lines, setting.mapping(GRACE), silence=10**6).writeStream.trigger(availableNow=True)
+        writer.start(str(tmp_path / "found"), "parquet", checkpointLocation=str(tmp_path / "state")).awaitTermination()
+        found_so_far.append(
+            [row for file in tmp_path.glob("found/*.parquet") for row in pq.read_table(file).to_pylist()]
+        )
+
+    (unreadable,) = [row for row in found_so_far[-1] if row["kind"] == "unreadable"]
+    found = [row for row in found_so_far[-1] if row["kind"] not in ("unreadable", "stalled")]
+    audit = audit_in_session(spark, spark.read.parquet(str(source)), mapping=setting.mapping(GRACE))
+    expected = [row.asDict(recursive=True) for row in audit.findings.collect()]
+    assert cases_in(found) == cases_in(expected)
+    assert sorted(repr(row["evidence"]) for row in found) == sorted(repr(row["evidence"]) for row in expected)
+    assert 1 < len(found_so_far[0]) < len(found)
+    assert [(line["file"], line["line"]) for line in unreadable["evidence"]] == [("logs/0", len(parts[0]) - 1)]
+    records = as_kafka_records(audit.findings).collect()
+    assert len({key for key, _ in records}) == len(expected)
