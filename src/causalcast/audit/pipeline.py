@@ -20,6 +20,7 @@ import pyarrow.parquet as pq
 from causalcast.audit.broadcasts import state
 from causalcast.audit.broadcasts.findings import notes
 from causalcast.audit.broadcasts.findings.coverage import PROPERTIES
+from causalcast.audit.broadcasts.findings.file import SCHEMA
 from causalcast.audit.broadcasts.findings.outputs import FINDINGS, write_outputs
 from causalcast.audit.broadcasts.logs.further import check_names
 from causalcast.audit.engine.base import EngineName, LocalEngine, StageEngine
@@ -175,7 +176,7 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
 
     The other arguments and the errors are those of `run_audit`.
     """
-    from causalcast.audit.engine.spark import as_frame  # noqa: PLC0415 - the local engine needs no PySpark
+    from causalcast.audit.engine.spark import as_frame, running  # noqa: PLC0415 - the local engine needs no PySpark
 
     rules = AuditRules(members_throughout, grace, across_topics, wildcards)
     audit = _Audit.of(sources, crashed, processes, properties, rules, mapping)
@@ -185,9 +186,13 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
         if (queue := audit.of_queue(progress, record)) is not None:
             result, tables = queue.in_session(session)
             return SessionAudit(result, **tables)
-        with _spark(session, None, progress) as engine:
-            result = audit.of_broadcast().run(engine, None, Path(folder))
-        return SessionAudit(result, as_frame(session, pq.read_table(Path(folder, FINDINGS))))
+        parts: list[DataFrame] = []
+        with running(session, None, progress) as engine:
+            result = audit.of_broadcast().run(
+                engine, None, Path(folder), lambda rows: parts.append(engine.to_frame(iter, rows, SCHEMA))
+            )
+        findings = as_frame(session, pq.read_table(Path(folder, FINDINGS)))
+        return SessionAudit(result, findings.union(parts[-1]) if parts else findings)
 
 
 @contextlib.contextmanager

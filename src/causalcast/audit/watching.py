@@ -11,7 +11,7 @@ from collections import Counter
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from causalcast.audit.broadcasts.findings import notes
 from causalcast.audit.broadcasts.live.attempts import Attempts
@@ -21,7 +21,7 @@ from causalcast.audit.broadcasts.state import locked
 from causalcast.audit.engine.frames import is_frame
 from causalcast.audit.engine.session import spark_session
 from causalcast.audit.errors import InputUnusable, JobFailed
-from causalcast.audit.mapping.file import MappingSource, load_broadcast_mapping
+from causalcast.audit.mapping.file import LogMapping, MappingSource, load_broadcast_mapping
 from causalcast.audit.pipeline import named_errors, run_audit
 from causalcast.audit.reading.sources import find_inputs
 from causalcast.audit.rules import AuditRules, Wildcards
@@ -34,12 +34,14 @@ if TYPE_CHECKING:
     from causalcast.audit.engine.base import EngineName
     from causalcast.audit.result import AuditResult, Finding
 
+RETENTION: Final = 4 * 2**30
+
 
 @dataclass(frozen=True, slots=True)
 class WatchResult:
     """The result of `watch`. `verdict`, `events`, `counts` and `not_judged` are those of an audit of the same rows."""
 
-    verdict: Literal["pass", "fail"]
+    verdict: Literal["pass", "fail", "inconclusive"]
     not_judged: dict[str, str]
     events: int
     counts: dict[str, int]
@@ -62,6 +64,7 @@ def watch(  # noqa: PLR0913 - the options of the command
     engine: EngineName = "spark",
     master: str | None = None,
     checkpoint: str | None = None,
+    retention: int = RETENTION,
     crashed: Collection[str] = (),
     processes: int | Collection[str] | None = None,
     members_throughout: bool = False,
@@ -80,6 +83,8 @@ def watch(  # noqa: PLR0913 - the options of the command
         stop: asked several times a second whether to end.
         on_finding: called with each finding as soon as it is certain.
         checkpoint: Spark's checkpoint location for a stream; by default in `state`.
+        retention: about the most bytes of a stream's rows in `state`. Beyond that the oldest are deleted, and the
+            verdict rests on what was seen while watching.
         progress: called with a short sentence on a step that is tried again, and on the audit at the end.
 
     The other arguments and the errors are those of `run_audit`.
@@ -100,9 +105,20 @@ def watch(  # noqa: PLR0913 - the options of the command
 
     with named_errors(state):
         if not isinstance(source, str | Path):
-            with _fed(source, state, checkpoint, progress) as (folder, quiet):
-                watcher = make(folder, folder.with_name("window"), engine="local")  # the lines are here already
-                watcher.run(show, lambda seconds: ends(min(seconds, quiet())))
+            from causalcast.audit.broadcasts.live import stream  # noqa: PLC0415 - only a stream needs it
+
+            copied = loaded and stream.for_copy(loaded)
+            with _fed(source, state, checkpoint, copied, progress) as (folder, quiet):
+                # The lines are here already, so Spark need not parse them.
+                watcher = make(folder, folder.with_name("window"), engine="local", mapping=copied)
+
+                def show_and_trim(step: WatchProgress) -> None:
+                    show(step)
+                    stream.trim(folder.parent, step.offsets, retention)
+
+                watcher.run(show_and_trim, lambda seconds: ends(min(seconds, quiet())))
+            if folder.with_name(stream.TRIMMED).exists() and watcher.progress.needs_batch:
+                return _from_what_was_shown(watcher)
             with spark_session(master, source.sparkSession):
                 return conclude(watcher, progress, engine)
         watcher = make(Path(source), None if state is None else Path(state), engine=engine)
@@ -113,7 +129,11 @@ def watch(  # noqa: PLR0913 - the options of the command
 
 @contextlib.contextmanager
 def _fed(
-    frame: DataFrame, state: str | Path | None, checkpoint: str | None, say: Callable[[str], None]
+    frame: DataFrame,
+    state: str | Path | None,
+    checkpoint: str | None,
+    mapping: LogMapping | None,
+    say: Callable[[str], None],
 ) -> Iterator[tuple[Path, Callable[[], float]]]:
     """Yield the folder that a stream is written to, and `StreamFeed.quiet`."""
     if not is_frame(frame):
@@ -123,7 +143,7 @@ def _fed(
     from causalcast.audit.broadcasts.live.stream import TRACE, StreamFeed  # noqa: PLC0415 - needs PySpark
 
     folder = Path(state).resolve()
-    feed = StreamFeed(frame, folder, checkpoint or f"file://{folder / 'checkpoint'}", Attempts(say))
+    feed = StreamFeed(frame, folder, checkpoint or f"file://{folder / 'checkpoint'}", Attempts(say), mapping)
     with locked(folder, f"{state}: another watch is writing there; end it, or name another state"):
         (folder / TRACE).mkdir(exist_ok=True)
         try:
@@ -163,6 +183,17 @@ def conclude(
     return WatchResult(
         "fail" if counts else "pass", result.not_judged, result.events, counts, reasons, said, shown, result
     )
+
+
+def _from_what_was_shown(watcher: FolderWatcher) -> WatchResult:
+    """Return the verdict on a stream that needs the batch audit, and whose oldest rows are gone. It is no pass."""
+    progress = watcher.progress
+    shown = watcher.findings()
+    counts = dict(sorted((Counter(finding["kind"] for finding in shown) | Counter(progress.window.counts)).items()))
+    said = ["The stream outgrew its retention, so the findings are those that were seen while watching."]
+    not_judged = progress.window.coverage.not_judged()
+    verdict: Literal["fail", "inconclusive"] = "fail" if counts else "inconclusive"
+    return WatchResult(verdict, not_judged, progress.events, counts, progress.needs_batch, said, shown)
 
 
 def _audited(watcher: FolderWatcher, engine: EngineName, say: Callable[[str], None]) -> AuditResult:

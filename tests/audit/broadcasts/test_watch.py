@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from causalcast.audit import watch
-from causalcast.audit.broadcasts.live import attempts, stream
+from causalcast.audit.broadcasts.live import attempts, follow, stream
 from causalcast.audit.broadcasts.live import watcher as watching
 from causalcast.audit.engine.base import LocalEngine
 from causalcast.audit.errors import EnvironmentUnusable, InputUnusable, JobFailed
@@ -290,14 +290,14 @@ def test_a_stream_of_the_caller_is_judged_once_although_a_batch_fails_and_watch_
 
 
 class Batch(list):
-    def toLocalIterator(self) -> list[tuple[bytes | None]]:
-        return [(line,) for line in self]
+    def toLocalIterator(self) -> list[tuple[str, str, bytes | None]]:
+        return [("", stream.LINES, line) for line in self]
 
 
 @pytest.mark.parametrize("kept", [0, 3, 100])
 def test_a_batch_that_a_kill_cut_short_is_completed_with_its_first_bytes(tmp_path: Path, kept: int) -> None:
     (tmp_path / stream.TRACE).mkdir()
-    file = tmp_path / stream.TRACE / stream.LINES
+    file = tmp_path / stream.TRACE / "stream.jsonl"
     stream.append(tmp_path, Batch([b"first", None]), 0)
     stream.append(tmp_path, Batch([b"one", b"{\r\n two\n}\n"]), 1)
     whole = file.read_bytes()
@@ -307,3 +307,21 @@ def test_a_batch_that_a_kill_cut_short_is_completed_with_its_first_bytes(tmp_pat
 
     assert file.read_bytes() == whole == b"first\none\n{   two }\n"
     assert len(list(tmp_path.glob(".*"))) == 1
+
+
+def test_a_copy_beyond_its_retention_loses_only_the_oldest_rows_that_were_read(tmp_path: Path, limits) -> None:
+    limits(stream, SEGMENT_BYTES=100)
+    (trace := tmp_path / stream.TRACE).mkdir()
+    offsets = ""
+    read = b""
+    for number in range(30):
+        row = {"process": "a", "seq": number + 1, "event": "broadcast", "origin": "a", "counter": number + 1}
+        stream.append(tmp_path, Batch([json.dumps(row).encode()]), number)
+        if number % 10 == 9:
+            lines, offsets = follow.poll(trace, offsets)
+            read += b"".join(each.data for each in lines)
+        stream.trim(tmp_path, offsets, 500)
+
+    assert sorted(json.loads(line)["seq"] for line in read.splitlines()) == list(range(1, 31))
+    assert 300 < sum(file.stat().st_size for file in trace.iterdir()) <= 500
+    assert (tmp_path / stream.TRIMMED).exists()

@@ -152,25 +152,29 @@ def test_rows_that_come_early_wait_for_those_before_them_but_not_for_ever() -> N
     assert holed.batch_reasons
 
 
-def test_a_long_run_is_held_in_a_small_window() -> None:
+@pytest.mark.parametrize("lost", [None, 20])
+def test_a_long_run_is_held_in_a_small_window_also_after_a_loss(lost: int | None) -> None:
     names = [f"p{i}" for i in range(4)]
     seqs = dict.fromkeys(names, 0)
-    window, largest = RowWindow(), 0
+    window, largest, shown = RowWindow(), 0, []
     for number in range(1, 101):
         rows: list[Row] = []
         for origin in names:
             for process in names:
+                if (process, origin, number) == ("p0", "p1", lost):
+                    continue
                 seqs[process] += 1
                 event = "broadcast" if process == origin else "deliver"
                 rows.append(
                     {"process": process, "seq": seqs[process], "event": event, "origin": origin, "counter": number}
                 )
-        assert window.advance(split(table(rows))) == []
+        shown += window.advance(split(table(rows)))
         largest = max(largest, window.rows)
 
-    assert window.rows_read == 100 * 16
-    assert largest <= 8 * 16
-    assert (window.total, window.batch_reasons) == ({}, [])
+    assert window.rows_read == 100 * 16 - bool(lost)
+    assert largest <= (8 + bool(lost)) * 16
+    assert [(each.kind, each.cause) for each in shown] == [("missing-cause", "p1:20")] * bool(lost)
+    assert bool(window.total) == bool(window.batch_reasons) == bool(lost)
 
 
 def test_what_no_later_row_explains_is_shown_at_once() -> None:

@@ -7,10 +7,11 @@ adds the findings about the logs themselves, and the notes that say what the ver
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections import Counter
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import pyarrow as pa
 
@@ -36,13 +37,17 @@ from causalcast.audit.reading.storage import by_connector, is_remote, unseen_by_
 from causalcast.audit.result import NOT_ASKED, LostMessage
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
     from causalcast.audit.broadcasts.findings.case import ViolationCase
+    from causalcast.audit.engine.base import Tasks
     from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.result import AuditResult
     from causalcast.audit.rules import AuditRules
+
+MANY_FINDINGS: Final = 20_000
+"""Up to so many findings, the driver writes their sentences sooner than a job of Spark would."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,20 +67,23 @@ class BroadcastAudit:
     mapping: LogMapping | None
     gaps: bool
 
-    def run(self, engine: StageEngine, kept: Path | None, out: Path | None) -> AuditResult:
+    def run(
+        self, engine: StageEngine, kept: Path | None, out: Path | None, take: Callable[[Tasks], None] | None = None
+    ) -> AuditResult:
         """Read and judge the logs, and write all findings to the folder `out`. `kept` is the state folder.
 
+        With `take`, many violations of a trace go to that function instead, as the tasks of `Judged.spelled_out`.
         If an executor cannot use the folder that the engine shares, the audit starts over without a shared folder.
         """
         try:
             with self._reach(engine):
-                return self._judge(self._read(engine, kept), out)
+                return self._judge(self._read(engine, kept), out, take)
         except FolderNotShared as error:
             if engine.say is not None:
                 engine.say(f"Going on without a shared folder, since {error}")
             engine.folder = None
             with self._reach(engine):
-                return self._judge(self._read(engine, None), out)
+                return self._judge(self._read(engine, None), out, take)
 
     def _reach(self, engine: StageEngine) -> contextlib.AbstractContextManager[None]:
         """Return a context in which the driver reads local files, if the executors do not see those files."""
@@ -127,7 +135,7 @@ class BroadcastAudit:
         else:
             yield (reader.from_arrow if isinstance(table, pa.Table) else reader.from_rows)(table, name).table
 
-    def _judge(self, intake: Intake, out: Path | None) -> AuditResult:
+    def _judge(self, intake: Intake, out: Path | None, take: Callable[[Tasks], None] | None) -> AuditResult:
         """Check the rows and the carried clocks, add the findings about the logs themselves, and return the result."""
         engine = intake.engine
         where = notes.listed(self.names)
@@ -176,6 +184,13 @@ class BroadcastAudit:
             result = judged.result(collection, intake.bad, self.crashed, self.names)
             result = replace(_named(result, collection.lost, translation), grouped=grouped)
             if file is not None:
+                writer = engine if number > MANY_FINDINGS else LocalEngine()
+                rows = judged.spelled_out(writer, grouped=grouped)
+                if take is not None and number > MANY_FINDINGS and rows and not grouped:
+                    take(rows)
+                else:
+                    for table in itertools.chain.from_iterable(writer.fetch(rows)):
+                        file.add_rows(table)
                 file.add_plain(carried.findings)
         if out is not None:
             write_table(judged.entitlements, out / ENTITLEMENTS)

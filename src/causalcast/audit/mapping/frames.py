@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 FILE_COLUMN: Final = "causalcast_file"
 NO_FILE: Final = "DataFrame"
 """The name that stands for the file of a row that Spark has not just read from a file."""
+KAFKA_FILE: Final = "concat(topic, '/', `partition`)"
+"""The expression for the file of a record of Kafka."""
 POSITION_COLUMN: Final = "causalcast_position"
 OFFSET_COLUMN: Final = "causalcast_offset"
 """The offset of a record of Kafka. Other rows lack this column."""
@@ -70,7 +72,7 @@ def log_rows(frame: DataFrame, mapping: LogMapping, *further: str) -> DataFrame:
         used = [f"`{name}` AS `${name}`" for name in _OF_KAFKA if name in frame.columns and f"${name}" in paths]
         if FILE in paths and "key" in frame.columns:
             used.append(f"CAST(key AS STRING) AS `{FILE}`")
-        origin = (f"concat(topic, '/', `partition`) AS {FILE_COLUMN}", f"CAST(`offset` AS BIGINT) AS {OFFSET_COLUMN}")
+        origin = (f"{KAFKA_FILE} AS {FILE_COLUMN}", f"CAST(`offset` AS BIGINT) AS {OFFSET_COLUMN}")
         return frame.selectExpr(line, *used, *origin, *further)
     if is_text and len(frame.columns) == 1:
         return with_file_names(frame.selectExpr(line, *further))

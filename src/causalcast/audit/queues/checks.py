@@ -314,6 +314,7 @@ def _by_commits() -> str:
                 WHEN born < due THEN 'overdue' END AS fate,
             CASE WHEN published IS NULL THEN 'start'
                 WHEN fate IS NULL THEN 'waiting'
+                WHEN fate = 'overdue' THEN NULL
                 WHEN log_offset > last_handled AND (due IS NULL OR last_seen > closes) THEN 'end'
                 WHEN receipts > 0 AND last_seen > closes THEN 'end' END AS edge
         FROM suspects s LEFT JOIN limits USING (grp) LEFT JOIN positions USING (partition_id)

@@ -64,6 +64,14 @@ class Swept(NamedTuple):
     audits: tuple[Audited, ...]
 
 
+class _Job(NamedTuple):
+    """What one task does for a run: carry it out if it `is_missing`, and audit its trace for what is `promised`."""
+
+    run: LabRun
+    is_missing: bool
+    promised: frozenset[str] | None
+
+
 class Folders(NamedTuple):
     """The folders for the files of one experiment."""
 
@@ -99,15 +107,10 @@ def sweep(
     for spec, seed in {split(run.spec.stack)[0]: (run.spec, run.seed) for run in missing if run.spec}.values():
         try_out(spec, seed)
     if missing or unaudited:
-        progress(SweepProgress(0, len(missing), "Starting Spark"))
+        jobs = _jobs(missing, unaudited)
+        progress(SweepProgress(0, len(jobs), "Starting Spark"))
         with spark_session(master) as session:
-            if missing:
-                failures = _run(session, missing, folders, traces, progress, cpu_limit)
-            failed = {failure.run.key for failure in failures}
-            for position, run in enumerate(unaudited):
-                if run.key not in failed:
-                    progress(SweepProgress(position, len(unaudited), "Auditing"))
-                    _audit(run, folders, master)
+            failures = _run(session, jobs, folders, traces, progress, cpu_limit)
     audits = tuple(_audited(folders, run) for run in tasks if traces and _audit_file(folders, run).exists())
     return Swept(len(missing) - len(failures), len(tasks) - len(missing), failures, audits)
 
@@ -136,9 +139,18 @@ def _finished(run: LabRun, folders: Folders, traces: bool) -> bool:
     )
 
 
+def _jobs(missing: Sequence[LabRun], unaudited: Sequence[LabRun]) -> list[_Job]:
+    jobs = {run.key: _Job(run, True, None) for run in missing}
+    for run in unaudited:
+        assert run.spec is not None
+        is_missing = run.key in jobs and jobs[run.key].is_missing
+        jobs[run.key] = _Job(run, is_missing, frozenset(stack(run.spec.stack).promises - UNTRACED))
+    return list(jobs.values())
+
+
 def _run(
     session: SparkSession,
-    missing: Sequence[LabRun],
+    jobs: Sequence[_Job],
     folders: Folders,
     traces: bool,
     progress: Callable[[SweepProgress], None],
@@ -147,8 +159,8 @@ def _run(
     """The largest first, so that none of them is still running when all others are done."""
     from causalcast.audit.engine.spark import SparkEngine  # noqa: PLC0415 - slow to import
 
-    ordered = sorted(missing, key=lambda run: run.spec.nodes if run.spec is not None else 0, reverse=True)
-    stage = partial(_failures, folders.runs, folders.traces if traces else None, cpu_limit)
+    ordered = sorted(jobs, key=lambda job: job.run.spec.nodes if job.run.spec is not None else 0, reverse=True)
+    stage = partial(_failures, folders, traces, cpu_limit)
     with tempfile.TemporaryDirectory(prefix=".run-", dir=folders.runs.parent) as scratch:
         Path(scratch).chmod(folders.runs.stat().st_mode)  # executors may be another user
         engine = SparkEngine(session, Path(scratch), tasks_per_core=None)
@@ -159,9 +171,13 @@ def _run(
             raise EnvironmentUnusable(f"{error}: give an --out that all executors share under one path") from error
 
 
-def _failures(runs: Path, traces: Path | None, cpu_limit: float, run: LabRun) -> Iterator[Failure]:
-    if (failure := execute(run, runs, traces, cpu_limit)) is not None:
+def _failures(folders: Folders, traces: bool, cpu_limit: float, job: _Job) -> Iterator[Failure]:
+    """The stage that does a job. The trace is audited in the task that made it."""
+    failure = execute(job.run, folders.runs, folders.traces if traces else None, cpu_limit) if job.is_missing else None
+    if failure is not None:
         yield failure
+    elif job.promised is not None:
+        _audit(job.run, folders, job.promised)
 
 
 @contextlib.contextmanager
@@ -190,14 +206,12 @@ def _audited(folders: Folders, run: LabRun) -> Audited:
     return msgspec.json.decode(_audit_file(folders, run).read_bytes(), type=Audited)
 
 
-def _audit(run: LabRun, folders: Folders, master: str | None) -> None:
+def _audit(run: LabRun, folders: Folders, promised: frozenset[str]) -> None:
     """Each run is a group of its own, with the same names as the others: each is judged by itself."""
     from causalcast.audit.pipeline import run_audit  # noqa: PLC0415 - most sweeps keep no traces
 
-    assert run.spec is not None
-    promised = stack(run.spec.stack).promises - UNTRACED
     try:
-        result = run_audit([records.path_of(folders.traces, run.key)], master=master, properties=promised)
+        result = run_audit([records.path_of(folders.traces, run.key)], engine="local", properties=promised)
         said = Audited(run.key, result.verdict, sum(result.counts.values()), dict(result.counts))
     except NothingJudged:  # one run of many, in which nothing was delivered: no pass, and no end of the sweep
         said = Audited(run.key, "fail", 1, {"nothing-judged": 1})

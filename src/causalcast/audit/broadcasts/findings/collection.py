@@ -38,7 +38,7 @@ _STABILITY: Final = frozenset({"stable-order", "unstable"})
 
 
 class Collection:
-    """Counts all violations, keeps a sample of each kind, and hands every one to a file when there is one.
+    """Counts all violations, keeps a sample of each kind, and hands those of the logs to a file when there is one.
 
     With `grouped`, all violations of one habit (see `habits`) share one root, and the sample has only roots. `counts`
     and `roots` are exact, however small the sample is.
@@ -97,8 +97,7 @@ class Collection:
         shown = any(self._may_be_shown(replay.process, part) for part in replay.violations)
         losses = [k for k, part in enumerate(replay.violations) if KINDS[part.kind] == "undelivered"]
         names_losses = self._grouped and bool(losses) and len(self.lost) < MOST_LOST
-        needs_names = self._file is not None or shown or names_losses
-        if not needs_names:
+        if not (shown or names_losses):
             return
         naming = _Naming(replay, _first_effects(replay), culprits or _culprits(replay))
         for k in losses if names_losses else ():
@@ -110,9 +109,13 @@ class Collection:
                 cases = self._cases(naming, k, some)
                 cases = [_with_explained(case, explains[k].get(i, 0)) for case, i in zip(cases, some, strict=True)]
                 self._keep([with_count(case, part) for case in cases] if self._grouped else cases)
-        if self._file is not None:
-            for cases in self._in_order(naming):
-                self._file.add(cases)
+
+    def all_cases(self, replay: ProcessViolations) -> Iterator[list[ViolationCase]]:
+        """Yield every violation of one process with its sentence, in lists of at most `AT_ONCE`. Counts nothing."""
+        culprits = _culprits(replay)
+        if self._grouped:
+            replay, culprits = by_habit(replay, culprits)
+        return self._in_order(_Naming(replay, _first_effects(replay), culprits))
 
     def _may_be_shown(self, process: str, violations: Violations) -> bool:
         """Return whether any of one process's violations could still enter the sample."""
@@ -223,7 +226,9 @@ def _first_effects(replay: ProcessViolations) -> dict[tuple[str, int], tuple[int
     for violations in replay.violations:
         if KINDS[violations.kind] != "missing-cause" or violations.message_topic is not None:
             continue
-        for i in np.argsort(violations.at, kind="stable").tolist():
+        in_order = np.argsort(violations.at, kind="stable")
+        _, first_of_cause = np.unique(violations.cause[in_order], return_index=True)
+        for i in in_order[first_of_cause].tolist():
             key = (violations.topic, int(violations.cause[i]))
             found.setdefault(key, (int(violations.message[i]), int(violations.at[i])))
     return found

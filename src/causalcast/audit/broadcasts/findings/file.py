@@ -67,7 +67,7 @@ class FindingsFile:
     def __init__(self, path: Path, named: Callable[[pa.Table], pa.Table] | None = None) -> None:
         self._named = named
         self._path = path
-        self._unwritten: list[ViolationCase] = []
+        self._unwritten: list[pa.Table] = []
         self._writer = pq.ParquetWriter(unfinished(path), SCHEMA, compression="zstd")
 
     def __enter__(self) -> FindingsFile:
@@ -84,8 +84,13 @@ class FindingsFile:
 
     def add(self, cases: Sequence[ViolationCase]) -> None:
         """Add findings, in their order."""
-        self._unwritten += cases
-        if len(self._unwritten) >= (AT_ONCE if self._named is None else NAMED_AT_ONCE):
+        if cases:
+            self.add_rows(as_table(cases))
+
+    def add_rows(self, rows: pa.Table) -> None:
+        """Add findings that `as_table` has made into rows."""
+        self._unwritten.append(rows)
+        if sum(map(len, self._unwritten)) >= (AT_ONCE if self._named is None else NAMED_AT_ONCE):
             self._write_out()
 
     def add_plain(self, findings: Sequence[Finding]) -> None:
@@ -95,7 +100,7 @@ class FindingsFile:
             self._writer.write_table(pa.Table.from_pylist([asdict(finding) for finding in findings], SCHEMA))
 
     def _write_out(self) -> None:
-        cases = self._unwritten
-        self._unwritten = []
-        if cases:
-            self._writer.write_table(as_table(cases) if self._named is None else self._named(as_table(cases)))
+        if self._unwritten:
+            rows = pa.concat_tables(self._unwritten)
+            self._unwritten = []
+            self._writer.write_table(rows if self._named is None else self._named(rows))

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.broadcasts.checks.overtaking import first_per_cause
 from causalcast.audit.broadcasts.checks.violations import KINDS, PROPERTY, STABLE_SKIPPED
 from causalcast.audit.broadcasts.findings.collection import Collection
 from causalcast.audit.broadcasts.findings.coverage import Coverage
+from causalcast.audit.broadcasts.findings.file import as_table
 from causalcast.audit.broadcasts.findings.notes import notes, summaries
 from causalcast.audit.broadcasts.findings.witness import picture_of
 from causalcast.audit.broadcasts.measures.entitlements import first_rows, total
 from causalcast.audit.broadcasts.measures.sums import Measures, summary
 from causalcast.audit.broadcasts.measures.timeline import summarise, transport
+from causalcast.audit.engine.base import Keep
+from causalcast.audit.engine.depot import store
 from causalcast.audit.result import AuditResult, Finding
 
 if TYPE_CHECKING:
@@ -21,13 +25,15 @@ if TYPE_CHECKING:
 
     import pyarrow as pa
 
-    from causalcast.audit.broadcasts.causality.clock import ClockWithFindings
+    from causalcast.audit.broadcasts.causality.clock import Clock, ClockWithFindings
     from causalcast.audit.broadcasts.checks.replay import Replays
     from causalcast.audit.broadcasts.checks.violations import ProcessViolations
     from causalcast.audit.broadcasts.findings.case import ViolationCase
     from causalcast.audit.broadcasts.findings.file import FindingsFile
     from causalcast.audit.broadcasts.logs.faults import LogFinding
     from causalcast.audit.broadcasts.logs.indices import LogIndex
+    from causalcast.audit.engine.base import StageEngine, Tasks
+    from causalcast.audit.engine.depot import Stored
     from causalcast.audit.reading.quarantine import BadRows
 
 PICTURES: Final = 20
@@ -93,12 +99,20 @@ class Judged:
     def collect(
         self, findings: Iterable[LogFinding] = (), file: FindingsFile | None = None, *, grouped: bool = False
     ) -> Collection:
-        """Collect `findings` of the logs themselves, then all violations; write them to `file` when there is one."""
+        """Collect `findings` of the logs themselves, which go to `file` if there is one, and then all violations."""
         collection = Collection(self.known.clock, file, grouped=grouped)
         collection.add_log_findings(findings)
         for replay in self.faulty:
             collection.add(replay)
         return collection
+
+    def spelled_out(self, engine: StageEngine, *, grouped: bool) -> Tasks:
+        """Return kept tasks with the rows of all violations, as lists of tables, process by process.
+
+        One loss makes a finding of every later delivery, so the engine's tasks write the sentences, and not the driver.
+        """
+        stage = partial(_rows_of, store(self.known.clock, engine.folder), grouped)
+        return engine.run("Writing the findings", stage, list(enumerate(self.faulty))).kept
 
     def result(
         self, collection: Collection, bad: BadRows, crashed: frozenset[str], sources: tuple[str, ...]
@@ -135,6 +149,11 @@ class Judged:
             entitlement_rows=self.entitlements.num_rows,
             entitlement_total=owed,
         )
+
+
+def _rows_of(clock: Stored[Clock], grouped: bool, task: tuple[int, ProcessViolations]) -> Iterator[Keep]:
+    number, replay = task
+    return (Keep(number, as_table(cases)) for cases in Collection(clock.get(), grouped=grouped).all_cases(replay))
 
 
 def _with_pictures(

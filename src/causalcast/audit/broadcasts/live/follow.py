@@ -94,6 +94,11 @@ def poll(folder: Path, offsets: str, mapping: LogMapping | None = None) -> tuple
     return found, offsets if state == _decoded(offsets) else msgspec.json.encode(state).decode()
 
 
+def finished_files(offsets: str) -> set[str]:
+    """Return the files that were read to their ends."""
+    return set(_decoded(offsets).done)
+
+
 def unread(folder: Path, offsets: str) -> list[str]:
     """Return the reasons why a batch audit of the folder may see more, or less, than the lines up to `offsets`."""
     state = _decoded(offsets)

@@ -9,7 +9,8 @@ A message is *completed* when its broadcast is in its sender's log and every pro
 stability report, has logged it, with nothing unexplained before. Let `forgotten[a]` be the least number of messages of
 origin `a` in the pasts of all that is not completed. These messages are before all that is to come (a process's rows
 are read in their order, so what it broadcasts later follows what it is known to have delivered). Their rows can go, but
-for the last of each origin, which shows who reached that origin. This is causal stability, read off the logs.
+for the last of each origin, which shows who reached that origin. This is causal stability, read off the logs. A process
+that has delivered an effect of a message no longer holds that message back: its absence is a finding already.
 
 A window only ever gives the verdict *pass*. Once it has shown a finding, or is about to drop a row that one rests on,
 the verdict is the batch audit's over the whole trace, which is still there. The same applies when the window has
@@ -274,8 +275,11 @@ class RowWindow:
         self.last_judged = Counter[str](case.kind for case in cases if _key(case) not in final)
 
     def _is_news(self, case: ViolationCase) -> bool:
-        """Return whether a finding is certain and was not shown before. Remember such a finding as shown."""
-        key = _key(case)
+        """Return whether a finding is certain and was not shown before. Remember such a finding as shown.
+
+        Of all that a process delivers without one cause, only the first is shown.
+        """
+        key = (case.kind, case.process, case.cause, case.topic) if case.kind == "missing-cause" else _key(case)
         if not _is_certain(case) or key in self.shown:
             return False
         if len(self.shown) < MAX_SHOWN:
@@ -286,7 +290,11 @@ class RowWindow:
         """Mark the messages that a process has yet to deliver or report, or delivered after an unknown one."""
         topic = view.topic
         mark = pending.open
-        mark |= (view.owed | view.owed_to_the_end) & (view.position == 0)
+        missing = (view.owed | view.owed_to_the_end) & (view.position == 0)
+        passed = missing & _before_deliveries(view) if missing.any() else missing
+        if passed.any():  # a finding whatever comes, so waiting for it would only keep all later rows
+            self._require_batch(f"{view.process}: it went on without a message that it owes")
+        mark |= missing & ~passed
         if topic.stability and view.log is not None:
             reported = np.zeros(topic.messages + 1, dtype=bool)
             reported[topic.locate(view.names, view.log.stable_origin, view.log.stable_counter)] = True
@@ -338,6 +346,18 @@ class RowWindow:
 
 def _some(rows: LogColumns, keep: NDArray[np.bool_]) -> LogColumns:
     return select(rows, keep, np.ones(rows.context_origin.size, dtype=bool))
+
+
+def _before_deliveries(view: ProcessView) -> NDArray[np.bool_]:
+    """Mark the messages of a topic that are in the past of any message that a process has delivered."""
+    topic = view.topic
+    delivered = np.flatnonzero(view.position > 0)
+    if delivered.size == 0:
+        return np.zeros(topic.messages, dtype=bool)
+    is_last_of_origin = np.append(np.diff(topic.owner[delivered]) != 0, True)
+    reached = topic.past[:, delivered[is_last_of_origin]].max(axis=1)
+    marked: NDArray[np.bool_] = np.arange(topic.messages) - topic.starts[topic.owner] < reached[topic.owner]
+    return marked
 
 
 def _cause_topic(case: ViolationCase) -> str:

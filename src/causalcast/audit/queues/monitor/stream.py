@@ -101,7 +101,7 @@ def cases_and_status(lines: DataFrame, mapping: LogMapping, terms: MonitorTerms,
         arrivals = arrivals.selectExpr("*", "current_timestamp() AS step").withWatermark("step", "1 day")
 
     def judge(key: tuple[int], blocks: Iterable[Any], state: Any) -> Iterator[Any]:
-        return _judge(terms, timers, key[0], blocks, state)
+        return _judge(terms, timers, int(key[0]), blocks, state)
 
     timeout = "ProcessingTimeTimeout" if timers else "EventTimeTimeout"
     step: Any = judge
