@@ -43,7 +43,7 @@ def class_path(name: str) -> str:
             (folder / "pom.xml").write_text(_PROJECT.format(dependencies))
             goal = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
             subprocess.run(
-                ["mvn", "-Bq", goal, "-DincludeScope=runtime", "-DoutputDirectory=."], cwd=folder, check=True
+                ["mvn", "-B", "-q", goal, "-DincludeScope=runtime", "-DoutputDirectory=."], cwd=folder, check=True
             )
             (folder / "fetched").touch()
     return f"{folder}/*"
@@ -71,6 +71,7 @@ def kafka_broker(folder: Path, user: str, password: str) -> Iterator[tuple[str, 
         "process.roles": "broker,controller",
         "listeners": f"PLAINTEXT://{plain},SASL_PLAINTEXT://{guarded},CONTROLLER://{controller}",
         "controller.listener.names": "CONTROLLER",
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
         "controller.quorum.voters": f"1@{controller}",
         "sasl.enabled.mechanisms": "PLAIN",
         "listener.name.sasl_plaintext.plain.sasl.jaas.config": login,

@@ -67,6 +67,8 @@ def test_the_file_has_all_findings_in_their_order(tmp_path: Path, limits) -> Non
         collection = Collection(clock, file)
         for result in found:
             collection.add(result)
+            for cases in collection.all_cases(result):
+                file.add(cases)
 
     rows = pq.read_table(tmp_path / "findings.parquet").to_pylist()
     assert Counter(row["kind"] for row in rows) == collection.counts

@@ -266,12 +266,13 @@ def test_a_stream_of_the_caller_is_judged_once_although_a_batch_fails_and_watch_
     source.mkdir()
     written(source / "1.json", [*PAIR[::-1], THIRD[1]])
     frame = spark.readStream.schema("process string, seq long, event string, origin string, counter long")
-    (obstacle := state / ".unfinished.batch").mkdir(parents=True)
+    state.mkdir()
+    (obstacle := state / ".unfinished").touch()
 
     def note(text: str) -> None:
         said.append(text)
-        if text.startswith("Trying again") and obstacle.is_dir():
-            obstacle.rmdir()
+        if text.startswith("Trying again") and obstacle.is_file():
+            obstacle.unlink()
 
     watching_it = partial(watch, frame.json(str(source)), state=state, engine="local", progress=note)
     first = watching_it(until_quiet=0.1)

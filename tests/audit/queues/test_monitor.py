@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from causalcast.audit import as_kafka_records, audit_in_session, monitor_queue
@@ -99,8 +99,9 @@ def framed(logged: list[dict], setting: Setting) -> tuple[list[dict], list[dict]
     return numbered[: len(first)], numbered[len(first) :]
 
 
-@settings(max_examples=examples(gate=3, full=200))
+@settings(max_examples=examples(gate=2, full=200))
 @given(seed=st.integers(0, 2**32))
+@example(seed=168)  # a message at the end of a gap is lost, and then woken
 def test_however_the_logs_are_delayed_and_cut_it_ends_with_the_findings_of_the_audit(tmp_path_factory, seed) -> None:
     chance = random.Random(seed)
     setting = Setting.draw(chance)

@@ -25,9 +25,9 @@ from causalcast.audit.engine.tuning import (
     PANDAS_3,
     environment_for,
     is_local,
-    maven_name,
     settings_for,
     submit_arguments,
+    with_connector,
 )
 from causalcast.audit.errors import EnvironmentUnusable
 
@@ -182,8 +182,8 @@ def _started(master: str | None, connector: str | None) -> Iterator[SparkSession
         if SparkContext._gateway is None:
             stack.callback(_end_gateway)
         settings = settings_for(master, scratch)
-        if connector is not None and settings.keys().isdisjoint(("spark.jars", "spark.jars.packages")):
-            settings["spark.jars.packages"] = maven_name(connector)
+        if connector is not None:
+            settings = with_connector(settings, connector, scratch)
         with _own_interrupts():
             session = _start(settings, environment_for(is_local(settings["spark.master"]), scratch))
         stack.callback(session.stop)

@@ -40,6 +40,13 @@ logger.python.level = off
 logger.gateway.name = org.apache.spark.api.python.PythonGatewayServer
 logger.gateway.level = error
 """
+_ONLY_CENTRAL: Final = """\
+<ivysettings>
+  <settings defaultResolver="central"/>
+  <resolvers><ibiblio name="central" m2compatible="true"/></resolvers>
+</ivysettings>
+"""
+"""By default Spark would also ask a repository of third parties' packages."""
 PANDAS_3: Final = "PySpark does not yet fully support pandas"
 """A warning that does not concern the audit, which hands Spark no data of pandas."""
 _CONNECT: Final = ("SPARK_REMOTE", "SPARK_LOCAL_REMOTE", "SPARK_API_MODE", "SPARK_CONNECT_MODE")
@@ -114,10 +121,14 @@ def busiest_jars() -> str:
     return os.pathsep.join(str(jar) for name in _BUSIEST_JARS for jar in jars if jar.name.startswith(name))
 
 
-def maven_name(module: str) -> str:
-    """Return the coordinates of a module of Spark, such as a connector, that fits the installed PySpark."""
+def with_connector(settings: dict[str, str], module: str, scratch: Path) -> dict[str, str]:
+    """Return settings under which Spark fetches one of its modules from Maven Central, unless the user names jars."""
+    if not settings.keys().isdisjoint(("spark.jars", "spark.jars.packages")):
+        return settings
     scala = "2.13" if release() >= (4, 0) else "2.12"
-    return f"org.apache.spark:{module}_{scala}:{importlib.import_module('pyspark').__version__}"
+    package = f"org.apache.spark:{module}_{scala}:{importlib.import_module('pyspark').__version__}"
+    (file := scratch / "ivysettings.xml").write_text(_ONLY_CENTRAL)
+    return {"spark.jars.packages": package, "spark.jars.ivySettings": str(file)} | settings
 
 
 def submit_arguments() -> dict[str, str]:

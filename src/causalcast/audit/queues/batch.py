@@ -15,7 +15,7 @@ from causalcast.audit.errors import InputUnusable
 from causalcast.audit.queues import checks, stages
 from causalcast.audit.queues.checks import MICROS
 from causalcast.audit.queues.dates import dated
-from causalcast.audit.queues.stages import Block, LogExtent, StagePlan, put_blocks
+from causalcast.audit.queues.stages import LogExtent, RowBlock, StagePlan, put_blocks
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -38,7 +38,7 @@ class Buckets:
     tasks: Tasks
     all_cores: bool
 
-    def run(self, name: str, stage: Callable[[list[Block]], Iterable[Block | Keep]]) -> list[Block]:
+    def run(self, name: str, stage: Callable[[list[RowBlock]], Iterable[RowBlock | Keep]]) -> list[RowBlock]:
         """Run a stage on each bucket, and return its blocks for the driver."""
         output = self.engine.run(name, stage, self.tasks)
         self.tasks = output.kept
@@ -75,23 +75,23 @@ def judge(
         FROM read JOIN pieces USING (piece)
     """
     plan = StagePlan(terms, extent, grace is not None, buckets.count, logged, (), stages.SLICE_ROWS, buckets.all_cores)
-    of_topic: tuple[Block, ...] = ()
+    of_topic: tuple[RowBlock, ...] = ()
     if topic is not None:
         topic = topic.from_logs(_logged_offsets(database, topic), is_whole_run=grace == 0)
-        of_topic = (Block("audited", topic.audited), Block("positions", topic.positions(grace)))
+        of_topic = (RowBlock("audited", topic.audited), RowBlock("positions", topic.positions(grace)))
     if topic is not None or database.value("SELECT sum(without_id) FROM writers"):
         buckets.run("Gathering each offset", partial(stages.by_offset, replace(plan, tables=of_topic), topic))
         buckets.run("Naming the offsets", partial(stages.name_offsets, plan))
 
     memberships = "SELECT process, min(grp) AS grp FROM writers GROUP BY process HAVING min(grp) = max(grp)"
-    plan = replace(plan, tables=(pieces, Block("memberships", database.table(memberships))))
+    plan = replace(plan, tables=(pieces, RowBlock("memberships", database.table(memberships))))
     subscriptions = _subscriptions(database, buckets, plan)
     database.put("subscriptions", subscriptions)
-    plan = replace(plan, tables=(*plan.tables, Block("subscriptions", subscriptions)))
+    plan = replace(plan, tables=(*plan.tables, RowBlock("subscriptions", subscriptions)))
     put_blocks(database, buckets.run("Checking the messages", partial(stages.deliver, plan)))
 
     database.keep("limits", _limits(terms, extent, grace))
-    plan = replace(plan, tables=(files, Block("limits", database.table("FROM limits")), *of_topic))
+    plan = replace(plan, tables=(files, RowBlock("limits", database.table("FROM limits")), *of_topic))
     put_blocks(database, buckets.run("Checking the order", partial(stages.judge_slices, plan)))
     put_blocks(database, buckets.run("Gathering the findings", partial(stages.conclude, plan)))
     database.keep("totals", _TOTALS)
@@ -108,14 +108,14 @@ def _measure(database: SqlDatabase, date_shift: int) -> LogExtent:
     return LogExtent(**row)
 
 
-def _files_and_pieces(pieces: Sequence[LocatedPiece], topic: TopicSnapshot | None) -> tuple[Block, Block]:
+def _files_and_pieces(pieces: Sequence[LocatedPiece], topic: TopicSnapshot | None) -> tuple[RowBlock, RowBlock]:
     """Return the tables `files` and `pieces`. A piece's `file` is an index, from 1, into the one list of `names`."""
     located = [(each.receipt.piece, each.receipt.file, each.lines_before) for each in pieces]
     located += [(-1 - index, file, 0) for index, file in enumerate(topic.files if topic else ())]
     numbers = {file: number for number, file in enumerate(dict.fromkeys(file for _, file, _ in located), start=1)}
     rows = [{"piece": piece, "file": numbers[file], "lines_before": before} for piece, file, before in located]
     names = pa.table({"names": pa.array([list(numbers)], pa.list_(pa.string()))})
-    return Block("files", names), Block("pieces", pa.Table.from_pylist(rows, _PIECES))
+    return RowBlock("files", names), RowBlock("pieces", pa.Table.from_pylist(rows, _PIECES))
 
 
 def _logged_offsets(database: SqlDatabase, topic: TopicSnapshot) -> dict[str | None, tuple[int, int]]:

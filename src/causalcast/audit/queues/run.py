@@ -114,7 +114,7 @@ class QueueAudit:
         read: Output[Any] = engine.run("Reading the logs", partial(stages.read, source.read, count), source.tasks)
         refuse_changed(self.inputs)
         receipts = [each for each in read.results if isinstance(each, reading.Receipt)]
-        stages.put_blocks(database, (each for each in read.results if isinstance(each, stages.Block)))
+        stages.put_blocks(database, (each for each in read.results if isinstance(each, stages.RowBlock)))
         buckets = Buckets(engine, count, read.kept, all_cores=session is None)
         del read  # the local engine keeps each stage's rows in memory for as long as they have a name
         logs = Logs(self.names, receipts, source.has_lines, source.spans, self.inputs.unread, source.is_kafka, topic)

@@ -41,7 +41,7 @@ _FEW_ROWS: Final = 30_000
 """The rows below which further threads cost more than they save."""
 
 
-class Block(NamedTuple):
+class RowBlock(NamedTuple):
     """Some rows of the table `name`."""
 
     name: str
@@ -73,7 +73,7 @@ class StagePlan:
     buckets: int
     logged: str
     """The query of `logged`, from the rows that were `read` and the table `pieces`."""
-    tables: tuple[Block, ...]
+    tables: tuple[RowBlock, ...]
     """The small tables that the queries need."""
     slice_rows: int
     all_cores: bool
@@ -93,7 +93,7 @@ class StagePlan:
         return f"topic, grp, lane, ordinal // {width}"
 
 
-def put_blocks(database: SqlDatabase, blocks: Iterable[Block]) -> None:
+def put_blocks(database: SqlDatabase, blocks: Iterable[RowBlock]) -> None:
     """Make one table of all blocks with one name."""
     parts: dict[str, list[pa.Table]] = {}
     for block in blocks:
@@ -103,7 +103,7 @@ def put_blocks(database: SqlDatabase, blocks: Iterable[Block]) -> None:
 
 
 @contextlib.contextmanager
-def _opened(plan: StagePlan, blocks: list[Block]) -> Iterator[SqlDatabase]:
+def _opened(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[SqlDatabase]:
     is_large = sum(len(block.rows) for block in blocks) > _FEW_ROWS
     with duck_database(all_cores=plan.all_cores and is_large) as database:
         put_blocks(database, (*plan.tables, *blocks))
@@ -112,7 +112,7 @@ def _opened(plan: StagePlan, blocks: list[Block]) -> Iterator[SqlDatabase]:
 
 def _scattered(database: SqlDatabase, name: str, query: str, key: str, buckets: int) -> Iterator[Keep]:
     """Yield the rows of a query for the next stage. Every bucket gets a block, so every task has every table."""
-    return (Keep(number, Block(name, rows, number)) for number, rows in database.split(query, key, buckets))
+    return (Keep(number, RowBlock(name, rows, number)) for number, rows in database.split(query, key, buckets))
 
 
 # ------------------------------------------------------------------------------------------------------- reading
@@ -132,7 +132,7 @@ _SUMMARIES: Final = {
 
 def read(
     source: Callable[[Any], Iterable[pa.Table | Receipt]], buckets: int, task: Any
-) -> Iterator[Receipt | Block | Keep]:
+) -> Iterator[Receipt | RowBlock | Keep]:
     """Read a task's pieces. Rows are kept by id. The driver gets the receipts, `writers` and `readers`."""
     gathered = [ROWS.empty_table()]
     for each in source(task):
@@ -146,14 +146,14 @@ def read(
     yield from _summed_and_scattered(gathered, buckets)
 
 
-def _summed_and_scattered(tables: list[pa.Table], buckets: int) -> Iterator[Block | Keep]:
+def _summed_and_scattered(tables: list[pa.Table], buckets: int) -> Iterator[RowBlock | Keep]:
     with duck_database() as database:
         database.put("read", pa.concat_tables(tables))
-        yield from (Block(name, database.table(query)) for name, query in _SUMMARIES.items())
+        yield from (RowBlock(name, database.table(query)) for name, query in _SUMMARIES.items())
         yield from _scattered(database, "read", "FROM read", f"coalesce(id, {checks.PLACE})", buckets)
 
 
-def by_offset(plan: StagePlan, topic: TopicSnapshot | None, blocks: list[Block]) -> Iterator[Keep]:
+def by_offset(plan: StagePlan, topic: TopicSnapshot | None, blocks: list[RowBlock]) -> Iterator[Keep]:
     """Keep the rows by their offset, so that all lines with one offset meet.
 
     With a `topic`, only the lines of its group go on, and each task adds its share of the topic's records.
@@ -166,7 +166,7 @@ def by_offset(plan: StagePlan, topic: TopicSnapshot | None, blocks: list[Block])
             yield from _scattered(database, "read", "FROM records", key, plan.buckets)
 
 
-def name_offsets(plan: StagePlan, blocks: list[Block]) -> Iterator[Keep]:
+def name_offsets(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[Keep]:
     """Give the rows that have only an offset their id, and keep all rows by id again."""
     with _opened(plan, blocks) as database:
         # An aborted record that no line mentions is no message.
@@ -180,15 +180,15 @@ def name_offsets(plan: StagePlan, blocks: list[Block]) -> Iterator[Keep]:
 # ---------------------------------------------------------------------------------------------------- deliveries
 
 
-def find_subscriptions(plan: StagePlan, blocks: list[Block]) -> Iterator[Block]:
+def find_subscriptions(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock]:
     """Tell the driver which groups read which topics, where that shows only once the lines are completed."""
     with _opened(plan, blocks) as database:
         database.view("logged", plan.logged)
         checks.complete_events(database, plan.terms)
-        yield Block("found", database.table("SELECT DISTINCT topic, grp FROM events WHERE grp IS NOT NULL"))
+        yield RowBlock("found", database.table("SELECT DISTINCT topic, grp FROM events WHERE grp IS NOT NULL"))
 
 
-def deliver(plan: StagePlan, blocks: list[Block]) -> Iterator[Block | Keep]:
+def deliver(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Keep]:
     """Make the deliveries of a bucket of ids. Keep the suspects, the items of lanes and the sums of each topic."""
     terms = plan.terms
     with _opened(plan, blocks) as database:
@@ -200,8 +200,8 @@ def deliver(plan: StagePlan, blocks: list[Block]) -> Iterator[Block | Keep]:
         yield from _scattered(database, "sums", _SUMS, "topic", plan.buckets)
         for check in plan.lanes:
             yield from _scattered(database, check.name, check.items, plan.slice_of_lane, plan.buckets)
-        yield Block("beginnings", database.table(_BEGINNINGS))
-        yield Block("lags", database.table(_lags(plan.extent)))
+        yield RowBlock("beginnings", database.table(_BEGINNINGS))
+        yield RowBlock("lags", database.table(_lags(plan.extent)))
 
 
 _SUMS: Final = """
@@ -228,10 +228,10 @@ def _lags(extent: LogExtent) -> str:
 # --------------------------------------------------------------------------------------------------------- cases
 
 
-def judge_slices(plan: StagePlan, blocks: list[Block]) -> Iterator[Block | Keep]:
+def judge_slices(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Keep]:
     """Judge suspects, and the neighbours within slices. Keep the cases, and by lane the ends of each slice."""
     with _opened(plan, blocks) as database:
-        yield Block("sums", database.table(_SUMS_OF_SUMS))
+        yield RowBlock("sums", database.table(_SUMS_OF_SUMS))
         database.keep("cases", checks.of_messages(plan.terms, has_grace=plan.has_grace))
         for check in plan.lanes:
             database.keep(
@@ -260,7 +260,7 @@ def _add_cases(database: SqlDatabase, check: LaneCheck, pairs: str) -> None:
     database.keep("cases", f"FROM cases UNION ALL {check.cases}")
 
 
-def conclude(plan: StagePlan, blocks: list[Block]) -> Iterator[Block | Keep]:
+def conclude(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Keep]:
     """Judge the neighbours that span two slices. Keep all cases, and tell the driver their counts and the first."""
     with _opened(plan, blocks) as database:
         for check in plan.lanes:
@@ -272,8 +272,8 @@ def conclude(plan: StagePlan, blocks: list[Block]) -> Iterator[Block | Keep]:
         evidence = f"list_transform(evidence, lambda e: {checks.line_with('e', file='names[e.file]')})"
         database.keep("all_cases", f"SELECT c.* REPLACE ({evidence} AS evidence) FROM cases c, files")
         for name, query in _OF_CASES.items():
-            yield Block(name, database.table(query))
-        yield Keep(blocks[0].bucket, Block("cases", database.table("FROM all_cases")))
+            yield RowBlock(name, database.table(query))
+        yield Keep(blocks[0].bucket, RowBlock("cases", database.table("FROM all_cases")))
 
 
 _OF_CASES: Final = {
@@ -290,6 +290,6 @@ _OF_CASES: Final = {
 }
 
 
-def cases_of(blocks: list[Block]) -> Iterator[pa.Table]:
+def cases_of(blocks: list[RowBlock]) -> Iterator[pa.Table]:
     """Yield the cases that `conclude` kept, in the columns `CASES`."""
     return (block.rows.cast(checks.CASES) for block in blocks if len(block.rows))

@@ -64,7 +64,7 @@ class Swept(NamedTuple):
     audits: tuple[Audited, ...]
 
 
-class _Job(NamedTuple):
+class _RunAndAudit(NamedTuple):
     """What one task does for a run: carry it out if it `is_missing`, and audit its trace for what is `promised`."""
 
     run: LabRun
@@ -139,18 +139,18 @@ def _finished(run: LabRun, folders: Folders, traces: bool) -> bool:
     )
 
 
-def _jobs(missing: Sequence[LabRun], unaudited: Sequence[LabRun]) -> list[_Job]:
-    jobs = {run.key: _Job(run, True, None) for run in missing}
+def _jobs(missing: Sequence[LabRun], unaudited: Sequence[LabRun]) -> list[_RunAndAudit]:
+    jobs = {run.key: _RunAndAudit(run, True, None) for run in missing}
     for run in unaudited:
         assert run.spec is not None
         is_missing = run.key in jobs and jobs[run.key].is_missing
-        jobs[run.key] = _Job(run, is_missing, frozenset(stack(run.spec.stack).promises - UNTRACED))
+        jobs[run.key] = _RunAndAudit(run, is_missing, frozenset(stack(run.spec.stack).promises - UNTRACED))
     return list(jobs.values())
 
 
 def _run(
     session: SparkSession,
-    jobs: Sequence[_Job],
+    jobs: Sequence[_RunAndAudit],
     folders: Folders,
     traces: bool,
     progress: Callable[[SweepProgress], None],
@@ -171,7 +171,7 @@ def _run(
             raise EnvironmentUnusable(f"{error}: give an --out that all executors share under one path") from error
 
 
-def _failures(folders: Folders, traces: bool, cpu_limit: float, job: _Job) -> Iterator[Failure]:
+def _failures(folders: Folders, traces: bool, cpu_limit: float, job: _RunAndAudit) -> Iterator[Failure]:
     """The stage that does a job. The trace is audited in the task that made it."""
     failure = execute(job.run, folders.runs, folders.traces if traces else None, cpu_limit) if job.is_missing else None
     if failure is not None:

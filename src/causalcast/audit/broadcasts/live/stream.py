@@ -159,7 +159,7 @@ def append(folder: Path, batch: DataFrame, number: int) -> None:
 
 def _stage(folder: Path, batch: DataFrame, number: int, staged: Path) -> None:
     """Write the folder `staged` whole, with a part for each file. Files that are full are rotated first."""
-    unfinished = folder / ".unfinished.batch"
+    unfinished = folder / ".unfinished"
     shutil.rmtree(unfinished, ignore_errors=True)
     unfinished.mkdir()
     parts: dict[tuple[str, str], IO[bytes]] = {}
@@ -170,7 +170,7 @@ def _stage(folder: Path, batch: DataFrame, number: int, staged: Path) -> None:
             if (partition, name) not in parts:
                 file = folder / TRACE / _plain(partition) / f"{_plain(name)}.jsonl"
                 if file.exists() and file.stat().st_size >= SEGMENT_BYTES:
-                    file.rename(f"{file}-{_FIRST_SEGMENT + number}")
+                    rename(file, file.with_name(f"{file.name}-{_FIRST_SEGMENT + number}"))
                 offset = file.stat().st_size if file.exists() else 0
                 part = unfinished / f"{offset}-{quote(str(file.relative_to(folder / TRACE)), safe='')}"
                 parts[partition, name] = stack.enter_context(part.open("wb"))

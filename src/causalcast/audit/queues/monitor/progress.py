@@ -34,7 +34,7 @@ MANY_SHAPELESS: Final = 10_000
 """So many lines in a row without an event show at once that the mapping does not fit."""
 
 
-class LogPosition(msgspec.Struct):
+class LogReach(msgspec.Struct):
     """The log of one process in one role. `heard` is the value of `LogProgress.watched` at its last line."""
 
     reached: int
@@ -48,7 +48,7 @@ class LogPosition(msgspec.Struct):
 class LogProgress(msgspec.Struct):
     """The positions of all logs. Every bucket has its own copy, and all copies get the same news."""
 
-    logs: dict[tuple[str | None, str], LogPosition] = {}
+    logs: dict[tuple[str | None, str], LogReach] = {}
     """By group, or `None` for a publisher, and by process."""
     began: dict[str, int] = {}
     """The time of each group's first line."""
@@ -68,7 +68,7 @@ class LogProgress(msgspec.Struct):
         self.watched += min(max(now - self.now, 0), LONGEST_STEP) if self.now else 0
         self.now = now
         partitions: dict[str, int] = {}
-        moved: dict[tuple[str | None, str], LogPosition] = {}
+        moved: dict[tuple[str | None, str], LogReach] = {}
         for arrival in arrivals:
             for name, reached in arrival.partitions.items():
                 partitions[name] = max(reached, partitions.get(name, 0))
@@ -76,7 +76,7 @@ class LogProgress(msgspec.Struct):
                 key = (news.group, news.process)
                 is_backlog = news.file in arrival.partitions and not self.has_caught_up
                 if key not in moved or moved[key].reached < news.reached:
-                    moved[key] = LogPosition(news.reached, self.watched, news.file if is_backlog else None)
+                    moved[key] = LogReach(news.reached, self.watched, news.file if is_backlog else None)
                 if news.group is not None:
                     self.began[news.group] = min(news.first, self.began.get(news.group, news.first))
         self.logs |= moved

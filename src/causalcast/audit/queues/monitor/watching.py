@@ -54,7 +54,7 @@ _CONNECTOR: Final = "spark-sql-kafka-0-10"
 _SAVED: Final = "window.msgpack"
 
 
-class _Saved(msgspec.Struct):
+class _FolderCheckpoint(msgspec.Struct):
     """The checkpoint of a folder."""
 
     step: int
@@ -96,7 +96,7 @@ class QueueWatcher:
                 cases = window.step(0, arrivals, micros, terms)
                 if cases or offsets != saved.offsets:
                     journal.write(saved.step, cases)
-                    saved = _Saved(saved.step + 1, offsets, window.saved())
+                    saved = _FolderCheckpoint(saved.step + 1, offsets, window.saved())
                     write_whole(journal.checkpoint / _SAVED, msgspec.msgpack.encode(saved))
                 self._publish(journal, cases, [window.status(0)])
                 due = now + PERIOD
@@ -148,15 +148,15 @@ class QueueWatcher:
 
     # ------------------------------------------------------------------------------------------------ a folder
 
-    def _restored(self, journal: FindingsJournal, terms: MonitorTerms) -> tuple[_Saved, MessageWindow]:
+    def _restored(self, journal: FindingsJournal, terms: MonitorTerms) -> tuple[_FolderCheckpoint, MessageWindow]:
         if (file := journal.checkpoint / _SAVED).exists():
             with contextlib.suppress(msgspec.MsgspecError):
-                saved = msgspec.msgpack.decode(file.read_bytes(), type=_Saved)
+                saved = msgspec.msgpack.decode(file.read_bytes(), type=_FolderCheckpoint)
                 window, is_discarded = MessageWindow.restored(saved.window, terms)
                 if not is_discarded:
                     return saved, window
             journal.begin_anew("is damaged")
-        return _Saved(0, "", b""), MessageWindow.restored(None, terms)[0]
+        return _FolderCheckpoint(0, "", b""), MessageWindow.restored(None, terms)[0]
 
     def _maker(self, found: Sequence[Lines], terms: MonitorTerms) -> ArrivalMaker:
         maker = ArrivalMaker(self.mapping, terms)

@@ -40,8 +40,11 @@ MOST_ITEMS: Final = 200_000
 """The most items of one check of neighbours that wait, and also the most lanes whose last item is kept."""
 MOST_TOPICS: Final = 1000
 _NEVER: Final = 2**62
-_HELD: Final = pa.schema([*LINES, ("owed_to", pa.string()), ("is_judged", pa.bool_())])
-"""A line without a group is held once for each group that has yet to judge it, which `owed_to` then names."""
+_HELD: Final = pa.schema([*LINES, ("owed_to", pa.string()), ("is_judged", pa.bool_()), ("was_judged", pa.bool_())])
+"""A line without a group is held once for each group that has yet to judge it, which `owed_to` then names.
+
+A remembered line `is_judged`, until a new line of its id wakes it. Then it still `was_judged`.
+"""
 _REPORTED: Final = pa.schema([checks.CASES.field(name) for name in ("kind", "status", "group", "topic", "message")])
 _MEMBERSHIPS: Final = pa.schema([("process", pa.string()), ("grp", pa.string())])
 _LIMITS: Final = pa.schema([("grp", pa.string()), *((name, pa.int64()) for name in ("opens", "closes", "frontier"))])
@@ -148,6 +151,8 @@ class _Step:
         self._keep_only_due()
         cases += self._of_messages()
         self._forget()
+        # A line that was woken has given its items already.
+        self._database.view("addressed", "FROM marked WHERE is_remembered IS NOT NULL AND NOT was_judged")
         for check in checks.lane_checks(self._terms.checks, has_grace=True):
             cases += self._of_neighbours(check)
         return cases
@@ -161,7 +166,9 @@ class _Step:
         database = self._database
         database.put("new", new)
         database.put("old", self._stored("held", _HELD))
-        database.view("every", "SELECT *, false AS is_new FROM old UNION ALL SELECT *, NULL, false, true FROM new")
+        database.view(
+            "every", "SELECT *, false AS is_new FROM old UNION ALL SELECT *, NULL, false, false, true FROM new"
+        )
         database.keep("named", checks.named("every") if self._terms.checks.has_offsets else "FROM every")
         database.view(
             "held",
@@ -316,7 +323,8 @@ class _Step:
             FROM untouched UNION ALL BY NAME
             SELECT * EXCLUDE (step, is_taken, is_remembered) REPLACE (
                 nullif(topic, '') AS topic, CASE WHEN NOT {is_shared} THEN grp END AS grp,
-                CASE WHEN {is_shared} THEN grp END AS owed_to, is_remembered IS NOT NULL AS is_judged)
+                CASE WHEN {is_shared} THEN grp END AS owed_to, is_remembered IS NOT NULL AS is_judged,
+                was_judged OR is_remembered IS NOT NULL AS was_judged)
             FROM marked WHERE is_remembered IS NOT false
             """,
         )
@@ -338,8 +346,8 @@ class _Step:
     def _of_neighbours(self, check: LaneCheck) -> list[Case]:
         """Judge each item against the one before it, once no item can come between them any more.
 
-        An item is kept until it and the next one are `is_paired`. The *horizon* of a group is the time before which all
-        its deliveries were judged.
+        An item is kept until it and both its neighbours are `is_paired`. The *horizon* of a group is the time before
+        which all its deliveries were judged.
         """
         database = self._database
         terms = self._terms
@@ -357,7 +365,8 @@ class _Step:
         database.keep(
             "neighbours",
             f"""
-            SELECT *, item AS later, lag(item) OVER in_lane AS earlier, lead(is_final) OVER in_lane AS next_is_final
+            SELECT *, item AS later, lag(item) OVER in_lane AS earlier,
+                lag(is_final, 1, true) OVER in_lane AND lead(is_final, 1, false) OVER in_lane AS is_between_final
             FROM (
                 SELECT i.*, is_paired OR {is_final}
                     OR row_number() OVER (PARTITION BY is_paired ORDER BY item.done.micros DESC) > {MOST_ITEMS}
@@ -375,7 +384,7 @@ class _Step:
         database.view("pairs", f"SELECT topic, grp, earlier, later FROM neighbours WHERE {is_new_case}")
         kept = f"""
             SELECT topic, grp, lane, ordinal, item, is_final AS is_paired FROM neighbours
-            WHERE NOT (is_final AND coalesce(next_is_final, false))
+            WHERE NOT (is_final AND is_between_final)
             QUALIFY row_number() OVER (PARTITION BY is_final ORDER BY item.done.micros DESC) <= {MOST_ITEMS}
         """
         self._window.tables[check.name] = packed(database.table(kept))

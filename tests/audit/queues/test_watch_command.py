@@ -1,0 +1,102 @@
+"""`causalcast watch` on the folder of a queue: findings, metrics, restarts and refusals."""
+
+from __future__ import annotations
+
+import json
+import urllib.request
+from typing import TYPE_CHECKING
+
+import pytest
+
+from causalcast.audit.broadcasts.live import follow
+from causalcast.audit.queues.monitor import watching
+from harness.ports import free_address
+from tests.audit.internals import run_command
+from tests.audit.mapping.logs import json_lines, write
+from tests.audit.queues.runs import story
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+MAPPING = '[fields]\nprocess="process"\nevent="event"\nid="id"\ntime="time"\ntopic="topic"\n'
+MAPPING += '[events]\npublished="published"\nacknowledged="acknowledged"\n'
+
+
+def lines(seconds: range, lost: int) -> str:
+    steps = [(n, "api published") for n in seconds] + [(n, "billing-a acknowledged") for n in seconds if n != lost]
+    return json_lines(story(*(f"{n} {step} m{n}" for n, step in sorted(steps))))
+
+
+@pytest.fixture
+def command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limits) -> list[str]:
+    """The arguments of a watch that ends after its first step without lines."""
+    limits(watching, PERIOD=0.0)
+    follow_folder = watching.QueueWatcher.follow_folder
+
+    def until_quiet(watcher: watching.QueueWatcher, folder: Path) -> None:
+        watcher.stop = lambda quiet: quiet > 0
+        follow_folder(watcher, folder)
+
+    monkeypatch.setattr(watching.QueueWatcher, "follow_folder", until_quiet)
+    write(tmp_path / "logs" / "all.log", lines(range(100), lost=40))
+    mapping = write(tmp_path / "m.toml", MAPPING)
+    return ["watch", str(tmp_path / "logs"), "--mapping", str(mapping), "--grace", "5", "--engine", "local"]
+
+
+def written(tmp_path: Path) -> list[str]:
+    files = sorted(tmp_path.glob("logs/.*/findings/*.jsonl"))
+    return [json.loads(line)["message"] for file in files for line in file.read_text().splitlines()]
+
+
+def test_it_goes_on_from_its_checkpoint_and_keeps_the_findings_of_one_that_does_not_fit(command, tmp_path, capsys):
+    assert run_command(command) == 1
+    assert f"lost: consumers never handled m40 on orders\n  {tmp_path}/logs/all.log:81" in capsys.readouterr().err
+    with (tmp_path / "logs" / "all.log").open("a") as log:
+        log.write(lines(range(100, 200), lost=150) + "no event\n")
+
+    assert run_command([*command, "--json"]) == 1
+    answer = json.loads(capsys.readouterr().out)
+    assert answer["counts"] == answer["audit"]["counts"] == {"lost": 2}
+    assert (answer["lines"]["read"], answer["lines"]["skipped"], written(tmp_path)) == (399, 1, ["m40", "m150"])
+
+    write(tmp_path / "m.toml", MAPPING + '[promise]\ndelivery="at-least-once"\n')
+    assert run_command(command) == 1
+    assert "was made for another mapping: beginning anew" in capsys.readouterr().err
+    assert written(tmp_path) == ["m40", "m150"] * 2
+
+
+def test_it_serves_its_figures_to_prometheus(command, monkeypatch: pytest.MonkeyPatch) -> None:
+    address = free_address()
+    pages = []
+
+    def poll_and_scrape(*arguments: object) -> tuple:
+        with urllib.request.urlopen(f"http://{address}/metrics") as page:
+            pages.append(page.read().decode())
+        return follow.poll(*arguments)
+
+    monkeypatch.setattr(watching, "poll", poll_and_scrape)
+    run_command([*command, "--metrics", address])
+
+    for sample in ("lines_read_total 199.0", "lines_waiting 22.0", 'findings_total{kind="lost",status="violated"} 1.0'):
+        assert f"causalcast_watch_{sample}\n" in pages[-1]
+    assert 'causalcast_watch_log_lag_seconds{process="billing-a"}' in pages[-1]
+
+
+@pytest.mark.parametrize(
+    ("source", "options", "refusal"),
+    [
+        ("kafka://127.0.0.1:1/logs", [], "a topic needs --state"),
+        ("kafka://me:secret@127.0.0.1:1", [], "'127.0.0.1:1' is no Kafka topic"),
+        ("kafka://127.0.0.1:1/logs", ["--state", "unused", "--findings-topic", "logs"], "logs is audited"),
+        (None, ["--findings-topic", "alerts"], "is a folder"),
+        (None, ["--kafka-option", "secret"], "neither KEY=VALUE nor a file"),
+        (None, ["--metrics", "nine"], "is no address"),
+        (None, ["--silence", "-1"], "silence is -1"),
+        (None, ["--crashed", "a"], "does not apply to a queue"),
+    ],
+)
+def test_a_mistake_is_named_before_anything_starts(command, capsys, source, options, refusal) -> None:
+    assert run_command(["watch", source or command[1], *command[2:], *options]) == 2
+    said = " ".join(capsys.readouterr().err.split())
+    assert refusal in said
+    assert "secret" not in said
