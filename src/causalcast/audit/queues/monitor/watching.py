@@ -201,14 +201,17 @@ class QueueWatcher:
                 checkpointLocation=f"file://{journal.checkpoint.resolve()}"
             )
             try:
-                busy = time.monotonic()
+                # Only a step that has ended without lines shows quiet, however long it took.
+                busy = time.time()
+                quiet = 0.0
                 steps_before = self.figures.last_step
-                while query.isActive and not self.stop(time.monotonic() - busy):
+                while query.isActive and not self.stop(quiet):
                     time.sleep(0.2)
                     status = query.status
-                    is_starting = query.lastProgress is None and not status["message"].startswith("Waiting for")
-                    if status["isDataAvailable"] or is_starting:
-                        busy = time.monotonic()
+                    if status["isDataAvailable"] or status["message"].startswith("Initializing"):
+                        busy = time.time()
+                    is_idle = status["message"].startswith("Waiting for")
+                    quiet = (time.time() if is_idle and query.lastProgress else self.figures.last_step) - busy
                     if self.figures.last_step > steps_before:
                         attempts.succeeded()
                 if refusals:
