@@ -89,7 +89,8 @@ async def main(cases: list[str]) -> None:
         config.update({"compare-interval": "0", "slowlog-log-slower-than": "-1"})
         # Only a site that was evicted reads the state of a closed journal.
         newer = {"read_state": None} if "read_state" in inspect.signature(SITE).parameters else {}
-        servers.append(SITE(open_group, config, Users(), (), Path(f"{name}.lost"), journaled=True, **newer))
+        flags = vars(server).get("TableFlags", tuple)()
+        servers.append(SITE(open_group, config, Users(), flags, Path(f"{name}.lost"), journaled=True, **newer))
         tasks.append(asyncio.create_task(servers[-1].serve("127.0.0.1", 0, None)))
         while not servers[-1].ready:
             await asyncio.sleep(0.05)

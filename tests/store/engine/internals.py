@@ -13,7 +13,7 @@ from causalcast.store.server.recovery.backups import Backups
 
 def send_table_of_homes(engine, homes, flags, seeder):
     """Send a table without the checks of CAUSAL HOME."""
-    engine.placement._send(homes, flags, seeder)
+    engine.homes.directory._send(homes, flags, seeder)
 
 
 def records_of_use(engine):

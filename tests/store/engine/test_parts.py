@@ -1,4 +1,4 @@
-"""A part of the store is given what it needs when it is made, and does not reach for it through the engine."""
+"""A part of the store does not reach for other parts through the engine, and resets its own counters."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import ast
 from pathlib import Path
 
 import causalcast.store
+from tests.store.world import World
 
 MAKERS = {"Engine", "_Atomic", "LocalSite", "Restore"}
 """These make the parts, or fill an engine that was made after them."""
@@ -32,3 +33,21 @@ def test_no_part_reaches_through_the_engine():
 def test_a_reach_is_found():
     source = "class Part:\n    def f(self):\n        self._engine.execute(self._engine.config.timeout)"
     assert reaches_in(source) == [("Part", "self._engine.config.timeout")]
+
+
+def test_resetstat_sets_every_counter_to_zero():
+    (node,) = World(1).nodes
+    node("hset h f v g v")
+    node("set k v px 1")
+    node("hpexpire h 1 fields 1 f")
+    node("get missing")
+    node.world.now += 10_000
+    node.sweep()
+
+    def counted():
+        lines = node("info stats").decode().split()
+        return {name for name, _, value in (line.partition(":") for line in lines) if value and float(value)}
+
+    assert counted() >= {"expired_keys", "expired_subkeys", "keyspace_misses"}
+    node("config resetstat")
+    assert counted() == set()

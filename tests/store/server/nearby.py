@@ -18,6 +18,7 @@ from causalcast.store.config import Config
 from causalcast.store.engine.access.acl import Users
 from causalcast.store.resp import encode, words
 from causalcast.store.server.server import SiteServer
+from causalcast.store.server.site import TableFlags
 from harness.network import Network
 from harness.ports import HOST, free_port
 from tests import clock
@@ -91,12 +92,11 @@ class Nearby:
             open_group,
             config,
             Users(),
-            self.homes,
+            TableFlags(self.homes, self.places),
             lost,
             journaled=journal,
             read_state=read_state,
             restore=restore,
-            places=self.places,
         )
         self.servers[name], self.tasks[name] = server, asyncio.create_task(server.serve(HOST, self.ports[name], None))
         await clock.until(lambda: server.ready)

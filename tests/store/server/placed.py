@@ -23,7 +23,7 @@ def placed(folder, scenario, names=THREE, places=(EU,), **settings):
 
 async def whole(sites):
     def is_whole(name):
-        figures = sites.engine(name).place_duties.summary()
+        figures = sites.engine(name).places.duties.causal_fields()
         return sites.servers[name].ready and not figures["places_incomplete"] + figures["places_changing"]
 
     await clock.until(lambda: all(map(is_whole, sites.servers)), 100)

@@ -171,6 +171,7 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
         job = migration.Migration(secured(url), secured(site), chosen, from_journal, follow, in_part, only_missing)
         raise typer.Exit(0 if migration.run(name, job) else EXIT_INCOMPLETE)
     from causalcast.store.server.server import SiteServer, is_loopback  # noqa: PLC0415 - needs the extra
+    from causalcast.store.server.site import TableFlags  # noqa: PLC0415 - needs the extra
 
     if url or len(os.fsencode(name)) > MAX_SITE_NAME_BYTES:
         raise CommandError(f"a site has one name of at most {MAX_SITE_NAME_BYTES} bytes, not {name} {url}", 2)
@@ -227,12 +228,11 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
         open_group,
         config,
         users,
-        homes,
+        TableFlags(homes, places),
         lost_file,
         journaled=journaled,
         read_state=migration.read_state,
         restore=restoring,
-        places=places,
     )
     # A simulation gives a function of its own, which runs the site in its event loop.
     run = context.obj or process.run
@@ -272,7 +272,7 @@ def _home(text: str, option: str = "--home") -> tuple[bytes, str]:
     pattern, _, site = text.rpartition("=")
     if not (0 < len(os.fsencode(pattern)) <= MAX_PATTERN_BYTES and site):
         raise CommandError(f"--home: {text!r:.100} is not PATTERN=SITE", 2)
-    from causalcast.store.engine.homes.placement import check_home  # noqa: PLC0415 - only a site needs it
+    from causalcast.store.engine.homes.directory import check_home  # noqa: PLC0415 - only a site needs it
 
     try:
         return os.fsencode(pattern), check_home(site)

@@ -28,6 +28,19 @@ class Databases(list[Database]):
         """Return the database that contains the key of this name."""
         return self[database_of(name)]
 
+    def stats_fields(self) -> dict[str, int]:
+        """Return for INFO how many keys and fields this site has removed because they had expired."""
+        return {
+            "expired_keys": sum(db.expired for db in self),
+            "expired_subkeys": sum(db.expired_fields for db in self),
+        }
+
+    def reset_stats(self) -> None:
+        """Set the counts of expired keys and fields to 0."""
+        for db in self:
+            db.expired = 0
+            db.expired_fields = 0
+
     @property
     def used_memory(self) -> int:
         """The estimate that `maxmemory` bounds."""

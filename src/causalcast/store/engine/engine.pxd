@@ -18,7 +18,7 @@ cdef class Engine:
     cdef public Statistics statistics
     cdef public KeyEviction eviction
     cdef public SiteWriter writer
-    cdef public object sites, config, pubsub, homes, places, placement, contention, trials, scripts, waiting, _resting
+    cdef public object sites, config, pubsub, homes, places, trials, scripts, waiting, _resting
     cdef public double ended
     cdef dict _simple
     cdef object _word, _outbox

@@ -19,7 +19,7 @@ cdef class Scripts:
     cdef dict __dict__
     cdef _ScriptRun _run
     cdef Client _scripted
-    cdef public object _engine, _config, _places, _placement, _lua, _codecs, _enter
+    cdef public object _engine, _config, _places, _lua, _codecs, _enter
     cdef public dict cache, _allowances
     cdef public bint hurried
     @cython.locals(client=Client, run=_ScriptRun)

@@ -14,7 +14,7 @@ from causalcast.store.data.exchange.portable import value_of
 from causalcast.store.data.keys.keyspace import LIBRARIES
 from causalcast.store.data.operations import NEVER, key_of
 from causalcast.store.data.replication.replica import SiteReplica
-from causalcast.store.engine.homes.placement import stored_homes
+from causalcast.store.engine.homes.directory import stored_homes
 from causalcast.store.engine.places.directory import stored_places
 from causalcast.store.engine.places.table import may_overlap
 from causalcast.store.errors import StoreError

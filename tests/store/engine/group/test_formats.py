@@ -78,4 +78,4 @@ def test_a_home_of_the_first_release_is_named_when_it_lacks_a_command():
     assert {"pfadd", "geoadd", "xack", "hexpire", "xgroup|create"} <= {entry.name for entry in later}
     for entry in later:
         with pytest.raises(ReplyError, match="at the home b, whose release lacks it: upgrade b"):
-            node.engine.home_forwarding.forward(node.client, "b", [(every_command()["set"], []), (entry, [])])
+            node.engine.homes.forwarding.forward(node.client, "b", [(every_command()["set"], []), (entry, [])])

@@ -7,8 +7,8 @@ import sys
 import textwrap
 
 from causalcast.datatypes.comparing.comparison import Comparison
-from causalcast.store.engine.homes.placement import Placement
-from causalcast.store.engine.homes.routing import Homes
+from causalcast.store.engine.homes.directory import HomeDirectory
+from causalcast.store.engine.homes.parts import Homes
 from causalcast.store.engine.homes.serving import HomeServing
 from causalcast.store.engine.homes.staging import Staging
 from causalcast.store.engine.homes.terms import HomeTerms
@@ -31,10 +31,16 @@ RULES = {  # the scenario, and a change to the source that takes the rule out
     "deadlines move with the home": (THREE, Staging, "_move_deadlines", "max(at + lead, 1)", "at"),
     "those who suspect claim": (THREE, HomeTerms, "tick", "self.claim(me)", "pass"),
     "continue from staged entries too": (FIVE, HomeTerms, "highest", "max(self.log.staged,", "max((),"),
-    "the promise is stored": (THREE, Placement, "_open", "    terms =", "    log.promised = log.applied.term; terms ="),
-    "a new identity waits to vote": (DISKS, Placement, "_new_voter", "timeline.epoch + 1", "timeline.horizon"),
-    "a table waits for the horizon": (TABLES, Placement, "enforce", ">= stored.table.epoch", ">= -9"),
-    "only entries remove expired keys": (THREE, HomeServing, "expires", "self._placement.is_direct(home)", "True"),
+    "the promise is stored": (
+        THREE,
+        HomeDirectory,
+        "_open",
+        "    terms =",
+        "    log.promised = log.applied.term; terms =",
+    ),
+    "a new identity waits to vote": (DISKS, HomeDirectory, "_new_voter", "timeline.epoch + 1", "timeline.horizon"),
+    "a table waits for the horizon": (TABLES, HomeDirectory, "enforce", ">= stored.table.epoch", ">= -9"),
+    "only entries remove expired keys": (THREE, HomeServing, "expires", "self._directory.is_direct(home)", "True"),
     "comparisons know of entries": (FIVE, Comparison, "record_late", "Written(names,", "Written((),"),
 }
 

@@ -238,7 +238,7 @@ class Site:
         self.homes.tick(1000 * STEP_S * STEPS_PER_TICK)
         if self._probed != (connected := self.connected()):
             self._probed = connected
-            self.replica.emit(SiteProbe(self.replica.now, NEWEST_FORMAT, self.engine.placement.flags))
+            self.replica.emit(SiteProbe(self.replica.now, NEWEST_FORMAT, self.engine.homes.directory.flags))
         if self.replica.keyspace.unsettled and self.replica.timeline.idle:
             self.replica.begin()
         self.engine.writer.follow_up()
@@ -387,12 +387,12 @@ class Run:
             site.engine.writer.follow_up()
 
     def _meddle(self, kind, site):
-        rng, placement = self.rng, site.engine.placement
+        rng, directory = self.rng, site.engine.homes.directory
         if kind == "table":  # also while sites are away, which the command refuses
             listed = [",".join(rng.sample(list(self.sites), rng.choice(self._lengths))) for _ in range(2)]
             homes = [(b"h:*", listed[0]), (b"[kl]", rng.choice(listed))][: rng.choice((1, 2, 2))]
             internals.send_table_of_homes(site.engine, homes, self.flags, "a")
-        elif terms := placement.current.get(placement.of(b"h:")):
+        elif terms := directory.current.get(directory.of(b"h:")):
             if kind == "hand over":
                 terms.offer(rng.choice(list(self.sites)))
             elif terms.votes and not terms.single and site.name in terms.sites:
@@ -401,7 +401,7 @@ class Run:
     def _replace(self, site):
         """A disk is lost, of one voter at a time. Of its messages, all sites get those that another has."""
         others = [each for each in self.sites.values() if each is not site]
-        settled = all(each.up and not each.engine.placement.awaits_horizon for each in self.sites.values())
+        settled = all(each.up and not each.engine.homes.directory.awaits_horizon for each in self.sites.values())
         if settled and site.slot % LIVES < LIVES - 1:
             site.crash()
             for slot in self.logs.keys() - {each.slot for each in others}:
@@ -430,11 +430,11 @@ class Run:
             if not site.up:
                 site.start()
         await self._until(
-            lambda: not any(each.tasks or each.engine.placement.awaits_horizon for each in sites), "no rest"
+            lambda: not any(each.tasks or each.engine.homes.directory.awaits_horizon for each in sites), "no rest"
         )
         for site in sites:
             await self._served(site, ["incr"], attempts=3)
-        terms = (placement := sites[0].engine.placement).current[placement.of(b"h:")]
+        terms = (directory := sites[0].engine.homes.directory).current[directory.of(b"h:")]
         if len(terms.sites) > 2:
             home = terms.log.promised.site
             self._cut = [{home, name} for name in self.sites]
@@ -455,7 +455,7 @@ class Run:
         )
 
     def _is_at_rest(self, sites):
-        staged = any(terms.log.staged for each in sites for terms in each.engine.placement.logs.values())
+        staged = any(terms.log.staged for each in sites for terms in each.engine.homes.directory.logs.values())
         unsettled = any(each.replica.keyspace.unsettled for each in sites)
         return not (staged or unsettled) and all(each.counts == sites[0].counts for each in sites)
 

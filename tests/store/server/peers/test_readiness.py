@@ -97,7 +97,7 @@ def test_a_majority_goes_on_after_a_restart_while_the_third_site_is_dead(tmp_pat
         await sites.kill("tokyo")
         await getattr(sites, end_of_paris)("paris")
         await sites.start("paris")
-        await clock.until(lambda: sites.engine("paris").asking.reachable(LOCKS[0][1]))
+        await clock.until(lambda: sites.engine("paris").homes.asking.reachable(LOCKS[0][1]))
         assert await (await sites.dial("paris"))("SET lock:a me NX") == "OK"
 
     run(tmp_path, scenario, THREE, LOCKS)
@@ -114,7 +114,7 @@ def test_a_voter_waits_no_longer_for_a_witness_that_is_evicted(tmp_path, caplog)
         assert not unready(sites, "paris")
         london = await sites.dial("london")
         assert await london("CAUSAL EVICT tokyo") == "OK"
-        await clock.until(lambda: sites.engine("paris").placement.is_settled)
+        await clock.until(lambda: sites.engine("paris").homes.directory.is_settled)
         assert await london("SET lock:a me NX") == "OK"
 
     run(tmp_path, scenario, THREE, LOCKS)

@@ -165,7 +165,7 @@ def test_a_giver_keeps_the_keys_if_their_new_holder_is_lost_as_the_change_ends(t
     async def scenario(sites, paris, _london, tokyo):
         await paris.pipeline("SET eu:a 1", "WAIT 2 500")
         paris.send("CAUSAL PLACE eu:* london")
-        table = sites.engine("paris").places
+        table = sites.engine("paris").places.directory
         while not any(each.sites == ("london",) for each in table.table.places):
             await asyncio.sleep(0.01)
         await sites.kill("london")
@@ -183,7 +183,7 @@ def test_an_operator_gives_a_kept_copy_to_other_sites_if_no_listed_one_comes_bac
     async def scenario(sites, paris, _london, tokyo):
         await paris("SET eu:a 1")
         paris.send("CAUSAL PLACE eu:* london")
-        while sites.engine("paris").places.table.places[0].sites != ("london",):
+        while sites.engine("paris").places.directory.table.places[0].sites != ("london",):
             await asyncio.sleep(0.01)
         await sites.kill("london")
         await evict(sites, "tokyo", "london")
@@ -273,7 +273,7 @@ def test_without_room_for_keys_from_before_their_place_the_previous_journal_is_k
     async def scenario(sites):
         await restore_the_holder_to_before_its_place(sites, lambda: monkeypatch.setattr(kept_copies, "publish", full))
         (kept,) = files(sites)
-        assert sites.engine("paris").place_duties.summary()["places_in_conflict"] == 1
+        assert sites.engine("paris").places.duties.causal_fields()["places_in_conflict"] == 1
         source = open_file(kept, KeySelection())
         assert {key for _, keys in source.batches() for key in keys} >= {b"eu:a", b"eu:n"}
 

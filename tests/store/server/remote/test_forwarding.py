@@ -214,7 +214,7 @@ def test_a_worker_that_gives_up_while_the_home_is_away_leaves_the_element_to_the
         await asyncio.sleep(0.01)
         second.send("blpop q 0")
         await asyncio.sleep(0.01)
-        with mock.patch.object(sites.engine("tokyo").asking, "reachable", return_value=False):
+        with mock.patch.object(sites.engine("tokyo").homes.asking, "reachable", return_value=False):
             await (await sites.dial("paris"))("rpush q job")
             assert await first.read() is None
         assert await second.read() == ["q", "job"]

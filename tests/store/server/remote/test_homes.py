@@ -92,7 +92,7 @@ def test_a_single_home_is_lent_while_its_site_restarts(tmp_path):
         await counting.go_on()
         assert await home_of(tokyo) == "tokyo"
         await sites.start("paris")
-        await clock.until(lambda: sites.engine("paris").placement.is_direct("paris"))
+        await clock.until(lambda: sites.engine("paris").homes.directory.is_direct("paris"))
         await counting.go_on()
         assert await tokyo("causal handover tokyo h*") == 1
         await counting.end()
@@ -123,7 +123,7 @@ def test_the_table_changes_under_load_and_follows_flags_only_when_all_agree(tmp_
         assert set(await asyncio.gather(paris("set h:lock 1 nx"), tokyo("set h:lock 2 nx"))) == {"OK", None}
         await sites.stop("paris")
         await sites.start("paris")
-        await clock.until(lambda: sites.engine("paris").homes.patterns == sites.homes)
+        await clock.until(lambda: sites.engine("paris").homes.directory.patterns == sites.homes)
         assert await tokyo.pipeline('causal home h* ""', "causal homes", "set h:lock 3 nx") == ["OK", [], None]
 
     run(tmp_path, scenario, homes=[(b"h*", "paris"), (b"typo", "pariss")])
@@ -145,7 +145,7 @@ def test_homes_do_not_move_before_all_sites_are_upgraded(tmp_path, limits):
             assert "needs store format 2, which is not known to be read by paris" in await tokyo(line)
         assert sites.engine("paris").replica.format == 1
         limits(probes, alone=True, NEWEST_FORMAT=2)
-        await clock.until(lambda: sites.engine("tokyo").placement.in_force)
+        await clock.until(lambda: sites.engine("tokyo").homes.directory.in_force)
         assert await tokyo("causal handover tokyo h*") == 1
         await counting.end()
 
@@ -161,10 +161,12 @@ def test_a_home_that_is_restored_from_a_backup_gives_way_and_votes_again(tmp_pat
             await sites.kill("paris")
             shutil.copy(source, target)
             await sites.start("paris")
-            await clock.until(lambda: sites.servers["paris"].ready and sites.engine("paris").asking.reachable(ALL))
+            await clock.until(
+                lambda: sites.servers["paris"].ready and sites.engine("paris").homes.asking.reachable(ALL)
+            )
             await counting.go_on()
         await clock.until(lambda: sites.servers["paris"].ready and sites.engine("paris").replica.identity != "paris")
-        await clock.until(lambda: not sites.engine("paris").placement.awaits_horizon)
+        await clock.until(lambda: not sites.engine("paris").homes.directory.awaits_horizon)
         await sites.kill("london")
         await counting.end()
 

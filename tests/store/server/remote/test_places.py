@@ -78,11 +78,11 @@ def test_any_site_answers_for_any_key_and_only_holders_keep_it(tmp_path):
         assert await tokyo("BLPOP eu:q 0.5") is None
         gone = await sites.dial("tokyo")
         gone.send("BLPOP eu:q 0")
-        await clock.until(lambda: sites.engine("paris").place_serving.guests)
+        await clock.until(lambda: sites.engine("paris").places.serving.guests)
         gone.writer.close()
-        await clock.until(lambda: not sites.engine("paris").place_serving.guests)
+        await clock.until(lambda: not sites.engine("paris").places.serving.guests)
         tokyo.send("BLPOP eu:q 0")
-        await clock.until(lambda: sites.engine("paris").place_serving.guests)
+        await clock.until(lambda: sites.engine("paris").places.serving.guests)
         await sites.stop("paris")  # the wait goes on at london
         await london("RPUSH eu:q job")
         assert await tokyo.read() == ["eu:q", "job"]
@@ -260,7 +260,7 @@ def test_a_crash_during_a_move_loses_nothing(tmp_path, victim, stage, evicted):
             assert await london.pipeline("CAUSAL EVICT paris", "INCR eu:0") == ["OK", 1]
         await sites.start(victim)
         await whole(sites)
-        holders = sites.engine("tokyo").places.table.places[0].sites
+        holders = sites.engine("tokyo").places.directory.table.places[0].sites
         assert holders == (("tokyo",) if stage == 2 else EU.sites)
         assert await (await sites.dial(victim))("INCR eu:7") == 8
         await clock.until(lambda: all(len(keys_at(sites, name)) == 50 * (name in holders) for name in THREE))

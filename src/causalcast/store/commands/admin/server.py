@@ -135,7 +135,7 @@ def _config_set(client: Client, args: Arguments) -> Reply:
 
 @command("config|resetstat", 2, _ADMIN, NO_KEYS)
 def _resetstat(client: Client, _args: Arguments) -> Reply:
-    client.engine.reset_statistics()
+    client.engine.info.reset_stats()
     return "OK"
 
 

@@ -22,7 +22,7 @@ def _confirmation(client: Client, args: Arguments, kind: int, channel: bytes | N
 
 
 def _confirmed(client: Client, confirmations: Several) -> Several:
-    if client.engine.placement.exact_home:  # the home counts the receivers of a message
+    if client.engine.homes.directory.exact_home:  # the home counts the receivers of a message
         client.engine.announcements.tell_subscribers()
     if client.muted:
         client.push(confirmations)  # CLIENT REPLY does not silence these
@@ -60,7 +60,7 @@ def _publish(client: Client, args: Arguments, sharded: bool) -> Reply:
     pubsub = client.engine.pubsub
     publish = Publish(args[1], args[2], sharded)
     here = pubsub.publish(publish)
-    return here + pubsub.receivers_elsewhere(publish) if client.engine.placement.exact_home else here
+    return here + pubsub.receivers_elsewhere(publish) if client.engine.homes.directory.exact_home else here
 
 
 @command("pubsub|channels", -2, "pubsub", NO_KEYS, kind=CHANNEL)

@@ -44,7 +44,7 @@ def _run(client: Client, args: Arguments) -> Reply:
 @command("script|load", 3, _FLAGS, NO_KEYS)
 def _load(client: Client, args: Arguments) -> Reply:
     script = client.engine.scripts.load(args[2])
-    client.engine.staging.share_script(args[2])
+    client.engine.homes.staging.share_script(args[2])
     return script.name
 
 
@@ -56,7 +56,7 @@ def _exists(client: Client, args: Arguments) -> Reply:
 @command("script|flush", -2, _FLAGS, NO_KEYS)
 def _flush(client: Client, args: Arguments) -> Reply:
     choice(b" ".join(args[2:]), b"", b"sync", b"async")
-    if not client.engine.staging.share_script(None):
+    if not client.engine.homes.staging.share_script(None):
         client.engine.scripts.reset()
     return "OK"
 

@@ -263,10 +263,10 @@ def _dbsize(client: Client, _args: Arguments) -> Reply:
 def _flush(client: Client, args: Arguments, everything: bool) -> Reply:
     choice(b" ".join(args[1:]), b"", b"sync", b"async")
     databases = client.engine.databases[:DATABASES] if everything else [client.db]
-    if client.engine.places.active:
+    if client.engine.places.directory.active:
         return flush_places(client, databases)
-    is_at_only_home = client.engine.staging.is_exact and client.engine.placement.is_one_home
-    if client.engine.placement.stages_any_key() and not is_at_only_home:
+    is_at_only_home = client.engine.homes.staging.is_exact and client.engine.homes.directory.is_one_home
+    if client.engine.homes.directory.stages_any_key() and not is_at_only_home:
         return flush_apart(client, databases)
     for db in databases:
         db.flush()

@@ -63,8 +63,8 @@ def _look_up(client: Client, pattern: bytes, element: bytes) -> bytes | None:
         return None
     suffix, _, field = after.partition(b"->")
     key = before + element + (suffix if field else after)
-    if client.engine.places.active:
-        client.engine.places.require([key], writes=False)
+    if client.engine.places.directory.active:
+        client.engine.places.directory.require([key], writes=False)
     found = client.db.get(key)
     if field:
         return unexpired(found.items.get(field), client.db.replica.now) if isinstance(found, Hash) else None

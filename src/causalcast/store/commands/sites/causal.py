@@ -18,7 +18,7 @@ from causalcast.store.commands.sites.places import change_place, named
 from causalcast.store.data.exchange.portable import digest_of_groups
 from causalcast.store.data.operations import Place, database_of, key_of
 from causalcast.store.engine.client import Client, Wait
-from causalcast.store.engine.homes.placement import replaced
+from causalcast.store.engine.homes.directory import replaced
 from causalcast.store.errors import ReplyError, shown, wrong_arity
 from causalcast.store.numbers import integer
 from causalcast.store.resp import Encoded
@@ -70,7 +70,7 @@ def _after(client: Client, args: Arguments) -> Reply:
 @command("wait", 3, "@connection", NO_KEYS)
 def _wait(client: Client, args: Arguments) -> Reply:
     here = Wait(partial(client.engine.sites.replicas, client, integer(args[1]), timeout_milliseconds(args[2])), 0)
-    return client.engine.place_forwarding.at_last_write(client, args, here)
+    return client.engine.places.forwarding.at_last_write(client, args, here)
 
 
 @command("waitaof", 4, "@connection", NO_KEYS)
@@ -90,12 +90,12 @@ def _waitaof(client: Client, args: Arguments) -> Reply:
         here, elsewhere = await asyncio.gather(sites.reaches_disk(seconds), other_disks)
         return [int(here and journaled), elsewhere]
 
-    return client.engine.place_forwarding.at_last_write(client, args, Wait(counts, [0, 0]))
+    return client.engine.places.forwarding.at_last_write(client, args, Wait(counts, [0, 0]))
 
 
 @command("causal|digest", -2, _ADMIN, NO_KEYS)
 def _digest(client: Client, args: Arguments) -> Reply:
-    places = client.engine.places
+    places = client.engine.places.directory
     if len(args) > 3:
         raise wrong_arity("causal|digest")
     place = named(client, args[2]) if args[2:] else None
@@ -138,7 +138,7 @@ def _begin_eviction(engine: Engine, name: str, *, forced: bool) -> str:
     """Begin to evict a site, and return its identity. Raises `ReplyError`, after which nothing has changed."""
     for site in engine.sites.others() if not forced else ():
         if name in {site, member_name(site)}:
-            engine.places.require_not_last(site)
+            engine.places.directory.require_not_last(site)
     return engine.sites.evict(name)
 
 
@@ -170,12 +170,12 @@ def _replace(client: Client, args: Arguments) -> Reply:
     engine.peers.require_members([new])
     if old == new:
         raise ReplyError(f"ERR name the site that is to replace {old}, after {old}")
-    if not (engine.placement.lists(old) or engine.places.listing(old)):
+    if not (engine.homes.directory.lists(old) or engine.places.directory.listing(old)):
         raise ReplyError(f"ERR no home and no place lists '{old:.128}'; CAUSAL EVICT removes a site that has none")
     if absent := _absent(engine, old):
         raise ReplyError(f"ERR the change needs {absent}, which cannot be reached: bring it back, or use CAUSAL EVICT")
-    for place in engine.places.listing(old) if not forced else ():
-        if not engine.places.present(place):
+    for place in engine.places.directory.listing(old) if not forced else ():
+        if not engine.places.directory.present(place):
             raise ReplyError(f"ERR no holder of '{shown(place.pattern)}' is left: add FORCE to begin it anew, empty")
     is_dead_member = old in map(member_name, engine.sites.others()) and old not in engine.peers.reachable_names()
     evicted = _begin_eviction(engine, old, forced=forced) if is_dead_member else None
@@ -195,14 +195,14 @@ def _replace(client: Client, args: Arguments) -> Reply:
 async def _replace_in_lists(client: Client, old: str, new: str) -> None:
     """Change the table of homes once, and then each place. Raises `ReplyError`."""
     engine = client.engine
-    if engine.placement.lists(old):
-        await change_table(engine, partial(engine.placement.replace_site, old, new))
-    for pattern in [place.pattern for place in engine.places.listing(old)]:
+    if engine.homes.directory.lists(old):
+        await change_table(engine, partial(engine.homes.directory.replace_site, old, new))
+    for pattern in [place.pattern for place in engine.places.directory.listing(old)]:
         place = named(client, pattern)  # as it is now, after the changes before
         reply = await change_place(client, Place(pattern, tuple(replaced(place.sites, old, new)), place.strict))
         if isinstance(reply, Encoded) and reply.startswith(b"-"):
             raise ReplyError(reply[1:].strip().decode("latin-1"))
-    if engine.placement.lists(old) or engine.places.listing(old):
+    if engine.homes.directory.lists(old) or engine.places.directory.listing(old):
         raise ReplyError("TRYAGAIN another site has made a change at the same time")
 
 
@@ -214,7 +214,7 @@ def _moved(client: Client, _args: Arguments) -> Reply:
 @command("causal|resync", -3, _ADMIN, NO_KEYS)
 def _resync(client: Client, args: Arguments) -> Reply:
     if not _is_forced(args[3:]):
-        client.engine.places.require_not_last(client.engine.replica.identity)
+        client.engine.places.directory.require_not_last(client.engine.replica.identity)
     return Wait(partial(client.engine.sites.resync, client, _site_name(args[2])), finite=True)
 
 

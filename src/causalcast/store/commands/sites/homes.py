@@ -12,9 +12,9 @@ import msgspec
 from causalcast import CallError, member_name
 from causalcast.store.data.operations import Forward, Name, key_of
 from causalcast.store.engine.client import Wait
+from causalcast.store.engine.homes.directory import check_home, is_staged
 from causalcast.store.engine.homes.key_uses import UseReport, advise
 from causalcast.store.engine.homes.patterns import EVERY_KEY, EXACT_FORMAT, FREE, TABLE_FORMAT
-from causalcast.store.engine.homes.placement import check_home, is_staged
 from causalcast.store.engine.remote.calls import AskUses
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError, shown, wrong_arity
 from causalcast.store.patterns import matcher
@@ -40,17 +40,17 @@ _ADMIN: Final = "admin noscript no_multi"
 
 @command("causal|homes", 2, _ADMIN, NO_KEYS)
 def _homes(client: Client, _args: Arguments) -> Reply:
-    asking = client.engine.asking
-    placement = client.engine.placement
+    asking = client.engine.homes.asking
+    directory = client.engine.homes.directory
     return [
         {
             b"pattern": pattern,
             b"sites": home.encode(),
-            b"home": None if placement.changing or not home else placement.site_of(home).encode(),
-            b"term": placement.term_number(home),
+            b"home": None if directory.changing or not home else directory.site_of(home).encode(),
+            b"term": directory.term_number(home),
             b"reachable": int(not home or asking.reachable(home)),
         }
-        for pattern, home in placement.newest_patterns()
+        for pattern, home in directory.newest_patterns()
     ]
 
 
@@ -77,7 +77,7 @@ def _prefixes(client: Client, _args: Arguments) -> Reply:
     engine = client.engine
     if not client.user.reads_all_keys:
         raise ReplyError("NOPERM CAUSAL PREFIXES shows parts of keys, so its user must be allowed to read all keys")
-    if not engine.placement.patterns:
+    if not engine.homes.directory.patterns:
         raise ReplyError("ERR commands are observed only while keys have homes: use --exact, or --home '*=SITE'")
     if lagging := engine.formats.lagging(EXACT_FORMAT):
         raise ReplyError(f"ERR CAUSAL PREFIXES asks every site: upgrade and connect {', '.join(lagging)} first")
@@ -86,11 +86,11 @@ def _prefixes(client: Client, _args: Arguments) -> Reply:
 
 async def _advice(engine: Engine) -> Reply:
     """Return the reply to CAUSAL PREFIXES. It needs every site, since any of them may have seen a prefix locked."""
-    reports = [engine.key_uses.report()]
+    reports = [engine.homes.key_uses.report()]
     for site in engine.sites.others():
         try:
             async with asyncio.timeout(engine.config.home_timeout / 1000):
-                reports.append(msgspec.msgpack.decode(await engine.calls.send(site, AskUses()), type=UseReport))
+                reports.append(msgspec.msgpack.decode(await engine.remote.calls.send(site, AskUses()), type=UseReport))
         except (CallError, TimeoutError, msgspec.DecodeError):
             raise ReplyError(f"TRYAGAIN {member_name(site)} has not said how its clients use keys") from None
     mergeable, exact = advise(reports)
@@ -98,9 +98,9 @@ async def _advice(engine: Engine) -> Reply:
 
 
 async def _change(engine: Engine, pattern: bytes, home: str | None) -> Reply:
-    placement = engine.placement
-    await change_table(engine, partial(placement.change, pattern, home))
-    if dict(placement.listed).get(pattern) != home:
+    directory = engine.homes.directory
+    await change_table(engine, partial(directory.change, pattern, home))
+    if dict(directory.listed).get(pattern) != home:
         raise ReplyError("ERR another site has changed the table at the same time; see CAUSAL HOMES, and repeat")
     return "OK"
 
@@ -113,7 +113,7 @@ async def change_table(engine: Engine, send: Callable[[], None]) -> None:
         raise ReplyError(engine.sites.refusal() or "TRYAGAIN this site cannot send now")
     with engine.writer.step():
         send()
-    if not await poll_until(lambda: not engine.placement.changing, deadline=time.monotonic() + CHANGE_S):
+    if not await poll_until(lambda: not engine.homes.directory.changing, deadline=time.monotonic() + CHANGE_S):
         raise ReplyError("TIMEOUT the change takes effect once every site has it; until then homed writes wait")
 
 
@@ -121,20 +121,20 @@ async def change_table(engine: Engine, send: Callable[[], None]) -> None:
 def _handover(client: Client, args: Arguments) -> Reply:
     engine = client.engine
     successor = args[2][:256].decode(errors="replace")
-    placement = engine.placement
+    directory = engine.homes.directory
     if len(args) > 4:
         raise wrong_arity("causal|handover")
     if engine.formats.lagging(TABLE_FORMAT):
         engine.formats.require(TABLE_FORMAT, "CAUSAL HANDOVER")
     engine.peers.require_members([successor])
-    if placement.changing or (placement.patterns and not placement.table):
+    if directory.changing or (directory.patterns and not directory.table):
         raise ReplyError("TRYAGAIN the table of homes is changing")
     if args[3:]:
-        if (named := placement.terms_of_pattern(args[3])) is None:
+        if (named := directory.terms_of_pattern(args[3])) is None:
             raise ReplyError(f"ERR '{shown(args[3])}' is no pattern of the table with a home; see CAUSAL HOMES")
         moving = [named]
     else:
-        moving = placement.own_terms()
+        moving = directory.own_terms()
     for terms in moving:
         if not terms.single and successor not in terms.sites:
             raise ReplyError(f"ERR {successor} is not among {terms.log.id.home}; CAUSAL HOME changes the list")
@@ -146,7 +146,7 @@ def _handover(client: Client, args: Arguments) -> Reply:
 async def _moved(client: Client, moving: list[HomeTerms], successor: str) -> Reply:
     engine = client.engine
     limit = time.monotonic() + engine.config.home_timeout / 1000
-    if not all(await asyncio.gather(*(engine.handover.move(terms, successor, limit) for terms in moving))):
+    if not all(await asyncio.gather(*(engine.homes.handover.move(terms, successor, limit) for terms in moving))):
         raise ReplyError(f"TIMEOUT {successor} has not taken over yet; CAUSAL HOMES shows where the homes are")
     return len(moving)
 
@@ -161,20 +161,20 @@ def flush_apart(client: Client, databases: list[Database]) -> Reply:
 async def delete_all(client: Client, databases: list[Database], chosen: Callable[[Name], bool] = bool) -> Reply:
     """Delete the `chosen` keys that this site has now: each home's there, then the others here."""
     engine = client.engine
-    placement = engine.placement
+    directory = engine.homes.directory
     for db in databases:
         keys = list(map(key_of, filter(chosen, db.values)))
         for at in range(0, len(keys), FLUSHED_AT_ONCE):
-            if not await poll_until(lambda: not placement.changing, deadline=time.monotonic() + CHANGE_S):
+            if not await poll_until(lambda: not directory.changing, deadline=time.monotonic() + CHANGE_S):
                 raise ReplyError("TIMEOUT the table of homes is changing; some keys are left")
             staged: dict[str, Arguments] = {}
             await poll_until(engine.sites.has_room_to_remove, every_s=0.005)
             with engine.writer.step():
                 engine.pass_backlog(not engine.sites.has_room())
                 for key in keys[at : at + FLUSHED_AT_ONCE]:
-                    if (home := placement.of(key)) and is_staged(home):
+                    if (home := directory.of(key)) and is_staged(home):
                         staged.setdefault(home, [b"del"]).append(key)
-                    elif not engine.places.may_write(db.name(key)):
+                    elif not engine.places.directory.may_write(db.name(key)):
                         raise ReplyError("TRYAGAIN a place is changing; some keys are left")
                     else:
                         engine.writer.make_way()
@@ -182,7 +182,7 @@ async def delete_all(client: Client, databases: list[Database], chosen: Callable
             for home, args in staged.items():
                 try:
                     request = Forward(home, 0, 0, db.number, False, [b"allkeys", b"+del"], [args], None)
-                    reply = (await engine.asking.ask(client, request)).reply or b""
+                    reply = (await engine.homes.asking.ask(client, request)).reply or b""
                 except (NotRunError, UnansweredError) as error:
                     raise ReplyError(f"LOADING some keys are left, since {error}") from None
                 if reply.startswith(b"-"):

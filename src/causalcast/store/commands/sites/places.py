@@ -33,7 +33,7 @@ _CHANGING: Final = "TRYAGAIN a place is changing; some keys are left"
 
 def named(client: Client, pattern: bytes) -> Place:
     """Return the place of a pattern. Raises `ReplyError`."""
-    if (place := client.engine.places.of_pattern(pattern)) is None:
+    if (place := client.engine.places.directory.of_pattern(pattern)) is None:
         raise ReplyError(f"ERR '{shown(pattern)}' has no place; CAUSAL PLACES lists the patterns")
     return place
 
@@ -41,13 +41,13 @@ def named(client: Client, pattern: bytes) -> Place:
 def held(client: Client, names: Iterable[Name]) -> Iterator[Name]:
     """Yield the names of the keys that exist and that this site holds."""
     live = filter(client.db.live, names)
-    places = client.engine.places
+    places = client.engine.places.directory
     return filter(places.has, live) if places.active else live
 
 
 @command("causal|places", 2, _ADMIN, NO_KEYS)
 def _places(client: Client, _args: Arguments) -> Reply:
-    places = client.engine.places
+    places = client.engine.places.directory
     reached = {client.engine.replica.identity, *client.engine.sites.connected()}
     planned = {each.pattern: each for change in places.changes.values() for each in change.updates}
     rows = {each.pattern: Place(each.pattern, ()) for each in (*places.table.places, *planned.values())}
@@ -82,13 +82,13 @@ def _place(client: Client, args: Arguments) -> Reply:
 
 async def change_place(client: Client, place: Place) -> Reply:
     """Carry out CAUSAL PLACE, here or at a holder, whose error is returned as `Encoded`. Raises `ReplyError`."""
-    places = client.engine.places
+    places = client.engine.places.directory
     source = places.source_of(place.pattern)
     if source is None or places.holds(source) or not places.present(source):
-        await client.engine.moving.change(place)
+        await client.engine.places.moving.change(place)
         return "OK"
     request = [b"causal", b"place", place.pattern, ",".join(place.sites).encode(), *[b"strict"] * place.strict]
-    return await client.engine.place_forwarding.ask_about(client, source, request)
+    return await client.engine.places.forwarding.ask_about(client, source, request)
 
 
 @command("causal|scan", -4, _ADMIN, NO_KEYS)
@@ -97,14 +97,14 @@ def _scan_places(client: Client, args: Arguments) -> Reply:
     engine = client.engine
     cursor = natural(args[2])
     asked = [named(client, pattern) for pattern in args[3:]]
-    if elsewhere := [place for place in asked if not engine.places.holds(place)]:
+    if elsewhere := [place for place in asked if not engine.places.directory.holds(place)]:
         if strict := [place for place in asked if place.strict]:
             raise ReplyError(f"ELSEWHERE '{shown(strict[0].pattern)}' is served only at {','.join(strict[0].sites)}")
-        return Wait(partial(engine.place_forwarding.ask_about, client, elsewhere[0], args), finite=True)
+        return Wait(partial(engine.places.forwarding.ask_about, client, elsewhere[0], args), finite=True)
     cursor, names = engine.cursors.scan_shards(client.db.number, client.db.values.dicts, cursor, SCANNED_AT_ONCE)
     wanted = set(asked)
-    keys = [key_of(name) for name in held(client, names) if engine.places.of_name(name) in wanted]
-    return [b"%d" % cursor, keys, engine.run_id.encode()]
+    keys = [key_of(name) for name in held(client, names) if engine.places.directory.of_name(name) in wanted]
+    return [b"%d" % cursor, keys, engine.core.run_id.encode()]
 
 
 def flush_places(client: Client, databases: list[Database]) -> Reply:
@@ -116,7 +116,7 @@ def flush_places(client: Client, databases: list[Database]) -> Reply:
 
 async def _flush(client: Client, databases: list[Database]) -> Reply:
     """Delete the keys that this site holds, and then have a holder of each other place do the same for that."""
-    places = client.engine.places
+    places = client.engine.places.directory
     if not await poll_until(lambda: not places.changes, deadline=time.monotonic() + CHANGE_S):
         raise ReplyError(_CHANGING)
     table = places.table
@@ -130,7 +130,7 @@ async def _flush(client: Client, databases: list[Database]) -> Reply:
         args = [b"flushall" if len(databases) > 1 else b"flushdb"]
         others = {each.holders: each for each in table.places if not places.holds(each) and places.present(each)}
         for place in others.values() if reply == "OK" else ():
-            if (found := await client.engine.place_forwarding.ask_about(client, place, args)).startswith(b"-"):
+            if (found := await client.engine.places.forwarding.ask_about(client, place, args)).startswith(b"-"):
                 reply = found
     if places.table.places != table.places:
         raise ReplyError(_CHANGING)

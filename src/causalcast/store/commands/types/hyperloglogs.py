@@ -94,6 +94,6 @@ def _pfcount(client: Client, args: Arguments) -> Reply:
 def _cache(client: Client, key: bytes, found: int) -> None:
     """Put a count into the header, as Redis does, if no other site can have a concurrent addition that it lacks."""
     engine = client.engine
-    is_only_writer = not (engine.sites.has_others() or engine.homes.patterns)
+    is_only_writer = not (engine.sites.has_others() or engine.homes.directory.patterns)
     if is_only_writer and not engine.paused_until and engine.sites.has_room():
         client.db.patch(key, String, WHOLE, (SET_RANGE, COUNT_AT, found.to_bytes(8, "little")))

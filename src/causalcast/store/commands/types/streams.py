@@ -138,7 +138,7 @@ def starting_top(client: Client, found: StreamValue) -> dict[bytes, bytes]:
 def is_shared(client: Client, key: bytes) -> bool:
     """Return whether another site may write a key at the same time."""
     engine = client.engine
-    return engine.sites.has_others() and not (engine.homes.patterns and engine.homes.of(key))
+    return engine.sites.has_others() and not (engine.homes.directory.patterns and engine.homes.directory.of(key))
 
 
 class _Trimming:

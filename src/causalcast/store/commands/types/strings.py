@@ -86,7 +86,7 @@ def _compares(client: Client, key: bytes, given: dict[bytes, bytes]) -> bool:
     """Return whether IFEQ or IFNE, if one is given, holds for the value that this site shows."""
     for option in _COMPARISONS:
         if option in given:
-            client.engine.contention.record(client.db, key)
+            client.engine.homes.contention.record(client.db, key)
             return (client.db.string(key) == given[option]) == (option == b"ifeq")
     return True
 
@@ -108,7 +108,7 @@ def _set(client: Client, args: Arguments) -> Reply:
     old = db.string(key) if b"get" in given else None
     kind = db.kind(key)
     if b"nx" in given:
-        client.engine.contention.record(db, key)
+        client.engine.homes.contention.record(db, key)
     existence_forbids = (b"nx" if kind else b"xx") in given
     if existence_forbids or not _compares(client, key, given):
         return old

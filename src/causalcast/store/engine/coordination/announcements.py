@@ -14,17 +14,14 @@ import ipaddress
 from typing import TYPE_CHECKING
 
 from causalcast.store.data.operations import Announcement, Echo, SentinelState
-from causalcast.store.engine.group.neighbours import Neighbours, NeighbourSite, split_address
+from causalcast.store.engine.group.neighbours import NeighbourSite, split_address
 
 if TYPE_CHECKING:
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.coordination.sentinel import Sentinel
-    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.homes.contention import Contention
     from causalcast.store.engine.keys.eviction import KeyEviction
     from causalcast.store.engine.notifications.subscriber_counts import SubscriberCounts
-    from causalcast.store.engine.writer import SiteWriter
 
 
 @functools.lru_cache(maxsize=8)  # each tick asks, and parsing an address is slow
@@ -42,24 +39,19 @@ class Announcements:
 
     def __init__(
         self,
-        replica: SiteReplica,
-        sites: SiteGroup,
-        config: Config,
-        run_id: str,
-        neighbours: Neighbours,
+        core: SiteCore,
         subscriber_counts: SubscriberCounts,
-        writer: SiteWriter,
         eviction: KeyEviction,
         contention: Contention,
         sentinel: Sentinel,
     ) -> None:
-        self._replica = replica
-        self._sites = sites
-        self._config = config
-        self._run_id = run_id
-        self._neighbours = neighbours
+        self._replica = core.replica
+        self._sites = core.sites
+        self._config = core.config
+        self._run_id = core.run_id
+        self._neighbours = core.neighbours
         self._subscriber_counts = subscriber_counts
-        self._writer = writer
+        self._writer = core.writer
         self._eviction = eviction
         self._contention = contention
         self._sentinel = sentinel

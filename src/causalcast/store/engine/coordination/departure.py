@@ -13,9 +13,7 @@ from causalcast.store.errors import ReplyError
 from causalcast.waiting import poll_until
 
 if TYPE_CHECKING:
-    from causalcast.store.engine.group.formats import Formats
-    from causalcast.store.engine.group.neighbours import Neighbours
-    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.places.duties import PlaceDuties
     from causalcast.store.engine.remote.calls import SiteCalls
 
@@ -30,12 +28,10 @@ class Departure:
     leave at the same time, none is the heir of another that has already asked.
     """
 
-    def __init__(
-        self, sites: SiteGroup, formats: Formats, neighbours: Neighbours, calls: SiteCalls, place_duties: PlaceDuties
-    ) -> None:
-        self._sites = sites
-        self._formats = formats
-        self._neighbours = neighbours
+    def __init__(self, core: SiteCore, calls: SiteCalls, place_duties: PlaceDuties) -> None:
+        self._sites = core.sites
+        self._formats = core.formats
+        self._neighbours = core.neighbours
         self._calls = calls
         self._place_duties = place_duties
         self.is_leaving = False

@@ -22,11 +22,8 @@ from causalcast.store.resp import encode
 
 if TYPE_CHECKING:
     from causalcast.store.engine.coordination.departure import Departure
-    from causalcast.store.engine.homes.key_uses import KeyUses
-    from causalcast.store.engine.homes.reading import ExactReads
-    from causalcast.store.engine.homes.routing import Homes
-    from causalcast.store.engine.places.moving import Moving
-    from causalcast.store.engine.places.serving import PlaceServing
+    from causalcast.store.engine.homes.parts import Homes
+    from causalcast.store.engine.places.parts import Places
 
 logger = logging.getLogger("causalcast")
 
@@ -34,24 +31,14 @@ logger = logging.getLogger("causalcast")
 class IncomingCalls:
     """Answers the calls that reach one site."""
 
-    def __init__(
-        self,
-        name: str,
-        calls: SiteCalls,
-        homes: Homes,
-        exact_reads: ExactReads,
-        key_uses: KeyUses,
-        place_serving: PlaceServing,
-        moving: Moving,
-        departure: Departure,
-    ) -> None:
+    def __init__(self, name: str, calls: SiteCalls, homes: Homes, places: Places, departure: Departure) -> None:
         self._name = name
         self._calls = calls
         self._homes = homes
-        self._exact_reads = exact_reads
-        self._key_uses = key_uses
-        self._place_serving = place_serving
-        self._moving = moving
+        self._exact_reads = homes.exact_reads
+        self._key_uses = homes.key_uses
+        self._place_serving = places.serving
+        self._moving = places.moving
         self._departure = departure
 
     async def answer(self, origin: str, data: bytes) -> bytes:

@@ -27,15 +27,13 @@ from causalcast.store.resp import Arguments, Encoded, Reply, RequestParser, quot
 
 if TYPE_CHECKING:
     from causalcast.store.data.database import Database
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.homes.forwarding import HomeForwarding
-    from causalcast.store.engine.homes.placement import Placement
     from causalcast.store.engine.places.directory import PlaceDirectory
     from causalcast.store.engine.places.forwarding import PlaceForwarding
     from causalcast.store.engine.remote.requests import Requests
+    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.table import Command
 
     _Steps = list[tuple[Command, Arguments]]
@@ -128,24 +126,21 @@ class LostReplayer:
 
     def __init__(
         self,
-        engine: Engine,
-        replica: SiteReplica,
-        sites: SiteGroup,
-        name: str,
+        core: SiteCore,
+        runner: CommandRunner,
         places: PlaceDirectory,
-        databases: Databases,
-        placement: Placement,
+        home_directory: HomeDirectory,
         requests: Requests,
         home_forwarding: HomeForwarding,
         place_forwarding: PlaceForwarding,
     ) -> None:
-        self._engine = engine
-        self._replica = replica
-        self._sites = sites
-        self._name = name
+        self._runner = runner
+        self._replica = core.replica
+        self._sites = core.sites
+        self._name = core.name
         self._places = places
-        self._databases = databases
-        self._placement = placement
+        self._databases = core.databases
+        self._home_directory = home_directory
         self._requests = requests
         self._home_forwarding = home_forwarding
         self._place_forwarding = place_forwarding
@@ -162,7 +157,7 @@ class LostReplayer:
 
     def submit(self, client: Client, steps: list[tuple[Command, Arguments]]) -> Reply:
         """Take a client's transaction of entries, and return its reply or the wait for it. Raises `ReplyError`."""
-        self._engine.require_writable()
+        self._runner.require_writable()
         place = None
         kept = list[bytes]()
         if self._places.active:
@@ -174,7 +169,7 @@ class LostReplayer:
             return _with_kept(self._replay(client, steps), kept)
         if place is None and site not in map(member_name, self._sites.connected()):
             raise ReplyError(f"HOMEDOWN lost writes are replayed by {site}, which cannot be reached")
-        self._engine.end_transaction(client)
+        self._runner.end_transaction(client)
         commands = [self._proven(args) for _, args in steps]
 
         async def ask() -> Reply:
@@ -218,9 +213,9 @@ class LostReplayer:
     def _replay(self, client: Client, steps: list[tuple[Command, Arguments]]) -> Reply:
         """Run entries here, all or none, and return the report."""
         report: Arguments = []
-        with self._engine.atomic():
+        with self._runner.atomic():
             self._run(client, steps, report)
-        self._engine.end_transaction(client)
+        self._runner.end_transaction(client)
         client.wrote = True
         if withheld := report[::2].count(NEWER) + report[::2].count(MAYBE_NEWER):
             logger.warning("%d lost commands were withheld, since they would replace what may be newer", withheld)
@@ -233,12 +228,12 @@ class LostReplayer:
 
     def _run(self, caller: Client, steps: list[tuple[Command, Arguments]], report: Arguments) -> None:
         """Run the commands of entries with the rights of `caller`, and add the outcomes to `report`."""
-        client = Client(self._engine, caller.user)
+        client = Client(self._runner, caller.user)
         clock: int | None = None
         stopped: dict[Name, bytes] = {}
         """Keys whose further commands build on one that had no effect, and why it had none."""
         for entry, args in steps:
-            self._engine.authorize(caller, entry, args)
+            self._runner.authorize(caller, entry, args)
             if header := LostHeader.parse(args):
                 report += (outcome := self.outcome(header)), str(header).encode()
                 clock = header.clock if outcome == REPLAYED else None
@@ -248,7 +243,7 @@ class LostReplayer:
                 if outcome == REPLAYED:
                     self._replica.mark_replayed(header.lost)
             elif entry.name == "select":
-                client.db = self._engine.database(args[1])
+                client.db = self._runner.database(args[1])
             elif entry.name not in _ALLOWED and entry.name != "echo":
                 raise AbortError(f"ERR '{shown(args[0])}' cannot be part of an entry of lost writes")
             elif clock is not None and (reason := self._command(client, entry, args, clock, stopped)):
@@ -275,7 +270,7 @@ class LostReplayer:
             if not db.live(name):
                 stopped.setdefault(name, ENDED)
             return b""
-        if db is client.db and any(map(self._placement.stages, entry.keys(args))):
+        if db is client.db and any(map(self._home_directory.stages, entry.keys(args))):
             return AT_HOME
         if not all(
             self._places.has(x) and not self._places.is_frozen(key_of(x)) for x in map(db.name, entry.keys(args))
@@ -289,7 +284,7 @@ class LostReplayer:
         reason = stopped.get(name) or (b"" if command in _MERGING or _keeps(db, key, command, args) else of_field)
         if reason and field is None and not command.startswith("xgroup"):
             stopped[name] = reason
-        if reason or isinstance(self._engine.call(client, entry, args), ReplyError):
+        if reason or isinstance(self._runner.call(client, entry, args), ReplyError):
             return reason or FAILED
         if not of_key:
             self._remember(db, key, None, clock)

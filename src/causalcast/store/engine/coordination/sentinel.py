@@ -26,8 +26,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast import member_name
 from causalcast.store.data.operations import SentinelState
-from causalcast.store.engine.group.neighbours import Neighbours, NeighbourSite, split_address
-from causalcast.store.engine.notifications.pubsub import CHANNEL, PATTERN, PubSub
+from causalcast.store.engine.group.neighbours import NeighbourSite, split_address
+from causalcast.store.engine.notifications.pubsub import CHANNEL, PATTERN
 from causalcast.store.errors import ReplyError
 from causalcast.store.patterns import matcher
 from causalcast.store.resp import Push
@@ -35,10 +35,8 @@ from causalcast.store.resp import Push
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.client import Client
-    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.core import SiteCore
 
 INTRODUCTION_MS: Final = 5000
 """For so long after its start, a site waits for the announcements of the connected sites before it names another."""
@@ -61,21 +59,13 @@ class _Nominee(NamedTuple):
 class Sentinel:
     """The replies to Sentinel's discovery commands, and the events that its clients subscribe to."""
 
-    def __init__(
-        self,
-        replica: SiteReplica,
-        sites: SiteGroup,
-        config: Config,
-        run_id: str,
-        neighbours: Neighbours,
-        pubsub: PubSub,
-    ) -> None:
-        self._replica = replica
-        self._sites = sites
-        self._config = config
-        self._neighbours = neighbours
-        self._pubsub = pubsub
-        self._own = _Nominee(0, member_name(replica.identity).encode(), "", run_id)
+    def __init__(self, core: SiteCore) -> None:
+        self._replica = core.replica
+        self._sites = core.sites
+        self._config = core.config
+        self._neighbours = core.neighbours
+        self._pubsub = core.pubsub
+        self._own = _Nominee(0, member_name(core.replica.identity).encode(), "", core.run_id)
         self._is_serving = False
         self._announced: list[_Nominee] = []
         """The other sites that were serving at the last tick."""

@@ -6,7 +6,7 @@ At a client's site, `routing` finds the home of a request, and `forwarding` deci
 
 In an exact store, `reading` lets a read see all earlier writes, and `key_uses` says which prefixes can be freed.
 
-`placement` keeps the table of homes, `patterns` orders its rows,
- `terms` is their protocol, and `handover` moves them. `witnesses` keeps a restored
-site from voting. `contention` finds keys that lack a home, and `library_homes` knows those of common libraries.
+`directory` keeps the table of homes, and `patterns` orders its rows. `terms` is the protocol of a home, and `handover`
+moves a home. `witnesses` keeps a restored site from voting. `contention` finds keys that lack a home, and
+`library_homes` knows those of common libraries. `parts` makes all of these.
 """

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward, ForwardAnswer
+from causalcast.store.engine.homes.directory import CHANGING, HomeDirectory, is_staged
 from causalcast.store.engine.homes.pending import PendingRequest, PendingRequests
-from causalcast.store.engine.homes.placement import CHANGING, Placement, is_staged
 from causalcast.store.engine.homes.serving import HomeServing, is_replay
 from causalcast.store.engine.homes.staging import WaitingRequest
 from causalcast.store.engine.homes.terms import sites_of
@@ -25,14 +25,10 @@ from causalcast.store.table import find
 from causalcast.waiting import poll_until
 
 if TYPE_CHECKING:
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.client import Client
-    from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.group.peers import Peers
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.homes.direct import DirectRequests
-    from causalcast.store.engine.statistics import Statistics
-    from causalcast.store.engine.writer import SiteWriter
+    from causalcast.store.engine.runner import CommandRunner
 
 
 RETRIED_SHARE: Final = 0.8
@@ -48,26 +44,21 @@ class HomeAsking:
 
     def __init__(
         self,
-        engine: Engine,
-        replica: SiteReplica,
-        config: Config,
-        name: str,
-        peers: Peers,
-        statistics: Statistics,
-        writer: SiteWriter,
-        placement: Placement,
+        core: SiteCore,
+        runner: CommandRunner,
+        directory: HomeDirectory,
         direct: DirectRequests,
         pending: PendingRequests,
         home_serving: HomeServing,
     ) -> None:
-        self._engine = engine
-        self._replica = replica
-        self._config = config
-        self._name = name
-        self._peers = peers
-        self._statistics = statistics
-        self._writer = writer
-        self._placement = placement
+        self._runner = runner
+        self._replica = core.replica
+        self._config = core.config
+        self._name = core.name
+        self._peers = core.peers
+        self._statistics = core.statistics
+        self._writer = core.writer
+        self._directory = directory
         self._direct = direct
         self._pending = pending
         self._home_serving = home_serving
@@ -78,12 +69,12 @@ class HomeAsking:
 
     def reachable(self, home: str) -> bool:
         """Whether a request for a home can be sent now. If the table has no such home any more, `ask` finds another."""
-        placement = self._placement
-        if placement.changing:
+        directory = self._directory
+        if directory.changing:
             return False
         present = self._peers.reachable_names()
-        if (terms := placement.current.get(home)) is None:
-            return placement.table is not None or home in present
+        if (terms := directory.current.get(home)) is None:
+            return directory.table is not None or home in present
         if terms.term is None:
             return False
         leader = terms.term.site
@@ -96,16 +87,16 @@ class HomeAsking:
 
     def awaited(self, home: str) -> bool:
         """Whether requests wait for an absent home and then fail as libraries can retry, instead of with -HOMEDOWN."""
-        table = self._placement.table
+        table = self._directory.table
         homes = [each for _, each in table.homes] if table and home == CHANGING else [home]
         return self._config.home_errors == "loading" or any(map(is_staged, homes))
 
     def expected(self, home: str) -> bool:
         """Whether requests wait for a home: it is `awaited`, or only on its way to a site that can be reached."""
-        placement = self._placement
-        if self.awaited(home) or placement.changing:
+        directory = self._directory
+        if self.awaited(home) or directory.changing:
             return True
-        return placement.site_of(home) in self._peers.reachable_names()
+        return directory.site_of(home) in self._peers.reachable_names()
 
     def _patience(self, home: str) -> float:
         """Return the seconds that a request waits. An error to retry must come before redis-py's own 5 s are over."""
@@ -126,11 +117,11 @@ class HomeAsking:
 
     def absence(self, home: str) -> str:
         """Return why nothing can be sent to a home."""
-        if self._placement.changing:
+        if self._directory.changing:
             return "the table of homes is changing, which needs every site; nothing was written"
         if is_staged(home):
             return f"the home of this key needs a majority of {home}; nothing was written"
-        return f"{self._placement.site_of(home)} is the home of this key and cannot be reached; nothing was written"
+        return f"{self._directory.site_of(home)} is the home of this key and cannot be reached; nothing was written"
 
     async def ask(self, client: Client, request: Forward, seconds: float | None = 0) -> ForwardAnswer:
         """Send a request and return its answer, which has a reply.
@@ -187,14 +178,14 @@ class HomeAsking:
 
         If its keys have no home any more, the request runs here and its answer is returned.
         """
-        placement = self._placement
-        if placement.table is None:
+        directory = self._directory
+        if directory.table is None:
             return None
         steps = [(find(args), args) for args in request.commands]
-        homes = placement.written_homes(steps)
-        if request.term is None or request.term[0] == placement.in_force:
+        homes = directory.written_homes(steps)
+        if request.term is None or request.term[0] == directory.in_force:
             undeclared = not homes and any(entry.runs_scripts for entry, _ in steps)
-            if request.home in (placement.current if undeclared else homes):
+            if request.home in (directory.current if undeclared else homes):
                 return None
         request.term = None
         request.more = []
@@ -203,7 +194,7 @@ class HomeAsking:
             return None
         self._writer.begin()  # whoever hands out the reply ends the step
         try:
-            with self._engine.atomic():
+            with self._runner.atomic():
                 client.wrote = True
                 request.home = ""
                 return self._home_serving.answer(request, self._replica.identity)
@@ -218,7 +209,7 @@ class HomeAsking:
         is served at once.
         """
         site = request.home
-        if not is_replay(request) and (terms := self._placement.current.get(request.home)):
+        if not is_replay(request) and (terms := self._directory.current.get(request.home)):
             request.term = (terms.log.id.version, terms.log.promised)
             site = terms.log.promised.site
         request.number = next(self._numbers)

@@ -18,7 +18,8 @@ from causalcast.store.resp import quoted
 
 if TYPE_CHECKING:
     from causalcast.store.data.database import Database
-    from causalcast.store.engine.homes.placement import Placement
+    from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.places.directory import PlaceDirectory
     from causalcast.store.resp import Arguments
     from causalcast.store.table import Command
@@ -38,10 +39,10 @@ MAX_ADVICE: Final = 32
 class Contention:
     """The keys that this site and the others have lately popped or locked, and the advice that follows."""
 
-    def __init__(self, name: str, places: PlaceDirectory, placement: Placement) -> None:
-        self._name = name
+    def __init__(self, core: SiteCore, places: PlaceDirectory, directory: HomeDirectory) -> None:
+        self._name = core.name
         self._places = places
-        self._placement = placement
+        self._directory = directory
         self._own: set[Name] = set()
         """The keys of this site's attempts in the present window. `_earlier` has those of the window before."""
         self._earlier: set[Name] = set()
@@ -70,7 +71,7 @@ class Contention:
         is_beyond_bounds = len(own) >= MAX_NOTED_KEYS or len(key) > MAX_KEY_BYTES
         if is_beyond_bounds or (name := db.name(key)) in own:
             return
-        if self._placement.of(key) is None:
+        if self._directory.of(key) is None:
             own.add(name)
             self._unannounced.append(name)
 
@@ -100,12 +101,12 @@ class Contention:
 
     def missing_homes(self) -> list[str]:
         """Return the options that this site has advised, as long as their keys have no home."""
-        self._advice = {text: key for text, key in self._advice.items() if self._placement.of(key) is None}
+        self._advice = {text: key for text, key in self._advice.items() if self._directory.of(key) is None}
         return list(self._advice)
 
     def _warn(self, origin: str, name: Name) -> None:
         key = key_of(name)
-        needs_no_advice = len(self._advice) >= MAX_ADVICE or self._placement.of(key)
+        needs_no_advice = len(self._advice) >= MAX_ADVICE or self._directory.of(key)
         if needs_no_advice or (text := advice(key)) in self._advice:
             return
         self._advice[text] = key

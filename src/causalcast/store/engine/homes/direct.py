@@ -14,10 +14,8 @@ from typing import TYPE_CHECKING, Final
 from causalcast import CallError, member_name
 
 if TYPE_CHECKING:
-    from causalcast.store.config import Config
     from causalcast.store.data.operations import Forward
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.remote.calls import SiteCalls
 
 REMEMBERED_MS: Final = 10_000
@@ -27,10 +25,10 @@ REMEMBERED_MS: Final = 10_000
 class DirectRequests:
     """The calls of one site to homes, and the requests that it has taken as a home."""
 
-    def __init__(self, replica: SiteReplica, sites: SiteGroup, config: Config, calls: SiteCalls) -> None:
-        self._replica = replica
-        self._sites = sites
-        self._config = config
+    def __init__(self, core: SiteCore, calls: SiteCalls) -> None:
+        self._replica = core.replica
+        self._sites = core.sites
+        self._config = core.config
         self._calls = calls
         self._taken: set[tuple[str, int]] = set()
         """The origin and number of each request that this site has taken."""

@@ -17,7 +17,7 @@ from causalcast.store.data.operations import LACKS_SCRIPT, Forward
 from causalcast.store.data.types.values import List, SortedSet
 from causalcast.store.engine.access.first_commands import FIRST_COMMANDS
 from causalcast.store.engine.client import Block, Wait
-from causalcast.store.engine.remote.requests import Requests, drop, send_with_scripts
+from causalcast.store.engine.remote.requests import drop, send_with_scripts
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError
 from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, Several
 from causalcast.store.table import find
@@ -26,15 +26,12 @@ from causalcast.waiting import POLL_S
 if TYPE_CHECKING:
     from causalcast.store.data.operations import Name
     from causalcast.store.engine.client import Client
-    from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.group.formats import Formats
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.homes.asking import HomeAsking
-    from causalcast.store.engine.homes.placement import Placement
-    from causalcast.store.engine.notifications.tracking import Tracking
-    from causalcast.store.engine.notifications.waiting import WaitingClients
+    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.engine.remote.draining import Draining
-    from causalcast.store.engine.writer import SiteWriter
+    from causalcast.store.engine.remote.parts import Remote
+    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.table import Command
 
 _POPS: Final = {
@@ -51,28 +48,23 @@ class HomeForwarding:
 
     def __init__(
         self,
-        engine: Engine,
-        clients: dict[int, Client],
-        formats: Formats,
+        core: SiteCore,
+        runner: CommandRunner,
         places: PlaceDirectory,
-        waiting: WaitingClients,
-        tracking: Tracking,
-        writer: SiteWriter,
-        placement: Placement,
-        draining: Draining,
-        requests: Requests,
+        directory: HomeDirectory,
+        remote: Remote,
         asking: HomeAsking,
     ) -> None:
-        self._engine = engine
-        self._clients = clients
-        self._formats = formats
+        self._runner = runner
+        self._clients = core.clients
+        self._formats = core.formats
         self._places = places
-        self._waiting = waiting
-        self._tracking = tracking
-        self._writer = writer
-        self._placement = placement
-        self._draining = draining
-        self._requests = requests
+        self._waiting = core.waiting
+        self._tracking = core.tracking
+        self._writer = core.writer
+        self._directory = directory
+        self._draining = remote.draining
+        self._requests = remote.requests
         self._asking = asking
 
     def forward(self, client: Client, home: str, steps: list[tuple[Command, Arguments]]) -> Reply:
@@ -99,7 +91,7 @@ class HomeForwarding:
             return block
         if block and not (claim and self._asking.reachable(home)):
             return self._until_return(client, home, block)
-        self._engine.require_writable()
+        self._runner.require_writable()
         sources: dict[bytes, bytes] = {}
         commands = self._requests.prepare(client, steps, sources)
         watched = None
@@ -107,7 +99,7 @@ class HomeForwarding:
             if any(entry.local and not self._runs_at(home, entry) for entry, _ in steps):
                 raise ReplyError(f"ERR a transaction that runs at {home} cannot change the connection or the server")
             watched = self._requests.watched_digests(client, {})
-            if not self._engine.end_transaction(client):
+            if not self._runner.end_transaction(client):
                 return NULL_ARRAY
         request = self._requests.build(client, home, commands, watched)
         self._tracking.asks(client, request)
@@ -120,7 +112,7 @@ class HomeForwarding:
 
     def _runs_at(self, home: str, entry: Command) -> bool:
         """Whether a home runs a command of a transaction although that is about the connection or the server."""
-        return home == self._placement.exact_home and entry.name in ("select", "unwatch", "script|flush")
+        return home == self._directory.exact_home and entry.name in ("select", "unwatch", "script|flush")
 
     def _require_known(self, client: Client, home: str, steps: list[tuple[Command, Arguments]]) -> None:
         """Raise `ReplyError` if the home is of the first release, and would not know a command."""
@@ -230,7 +222,7 @@ class HomeForwarding:
         for args in commands:
             if args[0].lower() == b"select":
                 with contextlib.suppress(ReplyError):  # the home has given that error
-                    client.db = self._engine.database(args[1])
+                    client.db = self._runner.database(args[1])
 
     def _failed(self, client: Client, request: Forward, failure: NotRunError | UnansweredError) -> Reply:
         """Return the replies to a request without an answer.
@@ -252,7 +244,7 @@ class HomeForwarding:
         """
         if self._places.active and self._places.place_of(steps):
             return False
-        homes = self._placement.written_homes(steps)
+        homes = self._directory.written_homes(steps)
         return None if reads and not homes and all(_is_read(*step) for step in steps) else homes == {home}
 
 

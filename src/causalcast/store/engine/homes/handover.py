@@ -12,15 +12,12 @@ from causalcast import CausalcastError
 from causalcast.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
-    from causalcast.store.config import Config
-    from causalcast.store.engine.coordination.announcements import Announcements
-    from causalcast.store.engine.group.peers import Peers
-    from causalcast.store.engine.group.sites import SiteGroup
-    from causalcast.store.engine.homes.placement import Placement
-    from causalcast.store.engine.homes.routing import Homes
+    from collections.abc import Callable
+
+    from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.homes.terms import HomeTerms
     from causalcast.store.engine.homes.witnesses import Witnesses
-    from causalcast.store.engine.writer import SiteWriter
 
 logger = logging.getLogger("causalcast")
 
@@ -32,26 +29,16 @@ class HomeHandover:
     """The handovers that one site begins."""
 
     def __init__(
-        self,
-        sites: SiteGroup,
-        config: Config,
-        name: str,
-        peers: Peers,
-        writer: SiteWriter,
-        witnesses: Witnesses,
-        placement: Placement,
-        announcements: Announcements,
-        homes: Homes,
+        self, core: SiteCore, witnesses: Witnesses, directory: HomeDirectory, advance: Callable[[], None]
     ) -> None:
-        self._sites = sites
-        self._config = config
-        self._name = name
-        self._peers = peers
-        self._writer = writer
+        self._sites = core.sites
+        self._config = core.config
+        self._name = core.name
+        self._peers = core.peers
+        self._writer = core.writer
         self._witnesses = witnesses
-        self._placement = placement
-        self._announcements = announcements
-        self._homes = homes
+        self._directory = directory
+        self._advance = advance
 
     async def move(self, terms: HomeTerms, successor: str, limit: float) -> bool:
         """Offer a home to a site, again in each new term.
@@ -61,7 +48,7 @@ class HomeHandover:
         log = terms.log
         offered = None
         while not (terms.term and terms.term.site == successor):
-            is_possible = successor in self._peers.reachable_names() and log.id in self._placement.logs
+            is_possible = successor in self._peers.reachable_names() and log.id in self._directory.logs
             if time.monotonic() >= limit or not is_possible:
                 return False
             is_offer_due = offered != log.promised and log.promised.site != successor
@@ -69,23 +56,23 @@ class HomeHandover:
                 offered = log.promised
                 with self._writer.step():
                     terms.offer(successor)
-                    self._homes.advance(forced=True)
+                    self._advance()
             await asyncio.sleep(QUICK_POLL_S)
         return True
 
-    async def resign(self) -> None:
-        """Hand this site's homes over, and take over none from now on."""
-        placement = self._placement
+    async def resign(self, say_ending: Callable[[], None]) -> None:
+        """Hand this site's homes over, and take over none from now on. `say_ending` tells the other sites."""
+        directory = self._directory
         limit = time.monotonic() + RESIGN_S
-        placement.ending = True
-        placement.enforce()
+        directory.ending = True
+        directory.enforce()
         with contextlib.suppress(CausalcastError):  # the group has ended
-            if placement.table:
+            if directory.table:
                 with self._writer.step():
                     self._witnesses.end()
-                    self._announcements.say_ending()
+                    say_ending()
                     self._writer.close_batch()
-            await asyncio.gather(*(self._give_up(terms, limit) for terms in placement.current.values()))
+            await asyncio.gather(*(self._give_up(terms, limit) for terms in directory.current.values()))
 
     async def _give_up(self, terms: HomeTerms, limit: float) -> None:
         """Hand a home to the first listed site that takes it, if this site has it. `limit` is a monotonic time."""
@@ -107,7 +94,7 @@ class HomeHandover:
                 await self.move(terms, successor, min(time.monotonic() + patience, limit))
         if log.promised.site == me:
             if len(self._peers.reachable_names()) > 1:
-                logger.warning("no site has taken over the home of %s", self._placement.shown(log.id.home))
+                logger.warning("no site has taken over the home of %s", self._directory.shown(log.id.home))
         else:
             # Its votes may be needed, and its last messages must leave.
             await poll_until(

@@ -28,12 +28,11 @@ from causalcast.store.errors import ReplyError
 from causalcast.waiting import POLL_S
 
 if TYPE_CHECKING:
-    from causalcast.store.config import Config
     from causalcast.store.engine.client import Client
-    from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.group.sites import SiteGroup
-    from causalcast.store.engine.homes.placement import Placement
+    from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.homes.terms import HomeTerms
+    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.lua.runner import Scripts
     from causalcast.store.resp import Arguments, Reply
     from causalcast.store.table import Command
@@ -55,14 +54,12 @@ _decode_highest: Final = msgspec.msgpack.Decoder(Position | None).decode
 class ExactReads:
     """The barriers of one site, and its answers to those of other sites."""
 
-    def __init__(
-        self, engine: Engine, sites: SiteGroup, config: Config, name: str, placement: Placement, scripts: Scripts
-    ) -> None:
-        self._engine = engine
-        self._sites = sites
-        self._config = config
-        self._name = name
-        self._placement = placement
+    def __init__(self, core: SiteCore, runner: CommandRunner, directory: HomeDirectory, scripts: Scripts) -> None:
+        self._runner = runner
+        self._sites = core.sites
+        self._config = core.config
+        self._name = core.name
+        self._directory = directory
         self._scripts = scripts
         self.barriers: set[asyncio.Task[str]] = set()
         """The tasks of the barriers. Each gives the reason why it has failed, or an empty text."""
@@ -86,23 +83,23 @@ class ExactReads:
             return None
         if has_passed:
             if entry.name == "exec":
-                self._engine.end_transaction(client)  # or the error would be EXECABORT, which no library retries
+                self._runner.end_transaction(client)  # or the error would be EXECABORT, which no library retries
             raise ReplyError(f"LOADING {client.barrier_failure}")
         return Wait(partial(self._run_after_barrier, client, args), finite=True)
 
     def _needs_barrier(self, client: Client, entry: Command, steps: list[tuple[Command, Arguments]]) -> bool:
         """Whether a request's outcome depends on what this site has applied of the exact home's entries."""
-        placement = self._placement
-        home = placement.exact_home
-        if entry.name == "exec" and any(placement.of(key_of(name)) == home for name in client.watched):
+        directory = self._directory
+        home = directory.exact_home
+        if entry.name == "exec" and any(directory.of(key_of(name)) == home for name in client.watched):
             return True
         is_read = False
         for each, args in steps:
             if each.name.startswith("evalsha") and not self._scripts.is_cached(args[1].lower()):
                 return True
             keys = each.keys(args)
-            is_read |= any(placement.of(key) == home for key in keys) if keys else each.name in _READ_WITHOUT_KEYS
-        return is_read and home not in placement.written_homes(steps)
+            is_read |= any(directory.of(key) == home for key in keys) if keys else each.name in _READ_WITHOUT_KEYS
+        return is_read and home not in directory.written_homes(steps)
 
     async def _run_after_barrier(self, client: Client, args: Arguments) -> Reply:
         """Pass a barrier for a request and for those behind it in its pipeline, and run the first."""
@@ -113,7 +110,7 @@ class ExactReads:
             self._next.add_done_callback(self.barriers.discard)
         client.barrier_failure = await asyncio.shield(self._next)
         client.behind_barrier = arrived
-        return self._engine.execute_again(client, args)
+        return self._runner.execute_again(client, args)
 
     # A barrier
 
@@ -128,23 +125,23 @@ class ExactReads:
         except TimeoutError:
             if self._next is asyncio.current_task():
                 self._next = None
-            if self._placement.changing:
+            if self._directory.changing:
                 return "the table of homes is changing, which needs every site; nothing was written"
-            return f"an exact read needs a majority of {self._placement.exact_home}; nothing was written"
+            return f"an exact read needs a majority of {self._directory.exact_home}; nothing was written"
         return ""
 
     async def _attempt(self) -> bool:
         """Ask a majority once, and return whether this site has caught up with it within `failover-timeout`."""
-        placement = self._placement
-        home = placement.exact_home
+        directory = self._directory
+        home = directory.exact_home
         if home is None:
             return True
-        if (terms := placement.current.get(home)) is None:
+        if (terms := directory.current.get(home)) is None:
             return False
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._config.failover_timeout / 1000):
                 highest = await self._highest_of_majority(terms)
-                while highest is not None and placement.current.get(home) is terms:
+                while highest is not None and directory.current.get(home) is terms:
                     if terms.log.applied >= highest:
                         return True
                     await self._sites.arrival()
@@ -189,5 +186,5 @@ class ExactReads:
 
     def answer(self, log: LogId) -> bytes:
         """Return the reply to `AskHighest`. A site that does not vote may have forgotten entries, and names none."""
-        terms = self._placement.logs.get(log)
+        terms = self._directory.logs.get(log)
         return calls.encode(terms.highest if terms is not None and terms.votes else None)

@@ -29,16 +29,11 @@ from causalcast.waiting import QUICK_POLL_S, poll_until
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.homes.pending import PendingRequests
-    from causalcast.store.engine.homes.placement import Placement
     from causalcast.store.engine.homes.terms import HomeTerms
-    from causalcast.store.engine.keys.eviction import KeyEviction
-    from causalcast.store.engine.writer import SiteWriter
+    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.lua.runner import Scripts
     from causalcast.store.lua.trial import Trials
 
@@ -62,30 +57,23 @@ class HomeServing:
 
     def __init__(
         self,
-        engine: Engine,
-        replica: SiteReplica,
-        sites: SiteGroup,
-        config: Config,
-        name: str,
-        databases: Databases,
-        writer: SiteWriter,
-        placement: Placement,
+        core: SiteCore,
+        runner: CommandRunner,
+        directory: HomeDirectory,
         staging: Staging,
-        eviction: KeyEviction,
         scripts: Scripts,
         trials: Trials,
         pending: PendingRequests,
     ) -> None:
-        self._engine = engine
-        self._replica = replica
-        self._sites = sites
-        self._config = config
-        self._name = name
-        self._databases = databases
-        self._writer = writer
-        self._placement = placement
+        self._runner = runner
+        self._replica = core.replica
+        self._sites = core.sites
+        self._config = core.config
+        self._name = core.name
+        self._databases = core.databases
+        self._writer = core.writer
+        self._directory = directory
         self._staging = staging
-        self._eviction = eviction
         self._scripts = scripts
         self._trials = trials
         self._pending = pending
@@ -98,20 +86,17 @@ class HomeServing:
 
     def propose(self) -> None:
         """Send the entries that are due from this site, and drop the inboxes of ended terms."""
-        logs = self._placement.logs
+        logs = self._directory.logs
         for log, term in list(self._inboxes):
             if log not in logs or term != logs[log].log.promised:
                 del self._inboxes[log, term]
-        for terms in self._placement.current.values():
+        for terms in self._directory.current.values():
             if terms.may_append and not terms.single:
                 inbox = self._inbox(terms)
                 if inbox.requests or inbox.expired or terms.log.suspicions:
-                    self._staging.has_memory = self._makes_room()
+                    # Within an entry no ordinary key may be evicted.
+                    self._staging.has_memory = not self._config.maxmemory or self._runner.make_room()
                     self._staging.append(terms, inbox, self._run_request)
-
-    def _makes_room(self) -> bool:
-        """Evict keys before an entry is made, within which none may go. Returns whether memory is below its limit."""
-        return not self._config.maxmemory or (not self._sites.refusal() and self._eviction.make_room())
 
     def _inbox(self, terms: HomeTerms) -> Inbox:
         return self._inboxes[terms.log.id, terms.log.promised]
@@ -121,9 +106,9 @@ class HomeServing:
 
         If this site leads a home with several sites, the key is removed in the next entry.
         """
-        if (terms := self._placement.current.get(home)) and terms.leads and not terms.single:
+        if (terms := self._directory.current.get(home)) and terms.leads and not terms.single:
             self._inbox(terms).expired[name] = None
-        return self._placement.is_direct(home)
+        return self._directory.is_direct(home)
 
     def serve(self, waiting: WaitingRequest) -> None:
         """Run a request, or keep it for the next entry, if it is meant for this site and its present term.
@@ -131,13 +116,13 @@ class HomeServing:
         Any other request is dropped. Its sender notices that the term has ended, and sends it again.
         """
         request = waiting.forward
-        placement = self._placement
+        directory = self._directory
         if request.term is None:
-            is_outdated = placement.table is not None and not is_replay(request)  # with a table, a request names a term
+            is_outdated = directory.table is not None and not is_replay(request)  # with a table, a request names a term
             if request.home != self._name or is_outdated:
                 return
         else:
-            terms = placement.current.get(request.home)
+            terms = directory.current.get(request.home)
             if not terms or not terms.leads:
                 return
             names_current_term = request.term == (terms.log.id.version, terms.log.promised)
@@ -157,7 +142,7 @@ class HomeServing:
         (request, origin, tried) = waiting
         self._scripts.hurried = not tried
         try:
-            with self._engine.atomic():
+            with self._runner.atomic():
                 late = self._replica.now > request.not_after_ms
                 self._reply(
                     ForwardAnswer(origin, request.number, None, None, []) if late else self.answer(request, origin)
@@ -246,8 +231,8 @@ class HomeServing:
 
     def _run(self, request: Forward, origin: str) -> Reply:
         """Run the first command or transaction of a request, and return its reply."""
-        client = RemoteClient(self._engine, request, origin)
-        return self._engine.execute(client, client.first_command(request, self._databases))
+        client = RemoteClient(self._runner, request, origin)
+        return self._runner.execute(client, client.first_command(request, self._databases))
 
     def _run_more(self, request: Forward, origin: str, size: int) -> list[bytes]:
         """Run a prefix of `request.more` within `atomic`, and return its replies. `size` is that of the first reply.
@@ -258,7 +243,7 @@ class HomeServing:
         replies: list[bytes] = []
         if not request.more:
             return replies
-        client = RemoteClient(self._engine, request, origin)
+        client = RemoteClient(self._runner, request, origin)
         batch = self._replica.batch
         ends = time.thread_time() + MAX_REQUEST_S
         self._scripts.hurried = True
@@ -266,9 +251,9 @@ class HomeServing:
             for unit in request.more:
                 if len(batch) + size > MAX_REQUEST_BYTES or time.thread_time() > ends:
                     break
-                with self._engine.atomic():
+                with self._runner.atomic():
                     mark = self._replica.mark()
-                    encoded = [encode(self._engine.execute(client, args), request.resp3) for args in unit]
+                    encoded = [encode(self._runner.execute(client, args), request.resp3) for args in unit]
                     self._staging.require_own(mark)
                     size += sum(map(len, encoded))
                     if len(batch) + size > self._replica.value_limit:

@@ -38,7 +38,7 @@ from causalcast.store.data.operations import (
     name_of,
     unpack_operations,
 )
-from causalcast.store.data.replication.replica import BATCH_BYTES, SiteReplica
+from causalcast.store.data.replication.replica import BATCH_BYTES
 from causalcast.store.data.types.values import Value
 from causalcast.store.engine.homes.library_homes import preset_advice
 from causalcast.store.errors import AbortError, TooLargeError, shown
@@ -49,12 +49,9 @@ if TYPE_CHECKING:
 
     from causalcast.store.data.database import Database
     from causalcast.store.data.operations import HomeEntry
-    from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.group.sites import SiteGroup
-    from causalcast.store.engine.homes.placement import Placement
+    from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.homes.terms import HomeTerms
-    from causalcast.store.engine.notifications.pubsub import PubSub
-    from causalcast.store.engine.writer import SiteWriter
 
 logger = logging.getLogger("causalcast")
 
@@ -141,33 +138,25 @@ class Staging:
     """
 
     def __init__(
-        self,
-        replica: SiteReplica,
-        sites: SiteGroup,
-        name: str,
-        pubsub: PubSub,
-        databases: Databases,
-        writer: SiteWriter,
-        placement: Placement,
-        atomic: Callable[[], AbstractContextManager[None]],
+        self, core: SiteCore, directory: HomeDirectory, atomic: Callable[[], AbstractContextManager[None]]
     ) -> None:
-        self._replica = replica
-        self._sites = sites
-        self._name = name
-        self._pubsub = pubsub
-        self._databases = databases
-        self._writer = writer
-        self._placement = placement
+        self._replica = core.replica
+        self._sites = core.sites
+        self._name = core.name
+        self._pubsub = core.pubsub
+        self._databases = core.databases
+        self._writer = core.writer
+        self._directory = directory
         self._atomic = atomic
         self.home: str | None = None
         """The home for which an entry is being made, if one is."""
         self.has_memory = True
         """Whether eviction could make room before that entry. Within an entry no ordinary key may be evicted."""
-        identity = replica.identity
-        row = replica.own_rows.get(_CLOCKS_ROW)
+        identity = core.replica.identity
+        row = core.replica.own_rows.get(_CLOCKS_ROW)
         self._clocks = msgspec.msgpack.decode(row, type=_Clocks) if row else _Clocks(identity)
         if self._clocks.owner != identity:  # for a joiner, all has arrived just now
-            leads = {each: (then, replica.now - then) for each, (then, _) in self._clocks.leads.items()}
+            leads = {each: (then, core.replica.now - then) for each, (then, _) in self._clocks.leads.items()}
             self._clocks = _Clocks(identity, leads, self._clocks.masters)
             self._save()
 
@@ -182,7 +171,7 @@ class Staging:
         leads = self._clocks.leads
         lead = self._replica.now - wall_ms
         if origin not in leads:
-            entries = (staged.entry for terms in self._placement.logs.values() for staged in terms.log.staged.values())
+            entries = (staged.entry for terms in self._directory.logs.values() for staged in terms.log.staged.values())
             needed = {*self._sites.others(), *self._clocks.masters.values(), self._replica.identity}
             for gone in leads.keys() - needed - {_decode_content(each.content).origin for each in entries}:
                 del leads[gone]
@@ -252,7 +241,7 @@ class Staging:
         batch = self._replica.begin()
         self.heard(replica.identity, replica.now)
         timestamp = batch.origin, batch.counter, batch.clock, batch.epoch
-        patterns = [each for each, home in self._placement.patterns if home == terms.log.id.home and not terms.leads]
+        patterns = [each for each, home in self._directory.patterns if home == terms.log.id.home and not terms.leads]
         return msgspec.msgpack.encode(_Content(*timestamp, replica.now, msgspec.Raw(replica.since(mark)), patterns))
 
     def require_own(self, mark: tuple[int, int]) -> None:
@@ -281,16 +270,16 @@ class Staging:
         """Whether the entry that is being made may write a key, or a library of functions."""
         if database_of(name) == LIBRARIES:
             return self.is_exact
-        return database_of(name) < DATABASES and self._placement.of(key_of(name)) == self.home
+        return database_of(name) < DATABASES and self._directory.of(key_of(name)) == self.home
 
     def _owns_all(self, database: int) -> bool:
         """Whether the entry that is being made may empty a database."""
-        return self.is_exact and (database == LIBRARIES or self._placement.is_one_home)
+        return self.is_exact and (database == LIBRARIES or self._directory.is_one_home)
 
     @property
     def is_exact(self) -> bool:
         """Whether an entry of the exact home is being made."""
-        return self.home is not None and self.home == self._placement.exact_home
+        return self.home is not None and self.home == self._directory.exact_home
 
     def share_script(self, source: bytes | None) -> bool:
         """Have every site load a script, or with `None` forget all, if `is_exact`. Returns whether they will."""
@@ -308,9 +297,9 @@ class Staging:
         clocks = self._clocks
         nearest: list[tuple[int, Name, int, tuple[bytes, ...]]] = []
         """Deadline, key, the difference of the clocks, and the field if it is that of one."""
-        patterns = [pattern for pattern, _ in self._placement.patterns]
+        patterns = [pattern for pattern, _ in self._directory.patterns]
         by_origin: dict[str, set[bytes]] = {}
-        for pattern, listed in self._placement.patterns:
+        for pattern, listed in self._directory.patterns:
             origin = master or clocks.masters.get(pattern)
             if listed == home and origin and origin != replica.identity:
                 by_origin.setdefault(origin, set()).add(pattern)
@@ -366,7 +355,7 @@ class Staging:
             self._sites.applied(names, flushed)
         if content.patterns:
             masters = self._clocks.masters
-            kept = {pattern: masters[pattern] for pattern, _ in self._placement.patterns if pattern in masters}
+            kept = {pattern: masters[pattern] for pattern, _ in self._directory.patterns if pattern in masters}
             self._clocks.masters = kept | dict.fromkeys(content.patterns, content.origin)
             self._save()
         return content.wall_ms, answers

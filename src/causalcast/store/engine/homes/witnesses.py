@@ -20,9 +20,7 @@ from causalcast import member_name
 
 if TYPE_CHECKING:
     from causalcast import Tag
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.group.neighbours import Neighbours
-    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.core import SiteCore
 
 logger = logging.getLogger("causalcast")
 
@@ -40,18 +38,18 @@ class _StoredWitnesses(msgspec.Struct, array_like=True):
 class Witnesses:
     """The witnesses of one site, and whether the site still waits for one of them."""
 
-    def __init__(self, replica: SiteReplica, sites: SiteGroup, name: str, neighbours: Neighbours) -> None:
-        self._replica = replica
-        self._sites = sites
-        self._name = name
-        self._neighbours = neighbours
-        row = replica.own_rows.get(_ROW)
+    def __init__(self, core: SiteCore) -> None:
+        self._replica = core.replica
+        self._sites = core.sites
+        self._name = core.name
+        self._neighbours = core.neighbours
+        row = core.replica.own_rows.get(_ROW)
         stored = msgspec.msgpack.decode(row, type=_StoredWitnesses) if row else _StoredWitnesses("")
-        self._recorded = stored.witnesses if stored.owner == replica.identity else []
+        self._recorded = stored.witnesses if stored.owner == core.replica.identity else []
         self.awaited = list(self._recorded)
         """The site abstains until one of these identities confirms its history. Empty if the site votes."""
-        self._first_dot = replica.identity, replica.timeline.seen.get(replica.identity, 0) + 1
-        self._started = replica.now
+        self._first_dot = core.replica.identity, core.replica.timeline.seen.get(core.replica.identity, 0) + 1
+        self._started = core.replica.now
         self._has_warned = False
         self._is_ending = False
 

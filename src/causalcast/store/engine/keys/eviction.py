@@ -13,15 +13,12 @@ from causalcast.store.data.keys.shards import SHARDS
 from causalcast.store.data.operations import Name, key_of
 
 if TYPE_CHECKING:
-    from causalcast.store.config import Config
     from causalcast.store.data.database import Database
-    from causalcast.store.data.replication.replica import SiteReplica
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.cursors import Cursors
-    from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.homes.placement import Placement
+    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.homes.staging import Staging
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.engine.writer import SiteWriter
 
 MAX_EVICTIONS: Final = 1000
 """The most keys that are evicted for one write. The following writes go on evicting."""
@@ -58,25 +55,17 @@ class KeyEviction:
     """
 
     def __init__(
-        self,
-        replica: SiteReplica,
-        config: Config,
-        cursors: Cursors,
-        places: PlaceDirectory,
-        databases: Databases,
-        writer: SiteWriter,
-        placement: Placement,
-        staging: Staging,
+        self, core: SiteCore, cursors: Cursors, places: PlaceDirectory, home_directory: HomeDirectory, staging: Staging
     ) -> None:
-        self._replica = replica
-        self._config = config
+        self._replica = core.replica
+        self._config = core.config
         self._cursors = cursors
         self._places = places
-        self._databases = databases
-        self._writer = writer
-        self._placement = placement
+        self._databases = core.databases
+        self._writer = core.writer
+        self._home_directory = home_directory
         self._staging = staging
-        self._started = replica.now
+        self._started = core.replica.now
         self._records: list[dict[Name, int]] = [{} for _ in range(SHARDS)]
         """By shard and key, one integer: the time of the last use, the bit `_UNREPORTED`, and in the lowest byte a
         logarithmic count of uses."""
@@ -88,6 +77,14 @@ class KeyEviction:
         self._next_shard = 0
         self._filled: list[Database] = []
         """The databases that had keys at the last survey."""
+        self.evicted = 0
+
+    def stats_fields(self) -> dict[str, int]:
+        """Return for INFO how many keys this site has evicted."""
+        return {"evicted_keys": self.evicted}
+
+    def reset_stats(self) -> None:
+        """Set the count of evicted keys to 0."""
         self.evicted = 0
 
     def use_key(self, name: Name, counted: bool) -> None:
@@ -182,7 +179,7 @@ class KeyEviction:
                 if not (names := next(filter(None, map(self._candidates, [scope] * _SAMPLINGS)), [])):
                     # The exact home evicts its keys within its next entry.
                     may_go = any(db.values if scope == "allkeys" else db.deadlines for db in self._filled)
-                    return may_go and self._placement.exact_home is not None
+                    return may_go and self._home_directory.exact_home is not None
             name = min(names, key=partial(self._worth, order))
             self._writer.make_way()
             self._databases.of(name).delete(key_of(name))
@@ -200,11 +197,11 @@ class KeyEviction:
         else:
             picks = [cursors.pick(db.deadlines) for db in self._filled if db.deadlines for _ in samples]
         if self._staging.home:
-            return [name for name in picks if self._placement.of(key_of(name)) == self._staging.home]
+            return [name for name in picks if self._home_directory.of(key_of(name)) == self._staging.home]
         return [
             name
             for name in picks
-            if (not (home := self._placement.of(key_of(name))) or self._placement.is_direct(home))
+            if (not (home := self._home_directory.of(key_of(name))) or self._home_directory.is_direct(home))
             and self._places.may_write(name)
         ]
 

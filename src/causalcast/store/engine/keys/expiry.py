@@ -16,13 +16,10 @@ from causalcast.store.errors import TooLargeError
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.group.sites import SiteGroup
-    from causalcast.store.engine.homes.placement import Placement
+    from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.homes.serving import HomeServing
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.engine.writer import SiteWriter
 
 
 RECHECK_MS: Final = 5000
@@ -33,23 +30,15 @@ class Expiry:
     """Decides which site removes what has expired. Reads do not wait for that: each site hides it by its own clock."""
 
     def __init__(
-        self,
-        replica: SiteReplica,
-        sites: SiteGroup,
-        name: str,
-        places: PlaceDirectory,
-        databases: Databases,
-        writer: SiteWriter,
-        placement: Placement,
-        home_serving: HomeServing,
+        self, core: SiteCore, places: PlaceDirectory, home_directory: HomeDirectory, home_serving: HomeServing
     ) -> None:
-        self._replica = replica
-        self._sites = sites
-        self._name = name
+        self._replica = core.replica
+        self._sites = core.sites
+        self._name = core.name
         self._places = places
-        self._databases = databases
-        self._writer = writer
-        self._placement = placement
+        self._databases = core.databases
+        self._writer = core.writer
+        self._home_directory = home_directory
         self._home_serving = home_serving
 
     def has_due(self, now_ms: int) -> bool:
@@ -96,7 +85,7 @@ class Expiry:
         """Whether this site is the one of the `present` sites that removes an expired key now."""
         if not self._places.may_write(name):
             return False
-        if home := self._placement.of(key_of(name)):
+        if home := self._home_directory.of(key_of(name)):
             return self._home_serving.expires(home, name)
         author = dot_of(self._replica.keyspace.lease(name))[0]
         able = self._able(name, present)
@@ -117,7 +106,7 @@ class Expiry:
         lead = max(keyspace.field_timers.leads.get(each, 0) for each in present)
         while most > 0 and (name := keyspace.field_timers.due(now)):
             db = self._databases.of(name)
-            home = self._placement.of(key_of(name))
+            home = self._home_directory.of(key_of(name))
             removed = 0
             is_first = self._places.may_write(name) and member_name(min(self._able(name, present))) == self._name
             # The hidden key of a large move must be the same at every site, so only its author writes it.

@@ -30,13 +30,10 @@ if TYPE_CHECKING:
 
     from causalcast.store.data.database import Database
     from causalcast.store.engine.client import Client
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.group.formats import Formats
-    from causalcast.store.engine.group.sites import SiteGroup
-    from causalcast.store.engine.homes.staging import Staging
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.engine.writer import SiteWriter
+    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.resp import Arguments, Reply
 
 MAX_SENT_AT_ONCE: Final = 1000
@@ -124,27 +121,15 @@ def _size_of(fields: list[bytes], items: Any) -> int:
 class LargeMoves:
     """The large moves of one site."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        replica: SiteReplica,
-        sites: SiteGroup,
-        run_id: str,
-        formats: Formats,
-        places: PlaceDirectory,
-        databases: Databases,
-        writer: SiteWriter,
-        staging: Staging,
-    ) -> None:
-        self._engine = engine
-        self._replica = replica
-        self._sites = sites
-        self._run_id = run_id
-        self._formats = formats
+    def __init__(self, core: SiteCore, runner: CommandRunner, places: PlaceDirectory) -> None:
+        self._runner = runner
+        self._replica = core.replica
+        self._sites = core.sites
+        self._run_id = core.run_id
+        self._formats = core.formats
         self._places = places
-        self._databases = databases
-        self._writer = writer
-        self._staging = staging
+        self._databases = core.databases
+        self._writer = core.writer
         self.caller: Client | None = None
         """The client whose request is running, if that can be rolled back and wait."""
         self._running: list[LargeMove] = []
@@ -171,7 +156,7 @@ class LargeMoves:
         name = source.name(key)
         keyspace = self._replica.keyspace
         value = source.values.get(name)
-        is_written_by_entry = self._staging.home is not None
+        is_written_by_entry = self._runner.is_making_entry()
         if is_written_by_entry or not isinstance(value, Value) or isinstance(value, String):
             return False
         is_small = len(value) <= MAX_SENT_AT_ONCE and value.size <= BATCH_BYTES
@@ -217,13 +202,13 @@ class LargeMoves:
         try:
             while isinstance(value, Value) and large.valid and not large.done:
                 await self._step(large)
-            reply = self._engine.execute_again(client, args)
+            reply = self._runner.execute_again(client, args)
             while isinstance(reply, Wait):
                 reply = await reply.start()
             return reply
         except ReplyError:
             if client.queued is not None:
-                self._engine.end_transaction(client)
+                self._runner.end_transaction(client)
             raise
         finally:
             self._attempts.pop(client, None)

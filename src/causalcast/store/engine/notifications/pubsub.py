@@ -58,6 +58,10 @@ class Outbox:
         self._spent = 0
         self._warned = False
 
+    def causal_fields(self) -> dict[str, int]:
+        """Return the counts of messages for the section `causal` of INFO."""
+        return {"held_messages": len(self.delayed), "dropped_messages": self.dropped}
+
     def put(self, publish: Publish, *, later: bool = False) -> None:
         """Add a message to the batch, or delay it; with `later` it is always delayed. Raises `TooLargeError`."""
         replica = self._replica
@@ -147,6 +151,13 @@ class PubSub:
         self.due: list[tuple[Client, Push]] = []
         """The messages that the `SiteWriter` hands to their subscribers at the end of the step."""
         self.outbox = Outbox(replica)
+
+    def stats_fields(self) -> dict[str, int]:
+        """Return for INFO how many channels and patterns have subscribers at this site."""
+        return {"pubsub_channels": len(self.subscribers[CHANNEL]), "pubsub_patterns": len(self.subscribers[PATTERN])}
+
+    def reset_stats(self) -> None:
+        """Do nothing, since both fields describe the present."""
 
     def subscribe(self, client: Client, kind: int, channel: bytes) -> None:
         """Subscribe a client to a channel, pattern or shard channel."""

@@ -113,6 +113,17 @@ class Tracking:
         self._configure()
         return tracker
 
+    def stats_fields(self) -> dict[str, int]:
+        """Return the size of the table of tracked keys for INFO."""
+        return {
+            "tracking_total_keys": len(self.readers),
+            "tracking_total_items": self.items,
+            "tracking_total_prefixes": len(self.prefixes),
+        }
+
+    def reset_stats(self) -> None:
+        """Do nothing, since all fields describe the present."""
+
     def stop(self, client: Client) -> None:
         """Turn tracking off for a client, if it is on."""
         if (tracker := self.trackers.pop(client, None)) is None:

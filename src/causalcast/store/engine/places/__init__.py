@@ -5,5 +5,5 @@ where a request runs. `forwarding` takes a request to a holder, where `serving` 
 connection remembers of that.
 
 `moving` changes a place. `custody` lets no last copy of a key go, and `claims` has the values that it goes by. `duties`
-says what a site still owes. `sealing` lets batches pass through other sites, with `ciphers`.
+says what a site still owes. `sealing` lets batches pass through other sites, with `ciphers`. `parts` makes them all.
 """

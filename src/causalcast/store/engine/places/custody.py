@@ -35,14 +35,9 @@ from causalcast.waiting import SLOW_POLL_S, poll_until
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable
 
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.group.peers import Peers
-    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.places.directory import PlaceDirectory
     from causalcast.store.engine.places.table import PlaceTable
-    from causalcast.store.engine.writer import SiteWriter
 
 logger = logging.getLogger("causalcast")
 T = TypeVar("T")
@@ -65,30 +60,23 @@ class Custody:
 
     def __init__(
         self,
-        replica: SiteReplica,
-        sites: SiteGroup,
-        config: Config,
-        name: str,
-        run_id: str,
-        peers: Peers,
+        core: SiteCore,
         places: PlaceDirectory,
-        databases: Databases,
-        writer: SiteWriter,
         calls: SiteCalls,
         atomic: Callable[[], AbstractContextManager[None]],
     ) -> None:
-        self._replica = replica
-        self._sites = sites
-        self._config = config
-        self._name = name
-        self._run_id = run_id
-        self._peers = peers
+        self._replica = core.replica
+        self._sites = core.sites
+        self._config = core.config
+        self._name = core.name
+        self._run_id = core.run_id
+        self._peers = core.peers
         self._places = places
-        self._databases = databases
-        self._writer = writer
+        self._databases = core.databases
+        self._writer = core.writer
         self._calls = calls
         self._atomic = atomic
-        self._debts = load_debts(replica)
+        self._debts = load_debts(core.replica)
         self._copies: dict[str, Label | None] = {}
         """The kept copies by their files. One that cannot be read has no label."""
         self._orphaned_at: dict[Place, float] = {}

@@ -49,12 +49,11 @@ class PlaceDirectory:
     site writes a key while it `is_frozen`. The rows of keys with a place are withheld from joiners.
     """
 
-    def __init__(
-        self, replica: SiteReplica, sites: SiteGroup, name: str, sealing: Sealing, flags: Sequence[Place]
-    ) -> None:
+    def __init__(self, replica: SiteReplica, sites: SiteGroup, flags: Sequence[Place]) -> None:
+        name = member_name(replica.identity)
         self._replica = replica
         self._sites = sites
-        self._sealing = sealing
+        self.sealing = Sealing(replica, sites, name)
         self._me = replica.identity
         self.flags = list(flags)
         """The places of this site's `--place` and `--strict-place`."""
@@ -118,12 +117,12 @@ class PlaceDirectory:
         self.running = None
         self._replica.address(())
         self._replica.addressing = self._audience if stored.places else None
-        self._sealing.arrange(self.table)
+        self.sealing.arrange(self.table)
         if before.by_pattern.keys() != self.table.by_pattern.keys():
             self._withhold_rows()
 
     def _withhold_rows(self) -> None:
-        has_private_rows = self.table.places or self._sealing.public_key
+        has_private_rows = self.table.places or self.sealing.public_key
         self._replica.own_rows.withhold(partial(_is_private, self.table) if has_private_rows else None)
 
     def take(self, change: PlaceChange, giver: str) -> None:

@@ -11,8 +11,7 @@ if TYPE_CHECKING:
     from causalcast.store.data.operations import (
         Place,
     )
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.places.custody import Custody
     from causalcast.store.engine.places.directory import PlaceDirectory
 
@@ -20,12 +19,10 @@ if TYPE_CHECKING:
 class PlaceDuties:
     """Reads the table of places and the kept copies of one site, and changes nothing."""
 
-    def __init__(
-        self, replica: SiteReplica, sites: SiteGroup, name: str, places: PlaceDirectory, custody: Custody
-    ) -> None:
-        self._replica = replica
-        self._sites = sites
-        self._name = name
+    def __init__(self, core: SiteCore, places: PlaceDirectory, custody: Custody) -> None:
+        self._replica = core.replica
+        self._sites = core.sites
+        self._name = core.name
         self._places = places
         self._custody = custody
 
@@ -61,8 +58,8 @@ class PlaceDuties:
                 return f"it makes the place '{shown(place.pattern)}'"
         return ""
 
-    def summary(self) -> dict[str, int]:
-        """Return the counts of places for INFO."""
+    def causal_fields(self) -> dict[str, int]:
+        """Return the counts of places for the section `causal` of INFO."""
         places = self._places.table.places
         reached = {self._replica.identity, *self._sites.connected()}
         return {

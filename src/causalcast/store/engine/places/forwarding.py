@@ -16,24 +16,17 @@ from causalcast.store.commands.types.streams import MAX_FOLLOWED_STREAMS
 from causalcast.store.data.operations import LACKS_SCRIPT, NEVER, Name, Place
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.places.session import PlaceSession, asked_holders, session_of
-from causalcast.store.engine.remote.calls import MOVED, Execute, Result, SiteCalls, dump_followed, load_followed
-from causalcast.store.engine.remote.requests import Requests, drop, send_with_scripts
+from causalcast.store.engine.remote.calls import MOVED, Execute, Result, dump_followed, load_followed
+from causalcast.store.engine.remote.requests import drop, send_with_scripts
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.resp import NULL_ARRAY, Encoded
 
 if TYPE_CHECKING:
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.client import Client
-    from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.group.peers import Peers
-    from causalcast.store.engine.group.sites import SiteGroup
-    from causalcast.store.engine.notifications.tracking import Tracking
-    from causalcast.store.engine.notifications.waiting import WaitingClients
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.engine.remote.draining import Draining
-    from causalcast.store.engine.statistics import Statistics
-    from causalcast.store.engine.writer import SiteWriter
+    from causalcast.store.engine.remote.parts import Remote
+    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.resp import Arguments, Reply
     from causalcast.store.table import Command
 
@@ -49,35 +42,20 @@ def request_of(client: Client, steps: list[tuple[Command, Arguments]]) -> Argume
 class PlaceForwarding:
     """The requests of one site's clients for places that it does not hold."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        replica: SiteReplica,
-        sites: SiteGroup,
-        config: Config,
-        peers: Peers,
-        statistics: Statistics,
-        places: PlaceDirectory,
-        waiting: WaitingClients,
-        tracking: Tracking,
-        writer: SiteWriter,
-        draining: Draining,
-        calls: SiteCalls,
-        requests: Requests,
-    ) -> None:
-        self._engine = engine
-        self._replica = replica
-        self._sites = sites
-        self._config = config
-        self._peers = peers
-        self._statistics = statistics
+    def __init__(self, core: SiteCore, runner: CommandRunner, places: PlaceDirectory, remote: Remote) -> None:
+        self._runner = runner
+        self._replica = core.replica
+        self._sites = core.sites
+        self._config = core.config
+        self._peers = core.peers
+        self._statistics = core.statistics
         self._places = places
-        self._waiting = waiting
-        self._tracking = tracking
-        self._writer = writer
-        self._draining = draining
-        self._calls = calls
-        self._requests = requests
+        self._waiting = core.waiting
+        self._tracking = core.tracking
+        self._writer = core.writer
+        self._draining = remote.draining
+        self._calls = remote.calls
+        self._requests = remote.requests
         self._failed: dict[str, float] = {}
         """By holder, when it last refused a request or gave no answer."""
 
@@ -107,13 +85,13 @@ class PlaceForwarding:
             # The holder has the other watched keys too, and has applied what this site has.
             request.watched = self._requests.watched_digests(client, session.digests)
             if client.disturbed:
-                self._engine.end_transaction(client)
+                self._runner.end_transaction(client)
                 return NULL_ARRAY
         watches = client.queued is None and steps[0][0].name == "watch"
         if not (blocks or watches):
             self._requests.gather(client, request, sources, partial(self._belongs, place))
         writes = any(
-            self._engine.command(args).replicates for unit in (request.commands, *request.more) for args in unit
+            self._runner.command(args).replicates for unit in (request.commands, *request.more) for args in unit
         )
         execute = Execute(request, place.holders)
         if client.followed_streams:
@@ -123,15 +101,15 @@ class PlaceForwarding:
             site, result = await self._ask(place, execute, sources, writes=writes, blocks=blocks)
         except ReplyError as error:
             if client.queued is not None:
-                self._engine.end_transaction(client)
+                self._runner.end_transaction(client)
             return self._requests.refuse_all(client, request, error)
         self._writer.begin()  # whoever hands out the reply ends the step
         replies = result.replies
         has_moved = not replies or (watches and self._places.place_of(steps) != place)
         if has_moved:
-            return self._engine.execute(client, request_of(client, steps))
+            return self._runner.execute(client, request_of(client, steps))
         if client.queued is not None:
-            self._engine.end_transaction(client)
+            self._runner.end_transaction(client)
         client.followed_streams |= load_followed(result.followed)
         while len(client.followed_streams) > MAX_FOLLOWED_STREAMS:
             del client.followed_streams[next(iter(client.followed_streams))]

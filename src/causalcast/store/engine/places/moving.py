@@ -42,15 +42,9 @@ from causalcast.waiting import poll_until
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator
 
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.group.formats import Formats
-    from causalcast.store.engine.group.peers import Peers
-    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.places.custody import Custody
     from causalcast.store.engine.places.routing import PlaceRouter
-    from causalcast.store.engine.writer import SiteWriter
 
 
 logger = logging.getLogger("causalcast")
@@ -99,37 +93,30 @@ class Moving:
 
     def __init__(
         self,
-        replica: SiteReplica,
-        sites: SiteGroup,
-        config: Config,
-        run_id: str,
-        peers: Peers,
-        formats: Formats,
+        core: SiteCore,
         places: PlaceDirectory,
-        databases: Databases,
-        writer: SiteWriter,
         calls: SiteCalls,
         custody: Custody,
         place_router: PlaceRouter,
         configure: Callable[[], None],
         home_patterns: Callable[[], list[bytes]],
     ) -> None:
-        self._replica = replica
-        self._sites = sites
-        self._config = config
-        self._run_id = run_id
-        self._peers = peers
-        self._formats = formats
+        self._replica = core.replica
+        self._sites = core.sites
+        self._config = core.config
+        self._run_id = core.run_id
+        self._peers = core.peers
+        self._formats = core.formats
         self._places = places
-        self._databases = databases
-        self._writer = writer
+        self._databases = core.databases
+        self._writer = core.writer
         self._calls = calls
         self._custody = custody
         self._place_router = place_router
         self._configure = configure
         self._home_patterns = home_patterns
-        self._me = replica.identity
-        self._keyspace = replica.keyspace
+        self._me = core.replica.identity
+        self._keyspace = core.replica.keyspace
         self._may_have_foreign_keys = places.had_row
         self._removing = asyncio.Lock()
         self._is_reviving = False

@@ -13,13 +13,11 @@ from causalcast.store.engine.places.session import session_of
 from causalcast.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.client import Client
-    from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.notifications.tracking import Tracking
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.places.directory import PlaceDirectory
     from causalcast.store.engine.places.table import PlaceTable
+    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.resp import Arguments, Reply
     from causalcast.store.table import Command
 
@@ -29,21 +27,18 @@ class PlaceRouter:
 
     def __init__(
         self,
-        engine: Engine,
-        replica: SiteReplica,
-        config: Config,
-        clients: dict[int, Client],
+        core: SiteCore,
+        runner: CommandRunner,
         places: PlaceDirectory,
-        tracking: Tracking,
         place_serving: PlaceServing,
         place_forwarding: PlaceForwarding,
     ) -> None:
-        self._engine = engine
-        self._replica = replica
-        self._config = config
-        self._clients = clients
+        self._runner = runner
+        self._replica = core.replica
+        self._config = core.config
+        self._clients = core.clients
         self._places = places
-        self._tracking = tracking
+        self._tracking = core.tracking
         self._place_serving = place_serving
         self._place_forwarding = place_forwarding
 
@@ -67,9 +62,9 @@ class PlaceRouter:
         limit = time.monotonic() + self._config.home_timeout / 1000
         await poll_until(lambda: self._places.frozen_key(steps) is None, every_s=QUICK_POLL_S, deadline=limit)
         if (key := self._places.frozen_key(steps)) is not None:
-            entry = self._engine.command(request_of(client, steps))
-            return self._engine.reject(client, entry, self._places.frozen_error(key))
-        return self._engine.execute_again(client, request_of(client, steps))
+            entry = self._runner.command(request_of(client, steps))
+            return self._runner.reject(client, entry, self._places.frozen_error(key))
+        return self._runner.execute_again(client, request_of(client, steps))
 
     def follow_table(self, before: PlaceTable) -> None:
         """Empty the clients' caches, and have the clients that watch or await a key whose place has changed go to its

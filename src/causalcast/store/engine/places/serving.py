@@ -10,20 +10,17 @@ from causalcast.store.data.operations import LACKS_SCRIPT, Forward
 from causalcast.store.engine.client import Block, Wait
 from causalcast.store.engine.places.session import PlaceSession
 from causalcast.store.engine.remote import calls
-from causalcast.store.engine.remote.calls import MOVED, Execute, Result, SiteCalls
+from causalcast.store.engine.remote.calls import MOVED, Execute, Result
 from causalcast.store.engine.remote.execution import RemoteClient, load_scripts
 from causalcast.store.engine.remote.requests import MAX_REQUEST_BYTES
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import NULL_ARRAY, encode
 
 if TYPE_CHECKING:
-    from causalcast.store.config import Config
-    from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.notifications.waiting import WaitingClients
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.remote.draining import Draining
-    from causalcast.store.engine.writer import SiteWriter
-    from causalcast.store.lua.runner import Scripts
+    from causalcast.store.engine.remote.parts import Remote
+    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.resp import Arguments, Reply
 
 
@@ -48,12 +45,14 @@ def turn_away(reason: str = MOVED) -> Wait:
 class Guest(RemoteClient):
     """A client of another site, for the time of one call. Unlike a client at a home, it may wait and block here."""
 
-    def __init__(self, engine: Engine, execute: Execute, origin: str) -> None:
-        RemoteClient.__init__(self, engine, execute.forward, origin)
-        self._waiting = engine.waiting
-        self._draining = engine.draining
-        self._writer = engine.writer
-        self.id = next(engine.client_ids)
+    def __init__(
+        self, core: SiteCore, runner: CommandRunner, draining: Draining, execute: Execute, origin: str
+    ) -> None:
+        RemoteClient.__init__(self, runner, execute.forward, origin)
+        self._waiting = core.waiting
+        self._draining = draining
+        self._writer = core.writer
+        self.id = next(runner.client_ids)
         self.followed_streams = calls.load_followed(execute.followed)
         self.placed = PlaceSession(wrote=(execute.holders, self.db.replica.identity), guest_of=execute.holders)
         self._args: Arguments = []
@@ -105,25 +104,16 @@ class Guest(RemoteClient):
 class PlaceServing:
     """The requests that this site runs as a holder for the clients of other sites."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        config: Config,
-        databases: Databases,
-        waiting: WaitingClients,
-        writer: SiteWriter,
-        scripts: Scripts,
-        draining: Draining,
-        calls: SiteCalls,
-    ) -> None:
-        self._engine = engine
-        self._config = config
-        self._databases = databases
-        self._waiting = waiting
-        self._writer = writer
-        self._scripts = scripts
-        self._draining = draining
-        self._calls = calls
+    def __init__(self, core: SiteCore, runner: CommandRunner, remote: Remote) -> None:
+        self._core = core
+        self._runner = runner
+        self._config = core.config
+        self._databases = core.databases
+        self._waiting = core.waiting
+        self._writer = core.writer
+        self._scripts = remote.scripts
+        self._draining = remote.draining
+        self._calls = remote.calls
         self.guests: dict[Guest, None] = {}
 
     def dismiss(self) -> None:
@@ -143,7 +133,7 @@ class PlaceServing:
             return Result(_STOPPING if self._draining.begun else "it got the command too late")
         if not load_scripts(request, self._scripts):
             return Result(replies=[LACKS_SCRIPT])
-        guest = Guest(self._engine, execute, origin)
+        guest = Guest(self._core, self._runner, self._draining, execute, origin)
         self.guests[guest] = None
         replies: list[bytes] = []
         try:
@@ -153,7 +143,7 @@ class PlaceServing:
             return Result("" if replies else str(error), replies)
         finally:
             del self.guests[guest]
-            self._engine.release(guest)
+            self._runner.release(guest)
         return Result(replies=replies, followed=calls.dump_followed(guest.followed_streams, guest.followed_streams))
 
     async def _run(self, guest: Guest, request: Forward, replies: list[bytes]) -> None:

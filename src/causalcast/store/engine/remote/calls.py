@@ -22,10 +22,7 @@ from causalcast.store.data.types.groups import GroupPosition, load_position
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.group.sites import SiteGroup
-    from causalcast.store.engine.writer import SiteWriter
+    from causalcast.store.engine.core import SiteCore
 
 
 Cut: TypeAlias = dict[str, int]
@@ -136,11 +133,11 @@ def load_followed(followed: Followed) -> dict[Name, tuple[bytes, GroupPosition]]
 class SiteCalls:
     """The calls that one site makes."""
 
-    def __init__(self, replica: SiteReplica, sites: SiteGroup, config: Config, writer: SiteWriter) -> None:
-        self._replica = replica
-        self._sites = sites
-        self._config = config
-        self._writer = writer
+    def __init__(self, core: SiteCore) -> None:
+        self._replica = core.replica
+        self._sites = core.sites
+        self._config = core.config
+        self._writer = core.writer
 
     def cut(self) -> Cut:
         """Return the batches that this site has applied. Its open batch is among them.

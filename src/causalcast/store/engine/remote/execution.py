@@ -11,7 +11,7 @@ from causalcast.store.engine.client import Client
 if TYPE_CHECKING:
     from causalcast.store.data.operations import Forward
     from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.engine import Engine
+    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.lua.runner import Scripts
     from causalcast.store.resp import Arguments
 
@@ -24,8 +24,8 @@ def _user_with(rules: tuple[bytes, ...]) -> User:
 class RemoteClient(Client):
     """Stands for a client of the site `origin` during one request, with that client's rights, database and protocol."""
 
-    def __init__(self, engine: Engine, request: Forward, origin: str) -> None:
-        Client.__init__(self, engine, _user_with(tuple(request.rules)), request.database)
+    def __init__(self, runner: CommandRunner, request: Forward, origin: str) -> None:
+        Client.__init__(self, runner, _user_with(tuple(request.rules)), request.database)
         self.resp3 = request.resp3
         self.address = f"{origin}:0"
 

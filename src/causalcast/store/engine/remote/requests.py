@@ -20,11 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping
 
     from causalcast.store.data.operations import Name
-    from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.client import Client
-    from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.group.formats import Formats
-    from causalcast.store.engine.statistics import Statistics
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.lua.runner import Scripts
     from causalcast.store.table import Command
 
@@ -43,13 +40,11 @@ _ARGUMENT_BYTES: Final = 5
 class Requests:
     """Builds the requests of one site's clients."""
 
-    def __init__(
-        self, replica: SiteReplica, statistics: Statistics, formats: Formats, databases: Databases, scripts: Scripts
-    ) -> None:
-        self._replica = replica
-        self._statistics = statistics
-        self._formats = formats
-        self._databases = databases
+    def __init__(self, core: SiteCore, scripts: Scripts) -> None:
+        self._replica = core.replica
+        self._statistics = core.statistics
+        self._formats = core.formats
+        self._databases = core.databases
         self._scripts = scripts
 
     def prepare(

@@ -20,13 +20,10 @@ from causalcast.store.data.operations import (
 )
 
 if TYPE_CHECKING:
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.group.formats import Formats
-    from causalcast.store.engine.group.peers import Peers
-    from causalcast.store.engine.homes.placement import Placement
-    from causalcast.store.engine.homes.routing import Homes
+    from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.homes.directory import HomeDirectory
+    from causalcast.store.engine.homes.parts import Homes
     from causalcast.store.engine.places.sealing import Sealing
-    from causalcast.store.engine.writer import SiteWriter
     from causalcast.store.server.peers.readiness import Readiness
 
 logger = logging.getLogger("causalcast")
@@ -43,23 +40,15 @@ class Probes:
     """The probes of one site. All methods that send are called within a step of the writer."""
 
     def __init__(
-        self,
-        replica: SiteReplica,
-        peers: Peers,
-        formats: Formats,
-        sealing: Sealing,
-        placement: Placement,
-        homes: Homes,
-        writer: SiteWriter,
-        readiness: Readiness,
+        self, core: SiteCore, sealing: Sealing, home_directory: HomeDirectory, homes: Homes, readiness: Readiness
     ) -> None:
-        self._replica = replica
-        self._peers = peers
-        self._formats = formats
+        self._replica = core.replica
+        self._peers = core.peers
+        self._formats = core.formats
         self._sealing = sealing
-        self._placement = placement
+        self._home_directory = home_directory
         self._homes = homes
-        self._writer = writer
+        self._writer = core.writer
         self._readiness = readiness
         self.last_of: dict[str, SiteProbe] = {}
         """By name, the last probe of each other site."""
@@ -79,15 +68,15 @@ class Probes:
             if catch_up is not None:
                 catch_up.probed(now_ms, time.monotonic())
             self._writer.make_way()
-            self._replica.emit(SiteProbe(now_ms, NEWEST_FORMAT, self._placement.flags, self._sealing.public_key))
+            self._replica.emit(SiteProbe(now_ms, NEWEST_FORMAT, self._home_directory.flags, self._sealing.public_key))
         self._probed = connected
 
     def hear_probe(self, probe: SiteProbe, origin: str) -> None:
         """Take the probe of the site with that identity, and answer it."""
         name = member_name(origin)
         known = self.last_of.get(name)
-        placement = self._placement
-        if not placement.table and probe.homes not in (placement.flags, known and known.homes):
+        home_directory = self._home_directory
+        if not home_directory.table and probe.homes not in (home_directory.flags, known and known.homes):
             logger.warning("%s has other homes than %s: give every site the same --home", name, self._peers.own_name)
         self.last_of[name] = probe
         self._homes.probed(probe, origin)

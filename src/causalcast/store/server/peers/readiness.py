@@ -11,19 +11,18 @@ from __future__ import annotations
 import logging
 import math
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from causalcast.store.engine.info import as_field
 from causalcast.store.server.peers.catch_up import STANDSTILL_S, StartupCatchUp
 
 if TYPE_CHECKING:
     from causalcast import Group
     from causalcast.store.config import Config
-    from causalcast.store.engine.homes.placement import Placement
+    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.places.duties import PlaceDuties
     from causalcast.store.engine.places.moving import Moving
     from causalcast.store.server.peers.membership import SiteMembership
-
-    pass
 
 logger = logging.getLogger("causalcast")
 
@@ -36,14 +35,14 @@ class Readiness:
         group: Group,
         config: Config,
         membership: SiteMembership,
-        placement: Placement,
+        home_directory: HomeDirectory,
         place_duties: PlaceDuties,
         moving: Moving,
     ) -> None:
         self._group = group
         self._config = config
         self._membership = membership
-        self._placement = placement
+        self._home_directory = home_directory
         self._place_duties = place_duties
         self._moving = moving
         self.catch_up: StartupCatchUp | None = StartupCatchUp(time.monotonic())
@@ -54,6 +53,11 @@ class Readiness:
         self._began = time.monotonic()
         self._last_progress = self._began
         self._most_chunks = 0
+
+    def causal_fields(self) -> dict[str, Any]:
+        """Return what the site still lacks, for the section `causal` of INFO."""
+        behind_s = round(self.catch_up.behind_s, 3) if self.catch_up else 0
+        return {"unready": as_field(self.unmet), "behind_seconds": behind_s}
 
     def tick(self) -> bool:
         """Look at the site's duties and progress. Returns true once: when the site may begin to serve clients."""
@@ -68,7 +72,7 @@ class Readiness:
     def _update_duties(self, now: float) -> None:
         if self._has_been_ready:
             return
-        self.unmet = self._place_duties.unmet_duty() or self._placement.unmet_duty()
+        self.unmet = self._place_duties.unmet_duty() or self._home_directory.unmet_duty()
         # Before the site has caught up, its tables may be out of date.
         self._has_been_ready = self.catch_up is None and not self.unmet
         chunks = self._moving.chunks_received

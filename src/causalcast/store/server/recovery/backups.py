@@ -38,14 +38,10 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 
     from causalcast.datatypes.comparing.comparison import Written
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.client import Client
-    from causalcast.store.engine.databases import Databases
-    from causalcast.store.engine.homes.placement import Placement
+    from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.engine.statistics import Statistics
-    from causalcast.store.engine.writer import SiteWriter
 
 logger = logging.getLogger("causalcast")
 T = TypeVar("T")
@@ -85,26 +81,16 @@ class Backups:
     end of the encoding.
     """
 
-    def __init__(
-        self,
-        replica: SiteReplica,
-        config: Config,
-        name: str,
-        statistics: Statistics,
-        places: PlaceDirectory,
-        databases: Databases,
-        writer: SiteWriter,
-        placement: Placement,
-    ) -> None:
-        self._replica = replica
-        self._config = config
-        self._name = name
-        self._statistics = statistics
+    def __init__(self, core: SiteCore, places: PlaceDirectory, home_directory: HomeDirectory) -> None:
+        self._replica = core.replica
+        self._config = core.config
+        self._name = core.name
+        self._statistics = core.statistics
         self._places = places
-        self._databases = databases
-        self._writer = writer
-        self._placement = placement
-        self._digests = Digests(replica.keyspace)
+        self._databases = core.databases
+        self._writer = core.writer
+        self._home_directory = home_directory
+        self._digests = Digests(core.replica.keyspace)
         self._snapshot: BackupSnapshot | None = None
         self._turn = asyncio.Lock()
         self._wanted = asyncio.Event()
@@ -112,7 +98,7 @@ class Backups:
         """The futures of the SAVE commands that wait. Each gets the error of the next backup, or an empty text."""
         self._began: float | None = None
         """When the backup that is under way began; `None` if none is."""
-        self._changes = sum(len(db.values) for db in databases)
+        self._changes = sum(len(db.values) for db in core.databases)
         """The writes since the last backup. Those before this incarnation are unknown, so each key counts as one."""
         self._uncounted: list[bytes] = []
         """The batches that `_changes` lacks."""
@@ -278,7 +264,7 @@ class Backups:
                 await asyncio.to_thread(spool.close)  # freeing a large file takes time
 
     def _rules(self) -> BackupRules:
-        homes = self._placement.listed
+        homes = self._home_directory.listed
         places = self._places.table.places
         return BackupRules.at_site(self._replica.identity, self._replica.store_id, homes, places)
 

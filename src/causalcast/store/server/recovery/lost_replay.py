@@ -88,7 +88,7 @@ async def replay(lost: LostWrites, client: Client, *, unproven: bool) -> Reply:
 async def _groups(lost: LostWrites, engine: Engine) -> AsyncIterator[Entries]:
     """Yield the entries that are submitted together. Those of different places go to different sites."""
     async for entries in lost.entries():
-        for group in ([each] for each in entries) if engine.places.active else [entries]:
+        for group in ([each] for each in entries) if engine.places.directory.active else [entries]:
             yield group
 
 

@@ -71,6 +71,10 @@ class LostWrites:
             )
             self._unreported = dict.fromkeys(self.batches, 0)
 
+    def causal_fields(self) -> dict[str, object]:
+        """Return the counts of lost writes for the section `causal` of INFO."""
+        return {"lost_commands": self.count, "lost_batches": dict(self.batches)}
+
     def add(self, lost: Lost) -> None:
         """Append a batch's writes. Raises `StoreError`."""
         batch = unpack(lost.payload, lost.dot[0])

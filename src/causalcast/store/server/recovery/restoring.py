@@ -144,12 +144,12 @@ class Restore:
         engine = site.engine
         rules = self._rules
         for place in rules.places:
-            found = engine.places.table.by_pattern.get(place.pattern)
+            found = engine.places.directory.table.by_pattern.get(place.pattern)
             if found is None or (found.sites, found.strict) != (place.sites, place.strict):
                 raise StoreError("the restore that was cut short had other places: remove its journal, and try again")
-        engine.places.flags = self._flags  # the site was given the whole table in their place
+        engine.places.directory.flags = self._flags  # the site was given the whole table in their place
         if rules.homes:
-            engine.placement.restore(rules.homes)
+            engine.homes.directory.restore(rules.homes)
         named = [name for _, home in rules.homes for name in sites_of(home)]
         named += [name for place in rules.places for name in place.sites]
         if awaited := sorted(set(named) - {self._founder}):
@@ -192,7 +192,7 @@ class Restore:
                     continue
                 is_writable, _ = loss(entry)
                 if is_writable and self._rules.table.of(key) not in self._forbidden:
-                    held = engine.places.has(client.db.name(key))
+                    held = engine.places.directory.has(client.db.name(key))
                     if error := await run(*commands(entry)) if held else f"{engine.name} does not hold its place":
                         report.record((database, key), f"is not copied, or not whole: {error}")
                     count += not error

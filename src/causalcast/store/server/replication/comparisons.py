@@ -134,6 +134,10 @@ class Comparisons:
         if comparer := self._comparers.get(label):
             comparer.hear(tag, note[len(label) :])
 
+    def causal_fields(self) -> dict[str, int]:
+        """Return the results of the comparisons for the section `causal` of INFO."""
+        return {"comparisons": self.rounds, "differing_keys": len({name for _, name in self.differences()})}
+
     def differences(self) -> list[tuple[str, Name]]:
         """Return the keys that are known to differ, each with the name of the other site."""
         found = (each for comparer in self._comparers.values() for each in comparer.comparison.differences.items())

@@ -1,4 +1,4 @@
-"""This module applies the batches of other sites, and the group's other events."""
+"""This module applies the batches of other sites, and follows which batches are stable."""
 
 from __future__ import annotations
 
@@ -10,8 +10,6 @@ from typing import TYPE_CHECKING
 from causalcast import (
     Event,
     Group,
-    Lost,
-    MembershipChanged,
     Message,
     Skipped,
     Stable,
@@ -31,19 +29,10 @@ from causalcast.store.data.operations import (
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.coordination.announcements import Announcements
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.engine.homes.routing import Homes
-    from causalcast.store.engine.homes.witnesses import Witnesses
-    from causalcast.store.engine.notifications.pubsub import PubSub
-    from causalcast.store.engine.places.moving import Moving
-    from causalcast.store.engine.writer import SiteWriter
     from causalcast.store.server.peers.catch_up import StartupCatchUp
-    from causalcast.store.server.peers.membership import SiteMembership
     from causalcast.store.server.peers.probes import Probes
     from causalcast.store.server.peers.readiness import Readiness
-    from causalcast.store.server.recovery.lost_writes import LostWrites
     from causalcast.store.server.replication.comparisons import Comparisons
     from causalcast.store.server.replication.lag import Lag
 
@@ -57,41 +46,36 @@ class BatchReceiver:
         self,
         group: Group,
         engine: Engine,
-        replica: SiteReplica,
-        writer: SiteWriter,
-        pubsub: PubSub,
-        announcements: Announcements,
-        witnesses: Witnesses,
-        homes: Homes,
-        moving: Moving,
-        membership: SiteMembership,
         lag: Lag,
         probes: Probes,
         readiness: Readiness,
         comparisons: Comparisons,
-        lost: LostWrites,
         record: Callable[[Tag, bytes], None],
     ) -> None:
+        homes = engine.homes
+        places = engine.places
         self._group = group
         self._engine = engine
-        self._replica = replica
-        self._writer = writer
-        self._pubsub = pubsub
-        self._announcements = announcements
-        self._witnesses = witnesses
+        self._replica = engine.replica
+        self._writer = engine.writer
+        self._pubsub = engine.pubsub
+        self._announcements = engine.announcements
         self._homes = homes
-        self._moving = moving
-        self._membership = membership
+        self._witnesses = homes.witnesses
+        self._moving = places.moving
         self._lag = lag
         self._probes = probes
         self._readiness = readiness
         self._comparisons = comparisons
-        self._lost = lost
         self._record = record
         """The function that shows each message, with its tag, to the parts that follow all writes."""
         self.voided = 0
         """How many batches were lost because all sites that had them are gone."""
         self._arrived = asyncio.Event()
+
+    def causal_fields(self) -> dict[str, int]:
+        """Return the count of lost batches for the section `causal` of INFO."""
+        return {"voided_batches": self.voided}
 
     async def arrival(self) -> None:
         """Wait until the next batch of another site is applied or skipped."""
@@ -148,7 +132,7 @@ class BatchReceiver:
                 self._homes.hear(signal, tag, wall_ms)
 
     def observe(self, event: Event) -> None:
-        """Take an event of the group that is no batch."""
+        """Take an event of the group about a batch: the batch is stable, or will never come."""
         if isinstance(event, Stable):
             self._replica.stable(event.tag)
             if event.tag.origin == self._replica.identity:
@@ -160,7 +144,3 @@ class BatchReceiver:
                 logger.warning("a batch of %s is lost: all sites that had it are gone", event.tag.origin)
             self._arrived.set()
             self._arrived.clear()
-        elif isinstance(event, Lost):
-            self._lost.add(event)
-        elif isinstance(event, MembershipChanged):
-            self._membership.follow(event)

@@ -84,6 +84,11 @@ class UnsettledMemory:
         """Count a batch of so many bytes that was sent or applied."""
         self._traffic += size
 
+    def causal_fields(self) -> dict[str, int]:
+        """Return the figures of unsettled memory for the section `causal` of INFO."""
+        keys = len(self._replica.keyspace.unsettled)
+        return {"unsettled_keys": keys, "unsettled_bytes": self.bytes, "unsettled_limit": self.limit}
+
     def step(self) -> bool:
         """Go on with a measurement, or begin one that is due; returns whether more steps are due."""
         began = time.monotonic()

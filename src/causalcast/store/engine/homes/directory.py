@@ -36,13 +36,9 @@ from causalcast.store.patterns import matcher
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.group.formats import Formats
-    from causalcast.store.engine.group.peers import Peers
-    from causalcast.store.engine.group.sites import SiteGroup
+    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.homes.witnesses import Witnesses
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.engine.writer import SiteWriter
     from causalcast.store.resp import Arguments
     from causalcast.store.table import Command
 
@@ -107,7 +103,7 @@ class _StoredTable(msgspec.Struct, array_like=True):
     """The patterns of `closed` that are free in all those versions. Their keys are written meanwhile."""
 
 
-class Placement:
+class HomeDirectory:
     """The table of homes at one site, the state of each home's protocol, and their rows.
 
     Invariant: this site votes and leads only in the logs in `current`, which is empty while the table changes.
@@ -115,24 +111,19 @@ class Placement:
 
     def __init__(
         self,
-        replica: SiteReplica,
-        sites: SiteGroup,
-        name: str,
-        peers: Peers,
-        formats: Formats,
+        core: SiteCore,
         places: PlaceDirectory,
-        writer: SiteWriter,
         witnesses: Witnesses,
         configure: Callable[[], None],
         flags: Sequence[tuple[bytes, str]],
     ) -> None:
-        self._replica = replica
-        self._sites = sites
-        self._name = name
-        self._peers = peers
-        self._formats = formats
+        self._replica = core.replica
+        self._sites = core.sites
+        self._name = core.name
+        self._peers = core.peers
+        self._formats = core.formats
         self._places = places
-        self._writer = writer
+        self._writer = core.writer
         self._witnesses = witnesses
         self._configure = configure
         self.flags = list(flags)
@@ -140,18 +131,18 @@ class Placement:
         self.patterns: Patterns = []
         """The patterns with their homes, as `of` goes by them now."""
         self.exact_home: str | None = None
-        """The home of `EVERY_KEY` if it has several sites, or may have while the table changes. See `patterns`."""
+        """The home of `EVERY_KEY` if it has several core.sites, or may have while the table changes. See `patterns`."""
         self.is_one_home = False
         """Whether the table is in force, and every key belongs to `exact_home`."""
         self.announced: dict[str, Patterns] = {}
-        """The `--home` of other sites, by identity."""
+        """The `--home` of other core.sites, by identity."""
         self.logs: dict[LogId, HomeTerms] = {}
-        """The state of each home, by version and list of sites. It includes versions that are not in force."""
+        """The state of each home, by version and list of core.sites. It includes versions that are not in force."""
         self.current: dict[str, HomeTerms] = {}
         """By home, its state in the newest table; empty unless that table is in force."""
         self.ending = False
         """The site is being stopped, and takes over no home."""
-        self._started = replica.now
+        self._started = core.replica.now
         self._stored: _StoredTable | None = None
         self._warned: set[object] = set()
         self._load()

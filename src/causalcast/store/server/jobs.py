@@ -1,0 +1,207 @@
+"""The periodic work of a site. Each class is a `Job` of `upkeep`, which describes `tick` and `is_idle`."""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import TYPE_CHECKING
+
+from causalcast import member_name
+from causalcast.store.engine.places.directory import describe
+from causalcast.store.server.peers.probes import PROBE_S
+from causalcast.store.server.replication.settling import KEYS_PER_TURN, Settling
+from causalcast.store.server.upkeep import TICK_S
+
+if TYPE_CHECKING:
+    from causalcast import Group
+    from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.engine import Engine
+    from causalcast.store.server.peers.backlog import BacklogPolicy
+    from causalcast.store.server.peers.membership import SiteMembership
+    from causalcast.store.server.peers.probes import Probes
+    from causalcast.store.server.recovery.lost_writes import LostWrites
+    from causalcast.store.server.replication.replies import ReplyGate
+    from causalcast.store.server.replication.unsettled_memory import UnsettledMemory
+    from causalcast.store.server.upkeep import Tick
+
+logger = logging.getLogger("causalcast")
+
+
+class MemoryJob:
+    """Settles keys, measures what is unsettled, and disposes of removed values."""
+
+    def __init__(self, core: SiteCore, unsettled: UnsettledMemory) -> None:
+        self._replica = core.replica
+        self._unsettled = unsettled
+        self._settling = Settling(core.replica, core.config, core.databases)
+
+    def tick(self, tick: Tick) -> None:
+        is_settling = self._replica.context is None and self._settling.step()
+        tick.is_busy |= is_settling or self._unsettled.step()
+        tick.is_busy |= self._replica.keyspace.storage.disposal.step()
+
+    def is_idle(self) -> bool:
+        return not self._replica.keyspace.unsettled
+
+
+class RepliesJob:
+    """Looks after the replies that wait for the journal."""
+
+    def __init__(self, replies: ReplyGate) -> None:
+        self._replies = replies
+
+    def tick(self, _tick: Tick, /) -> None:
+        self._replies.tick()
+
+    def is_idle(self) -> bool:
+        return not self._replies.unsaved()
+
+
+class BacklogJob:
+    """Follows which sites are away, bounds what is kept for these, and sends the messages that were delayed."""
+
+    def __init__(
+        self,
+        core: SiteCore,
+        group: Group,
+        membership: SiteMembership,
+        backlog: BacklogPolicy,
+        unsettled: UnsettledMemory,
+    ) -> None:
+        self._writer = core.writer
+        self._outbox = core.pubsub.outbox
+        self._group = group
+        self._membership = membership
+        self._backlog = backlog
+        self._unsettled = unsettled
+
+    def tick(self, tick: Tick) -> None:
+        self._membership.tick(tick.others)
+        self._backlog.record_memory(is_full=bool(tick.others) and self._unsettled.is_full)
+        self._backlog.tick(tick.others, self._membership.silent)
+        outbox = self._outbox
+        outbox.allowance = self._backlog.message_allowance(tick.others, tick.connected)
+        outbox.drop_old()
+        while self._group.has_room and outbox.release():
+            self._writer.close_batch()
+
+    def is_idle(self) -> bool:
+        return not self._outbox.delayed
+
+
+class AnnouncementsJob:
+    """Tells the other sites, and the clients of Sentinel, what has changed."""
+
+    def __init__(self, engine: Engine, group: Group) -> None:
+        self._announcements = engine.announcements
+        self._sentinel = engine.sentinel
+        self._clients = engine.clients
+        self._group = group
+
+    def tick(self, tick: Tick) -> None:
+        self._announcements.tick(str(self._group.address), tick.others, tick.connected)
+        self._sentinel.tick(self._clients, tick.connected)
+
+    def is_idle(self) -> bool:
+        return True
+
+
+class WritesJob:
+    """Makes the writes that go on while the backlog is full: removals, the votes of homes, and the ends of epochs."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._sites = engine.sites
+        self._replica = engine.replica
+        self._expiry = engine.expiry
+        self._large_moves = engine.large_moves
+        self._homes = engine.homes
+        self._homes_ticked = time.monotonic()
+
+    def tick(self, tick: Tick) -> None:
+        self._homes.update_witnesses()
+        if not self._sites.has_room_to_remove():
+            return
+        replica = self._replica
+        self._engine.pass_backlog(not self._sites.has_room())
+        tick.is_busy |= self._expiry.sweep(KEYS_PER_TURN)
+        self._large_moves.remove_abandoned()
+        # A pause of this process is no silence of the others.
+        elapsed = min(time.monotonic() - self._homes_ticked, 2 * TICK_S)
+        self._homes_ticked = time.monotonic()
+        self._homes.tick(1000 * elapsed)
+        # Only the end of an epoch frees unsettled memory, and an epoch needs a batch of each site to end.
+        if replica.keyspace.unsettled and replica.timeline.idle:
+            replica.begin()
+            replica.address(())
+
+    def is_idle(self) -> bool:
+        return not (self._homes.are_used or self._expiry.has_due(time.time_ns() // 1_000_000))
+
+
+class ReviewJob:
+    """Sends the probes that are due. Every `PROBE_S` it also looks for what has been given up, or is stuck."""
+
+    def __init__(self, engine: Engine, group: Group, probes: Probes, lost: LostWrites) -> None:
+        self._cursors = engine.cursors
+        self._places = engine.places
+        self._group = group
+        self._probes = probes
+        self._lost = lost
+        self._next_review = 0.0
+        self._times_behind = 0
+
+    def tick(self, tick: Tick) -> None:
+        if self._group.has_room:
+            self._probes.tick(tick.connected)
+        if time.monotonic() > self._next_review:
+            self._next_review = time.monotonic() + PROBE_S
+            self._probes.repeat_soon()
+            self._lost.record_given_up(self._group.status().given_up)
+            self._warn_if_behind()
+            self._cursors.drop_unused()
+
+    def is_idle(self) -> bool:
+        return True
+
+    def _warn_if_behind(self) -> None:
+        """Log a wait for a batch of a place, once it is seen for the second time in a row."""
+        awaited = self._group.status().awaited_message
+        self._times_behind = self._times_behind + 1 if awaited else 0
+        if awaited and self._times_behind == 2:
+            sender = member_name(awaited[0])
+            logger.warning(
+                "%s applies no writes of other sites, since it lacks one of %s to %s: connect it with %s or another "
+                "holder, or use CAUSAL EVICT",
+                self._group.name,
+                sender,
+                " ".join(map(describe, self._places.directory.held_by(awaited[1]))) or "a place",
+                sender,
+            )
+
+
+class TidyingJob:
+    """Forgets the use of keys that are gone, and closes idle clients. It waits while an earlier job is busy."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._core = engine.core
+        self._eviction = engine.eviction
+
+    def tick(self, tick: Tick) -> None:
+        if not tick.is_busy:
+            self._eviction.drop_unused()
+            self._close_idle_clients()
+
+    def is_idle(self) -> bool:
+        return True
+
+    def _close_idle_clients(self) -> None:
+        """Close the clients that have sent nothing for `timeout` seconds, and wait for nothing."""
+        core = self._core
+        if not core.config.timeout:
+            return
+        since = core.replica.now - 1000 * core.config.timeout
+        for client in [each for each in core.clients.values() if each.active < since]:
+            is_listening = client.subscribed or client.block or client in core.statistics.monitors
+            if not is_listening:
+                client.close()
