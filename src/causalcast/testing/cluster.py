@@ -18,6 +18,7 @@ from causalcast import datatypes, runtime
 from causalcast.datatypes import Replica, SyncReplica
 from causalcast.datatypes.core.options import check_seconds
 from causalcast.model import GroupClosedError, NoRoomError, NotAMemberError
+from causalcast.runtime.hosts.dynamic.host import DynamicHost
 from causalcast.testing.bottleneck import BUFFER_BYTES, Bottleneck
 from causalcast.testing.disk import Disk
 from causalcast.testing.loop import VirtualLoop, VirtualTask
@@ -505,6 +506,8 @@ class Cluster:
             for peer in near:
                 if peer not in links or not links[peer].connected or links[peer].unacknowledged:
                     return f"{name} is not through with {peer}. {group.status().conflict}".strip()
+                if isinstance(host := group._running, DynamicHost) and host.protocol.fetches_from(peer):
+                    return f"{name} has yet to fetch what it lacks from {peer}"
             if isinstance(replica := member.current, Replica):
                 seen = replica._document.timeline.seen
                 for peer in near:

@@ -117,7 +117,7 @@ def test_journals_of_the_first_release_go_on_under_altered_code(members, monkeyp
         unpack(archive, members.folder)
     moved = {port: Address.parse(members.addresses[name]) for name, port in STORED_PORTS.items()}
     resolve = endpoint.resolve
-    monkeypatch.setattr(endpoint, "resolve", lambda address: resolve(moved.get(address.port, address)))
+    monkeypatch.setattr(endpoint, "resolve", lambda address, _last_seen: resolve(moved.get(address.port, address)))
     alter(monkeypatch)
 
     async def alone():

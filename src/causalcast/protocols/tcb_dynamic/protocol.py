@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from causalcast.protocols.stack import StackProcess
 from causalcast.protocols.tcb_dynamic import forks
+from causalcast.protocols.tcb_dynamic.delivery.relay import RelayCursor
 from causalcast.protocols.tcb_dynamic.membership import DotMembership
 from causalcast.protocols.tcb_dynamic.state.backlog import MARKS_WHILE_ABSENT, PAGE_WEIGHT
 from causalcast.protocols.tcb_dynamic.state.members import INSTALLED
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from causalcast.model import Event, Gap, ProcessId, RawDot, Tag
     from causalcast.protocols.layers import Directory
     from causalcast.protocols.port import Process, WireMessage
+    from causalcast.protocols.tcb_dynamic.delivery.relay import RelayedBatch
     from causalcast.protocols.tcb_dynamic.wire.digests import Fate
     from causalcast.protocols.tcb_dynamic.wire.messages import DottedMessage
     from causalcast.protocols.tcb_dynamic.wire.spans import MessageSpan
@@ -358,6 +360,44 @@ class DynamicProtocol:
     def revive(self) -> None:
         """Go on as the only member, after `put_out` or an eviction."""
         self._membership.revive()
+
+    # ------------------------------------------------------------------ repair and relays
+
+    def pace_repair(self, *, on: bool) -> None:
+        """See `DotRepair.is_paced`."""
+        self._membership.repair.is_paced = on
+
+    @property
+    def answering(self) -> ProcessId:
+        """See `DotRepair.answering`."""
+        return self._membership.repair.answering
+
+    def fetches_from(self, name: ProcessId) -> bool:
+        """See `DotRepair.fetches_from`."""
+        return self._membership.repair.fetches_from(name)
+
+    def awaited_dots(self) -> Iterable[RawDot]:
+        """For each column with a gap, the last dot that a dot or phantom here waits for."""
+        return self._ledger.gaps().items()
+
+    def lacks(self, column: str, counter: int) -> bool:
+        """Whether that dot is not delivered here."""
+        return self._ledger.delivered.get(column, 0) < counter
+
+    def column_counts(self) -> dict[str, int]:
+        """By column, how many dots are delivered here."""
+        return dict(self._ledger.delivered)
+
+    def relay_cursor(self, origins: Collection[ProcessId], delivered: Mapping[str, int]) -> RelayCursor:
+        """Begin to relay `origins` to a member that has `delivered` so much."""
+        return RelayCursor(self._ledger, origins, delivered)
+
+    def take_relayed(self, supplier: ProcessId, batch: RelayedBatch) -> None:
+        """Receive what `supplier` has relayed, as if from its origins. Raises `ProtocolViolationError`."""
+        members = self._members
+        for message in (*batch.dots, *batch.phantoms):
+            if members.is_member and members.listens_to(supplier) and members.listens_to(message.origin):
+                self._ordering.receive(message)
 
     # ------------------------------------------------------------------ absent members
 

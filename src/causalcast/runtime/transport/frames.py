@@ -12,6 +12,7 @@ A frame is a header of `FRAME_HEADER_BYTES` (body length, kind, number) and a bo
 | NOTE | the bits `STUCK` (the sender does not read) and `BEHIND` (the receiver lags) | empty; on sessions |
 | PROBE | 0 | empty; only to a peer that `echoes`, see `health` |
 | ECHO | the number of the next DATA frame that the sender will make; 0 if no probe has asked | empty |
+| RING | a bit for each lane of calls that the receiver is to dial | empty; only to a peer that `echoes` |
 | CHALLENGE, PROOF | 0 | a nonce and proofs of the shared secret, see `channel` |
 
 On a session, which is one connection, DATA and ACK have the number 0 (an ACK is the heartbeat), and there are more
@@ -47,6 +48,7 @@ CHALLENGE = 7
 PROOF = 8
 PROBE = 9
 ECHO = 10
+RING = 11
 UNABLE = 0
 ABLE = 1
 EAGER = 2
@@ -152,7 +154,7 @@ def ack_frame(expected: int) -> bytes:
 
 
 def signal_frame(kind: int, number: int = 0) -> bytes:
-    """Return a `PROBE` or an `ECHO`."""
+    """Return a `PROBE`, an `ECHO` or a `RING`."""
     return HEADER.pack(0, kind, number)
 
 

@@ -20,7 +20,9 @@ import msgspec
 from causalcast.model import ProcessId
 from causalcast.runtime.limits import ABSENT_S, ANSWER_LEAST_S, ANSWER_ROUND_TRIPS, PROBE_QUIET_S, SILENCE_S
 
-_SAMPLES: Final = 16
+_IDLE_BYTES: Final = 8 * 1024
+"""A link that has carried less during a probe had no queue worth the name."""
+_SAMPLES: Final = 8
 """The round trip is the least of so many measurements, because the others have waited in some queue."""
 _MARKS: Final = 256
 """Reports of a peer's queue that are kept. Further ones are dropped, so `behind_s` errs only towards less."""
@@ -52,27 +54,18 @@ class LinkHealth(msgspec.Struct, frozen=True):
 class PeerMonitor:
     """The measurements of one peer, across its connections. Connections write the counters, and a mesh the rest."""
 
-    __slots__ = (
-        "_deadline",
-        "_last_probe",
-        "_marks",
-        "_probed_at",
-        "_samples",
-        "_silent_at",
-        "heard",
-        "received",
-        "sent",
-    )
-
     def __init__(self) -> None:
         self.sent = 0
         self.received = 0
         self.heard = -math.inf
         """The loop time of the last byte, or of the last excuse for silence."""
+        self.report = (-math.inf, 0)
+        """When the last echoed probe left, and the number below which the peer had made all frames by its echo."""
         self._samples: deque[float] = deque(maxlen=_SAMPLES)
         self._probed_at: float | None = None
         """When the probe left that is not echoed yet."""
         self._last_probe = -math.inf
+        self._bytes_at_probe = 0
         self._deadline: asyncio.TimerHandle | None = None
         self._silent_at: float | None = None
         """The value of `heard` when a deadline last passed without a byte."""
@@ -89,9 +82,10 @@ class PeerMonitor:
         """See `LinkHealth`."""
         return min(ANSWER_LEAST_S + ANSWER_ROUND_TRIPS * (self.round_trip_s or 0.0), SILENCE_S)
 
-    def measured(self, round_trip_s: float) -> None:
-        """Add a measurement of the round trip."""
-        self._samples.append(round_trip_s)
+    def measured(self, round_trip_s: float, *, may_be_queued: bool) -> None:
+        """Add a measurement of the round trip. One that may have waited behind data can only lower the result."""
+        if not may_be_queued or round_trip_s < min(self._samples, default=math.inf):
+            self._samples.append(round_trip_s)
 
     def is_silent(self, now: float) -> bool:
         """Return whether a connected peer has missed a deadline or its heartbeats."""
@@ -103,6 +97,7 @@ class PeerMonitor:
         if wants_probe:
             self._probed_at = now
             self._last_probe = now
+            self._bytes_at_probe = self.sent + self.received
         if self._probed_at is not None and self._deadline is None:
             # A timer, since the event loop reads its sockets first: a pause of this process is no silence of the peer.
             self._deadline = asyncio.get_running_loop().call_later(self.patience_s, self._expire, self.heard)
@@ -111,8 +106,10 @@ class PeerMonitor:
     def echoed(self, now: float, next_number: int) -> None:
         """Note the echo of the probe, which says that the peer has made the frames below `next_number`."""
         if self._probed_at is not None:
-            self.measured(now - self._probed_at)
+            was_idle = self.sent + self.received - self._bytes_at_probe < _IDLE_BYTES
+            self.measured(now - self._probed_at, may_be_queued=not was_idle)
             self._announced(now, next_number)
+            self.report = (self._probed_at, next_number)
             self._end_probe()
 
     def _announced(self, now: float, next_number: int) -> None:
@@ -127,10 +124,11 @@ class PeerMonitor:
             marks.popleft()
         return now - marks[0][1] if marks else 0.0
 
-    def reconnected(self, now: float, next_number: int) -> None:
-        """Begin anew for another connection, whose peer may have moved, or have lost frames in a crash."""
+    def reconnected(self, now: float, next_number: int, *, has_restarted: bool) -> None:
+        """Begin anew for another connection. A peer that has restarted may have moved, and have lost frames."""
         self._end_probe()
-        self._samples.clear()
+        if has_restarted:
+            self._samples.clear()
         self._marks.clear()
         self._announced(now, next_number)
 

@@ -396,6 +396,7 @@ def test_a_program_that_iterates_gets_headers_again_until_they_are_done(cluster)
     cluster.kill("tokyo")
     for _ in ("from the log", "from a snapshot"):
         assert cluster.run(messages(cluster.restart("tokyo"))) == [(Skipped, True), (Delivered, True)]
+    cluster.advance(1)
     assert [paris.holders(tag) for tag in tags] == [1, 1]
     with pytest.raises(TopicError, match="send_only"):
         cluster.run(paris.hold("eu"))

@@ -8,7 +8,8 @@ brings the next dots in causal order. The receiver sets the pace, so catching up
 A new member sends `Parked` also to the members that have not welcomed it, since all whom they know may have left.
 
 One member is asked at a time, and another when no answer comes in time. Links are durable, so no request is repeated,
-and the timer stops when nobody is left to ask. Without faults nothing is sent. Source: ours.
+and the timer stops when nobody is left to ask. A host that knows its links delays the timer while they bring something.
+Without faults nothing is sent. Source: ours.
 """
 
 from __future__ import annotations
@@ -43,11 +44,14 @@ PATIENCE_NS: Final = 1_000_000_000
 SUPPLY_WEIGHT: Final = 4 * 2**20
 """Weight of the dots in one message (see `DOT_WEIGHT`); the last dot may go beyond."""
 
+_ALL: Final = 2**62
+"""A count in `Lacking` that asks for nothing of a column."""
 
-def batch_of(dots: Iterable[Dotted]) -> tuple[tuple[Dotted, ...], bool]:
-    """As many of `dots` as one message carries, and whether there are more."""
+
+def batch_of(dots: Iterable[Dotted], weight: int | None = None) -> tuple[tuple[Dotted, ...], bool]:
+    """As many of `dots` as one message carries, or as have this `weight`, and whether there are more."""
     batch: list[Dotted] = []
-    room = SUPPLY_WEIGHT
+    room = weight or SUPPLY_WEIGHT
     for dot in dots:
         if room <= 0:
             return tuple(batch), True
@@ -63,7 +67,18 @@ class DotRepair:
     set exactly while `delivered_at_timer` is not `None`.
     """
 
-    __slots__ = ("_asked", "_current", "_ledger", "_members", "_port", "_sources", "_tried", "delivered_at_timer")
+    __slots__ = (
+        "_asked",
+        "_current",
+        "_ledger",
+        "_members",
+        "_port",
+        "_sources",
+        "_stalled",
+        "_tried",
+        "delivered_at_timer",
+        "is_paced",
+    )
 
     def __init__(self, port: Port, members: MemberTable, ledger: DotLedger) -> None:
         self._port = port
@@ -79,6 +94,14 @@ class DotRepair:
         """By member, its `_progress` when it was last asked for a missing cause; the least recent first."""
         self.delivered_at_timer: dict[str, int] | None = None
         """The delivered counts when the timer was set."""
+        self.is_paced = False
+        """Set by a host that delays the timer while its links still bring dots. Then nothing is fetched twice.
+
+        The messages of a member that sends them itself are not asked for, unless a gap in them has stalled. A member's
+        `Parked` comes behind all that it has sent, so its link has brought those before they are asked for.
+        """
+        self._stalled: set[str] = set()
+        """While `is_paced`: the columns in which a gap has stalled, since the repair last had nothing to do."""
 
     # ------------------------------------------------------------------ the member that has the dots
 
@@ -130,6 +153,11 @@ class DotRepair:
         """Whether `name` may have dots that it does not send by itself."""
         return name in self._asked or name in self._sources
 
+    @property
+    def answering(self) -> ProcessId:
+        """The member whose answer is waited for; empty if there is none."""
+        return self._current
+
     def fetch(self, name: ProcessId) -> None:
         """Ask `name` when its turn comes."""
         if name not in self._sources:
@@ -157,9 +185,10 @@ class DotRepair:
         else:
             still_needed = supply.parked or (supply.more and name in self._waiting_origins())
             again = members.listens_to(name) and still_needed
-        if again and not has_helped and name not in self._sources:
+        awaits_other_links = self.is_paced and name in self._ledger.graph.pending
+        if again and (awaits_other_links or not has_helped) and name not in self._sources:
             # Asking at once could bring the same dots for ever, if they wait for one whose payload the supplier lacks.
-            # The timer asks.
+            # It would also bring those again that wait for another link. The timer asks.
             self._sources.append(name)
         elif again:
             self.fetch(name)
@@ -171,12 +200,14 @@ class DotRepair:
         ledger = self._ledger
         if not (self._sources or ledger.graph.pending or ledger.phantoms.waiting):
             self.stop()
+            if not self._asked:
+                self._stalled.clear()
         elif self.delivered_at_timer is None and (self._candidates() or not self._asked.issuperset(self._sources)):
             self.delivered_at_timer = dict(ledger.delivered)
             self._port.set_timer(PATIENCE_NS, REPAIR_TIMER)
 
     def ask_again(self) -> None:
-        """Allow every member to be asked again, because a refused dot may have kept out the right one."""
+        """Allow every member to be asked again, because a refused dot, or a narrow question, has kept one out."""
         self._tried.clear()
 
     def stop(self) -> None:
@@ -193,6 +224,11 @@ class DotRepair:
             return
         delivered = self._ledger.delivered
         self._current = ""
+        if self.is_paced:
+            stalled = {gap for gap in self._ledger.gaps() if delivered.get(gap, 0) == before.get(gap, 0)}
+            if not stalled <= self._stalled:
+                self._stalled |= stalled
+                self.ask_again()
         self._ask_next()
         candidates = () if self._current else self._candidates()
         if candidates and any(delivered.get(gap, 0) == before.get(gap, 0) for gap in self._ledger.gaps()):
@@ -211,8 +247,17 @@ class DotRepair:
             self._sources.remove(name)
             self._asked.add(name)
             self._current = name
-            self._port.send([name], Lacking(tuple(self._ledger.delivered.items())))
+            self._port.send([name], Lacking(tuple(self._counts_for(name).items())))
         self.watch()
+
+    def _counts_for(self, supplier: ProcessId) -> dict[str, int]:
+        """By column, the count beyond which `supplier` is asked for dots."""
+        members = self._members
+        delivered = self._ledger.delivered
+        if not (self.is_paced and members.is_steady and members.listens_to(supplier)):
+            return delivered
+        sending = (name for name in members.present() if members.others[name].open and not self.fetches_from(name))
+        return delivered | {name: _ALL for name in sending if name not in self._stalled}
 
     def _waiting_origins(self) -> set[ProcessId]:
         """The origins of the dots and phantoms that wait for a cause."""
@@ -252,7 +297,8 @@ class DotRepair:
         """The state to write down."""
         parked = sorted(self._members.parked)
         asked = sorted(self._asked)
-        return RepairState(parked, self._sources, asked, self._current, self._tried, self.delivered_at_timer)
+        stalled = sorted(self._stalled)
+        return RepairState(parked, self._sources, asked, self._current, self._tried, self.delivered_at_timer, stalled)
 
     def restore(self, state: RepairState) -> None:
         """Continue from a snapshot."""
@@ -261,6 +307,7 @@ class DotRepair:
         self._asked = set(state.asked)
         self._current = state.current
         self._tried = state.tried
+        self._stalled = set(state.stalled)
         self.delivered_at_timer = state.delivered_at_timer
         if self.delivered_at_timer is not None:
             self._port.set_timer(PATIENCE_NS, REPAIR_TIMER)

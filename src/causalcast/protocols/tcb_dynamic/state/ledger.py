@@ -197,15 +197,20 @@ class DotLedger:
         spans = (self.graph.between(column, stable[column], self.delivered[column]) for column in change_columns)
         return [message for span in spans for node in span if (message := node.message)]
 
-    def gaps(self) -> set[str]:
-        """The columns that a dot or a phantom here waits for, and whose next dot has not arrived."""
+    def gaps(self) -> dict[str, int]:
+        """The columns that a dot or a phantom here waits for, and whose next dot has not arrived.
+
+        Each has the highest counter that is waited for.
+        """
         delivered = self.delivered
         named = [dot for phantom in self.phantoms.waiting.values() for dot in phantom.context]
         if self.graph.pending:
             named += [dot for dot, node in self.graph.singles.items() if node.stage == SLOT]
-        missing = {column for column, counter in named if delivered.get(column, 0) < counter}
-        following = self.graph.of((column, delivered.get(column, 0) + 1) for column in missing)
-        return missing - {node.column for node in following if node.stage == RECEIVED}
+        missing = dict(sorted(dot for dot in named if delivered.get(dot[0], 0) < dot[1]))
+        for node in self.graph.of([(column, delivered.get(column, 0) + 1) for column in missing]):
+            if node.stage == RECEIVED:
+                del missing[node.column]
+        return missing
 
     # ------------------------------------------------------------------ what this process and the others have
 

@@ -117,6 +117,7 @@ class RepairState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     current: str
     tried: dict[str, int]
     delivered_at_timer: dict[str, int] | None
+    stalled: list[str] = []
 
 
 class MembershipState(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -29,12 +29,13 @@ class PhantomsState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     sent: int
     waiting: tuple[Spoken, ...]
     spoken: dict[str, int]
+    latest: tuple[Spoken, ...] = ()
 
 
 class Phantoms:
     """The phantoms that one process sends, and those that it has received. At most one of each member waits."""
 
-    __slots__ = ("_name", "_sent", "awaited", "idle", "spoken", "waiting")
+    __slots__ = ("_name", "_sent", "awaited", "idle", "latest", "spoken", "waiting")
 
     def __init__(self, port: Port, members: int) -> None:
         self._name = port.name
@@ -46,6 +47,8 @@ class Phantoms:
         """By column, the lowest delivered count at which a waiting phantom may become usable, or be overtaken."""
         self.spoken: dict[ProcessId, int] = {}
         """By member, the number of its latest phantom that has arrived."""
+        self.latest: dict[ProcessId, Spoken] = {}
+        """By member, that phantom itself, for a relay. The origin never repeats it."""
 
     def acknowledge_soon(self) -> None:
         """Have a phantom sent, unless an own dot acknowledges what is taken before the timer is due."""
@@ -66,6 +69,7 @@ class Phantoms:
         if phantom.number > self.spoken.get(phantom.origin, 0):
             self.spoken[phantom.origin] = phantom.number
             self.waiting[phantom.origin] = phantom
+            self.latest[phantom.origin] = phantom
 
     def due(self, delivered: Mapping[str, int], counted: Mapping[ProcessId, object]) -> Iterator[Spoken]:
         """Yield and drop the phantoms whose context is delivered. Drop those that a later dot has overtaken."""
@@ -85,10 +89,12 @@ class Phantoms:
         """Drop what is kept of the former member `name`."""
         self.spoken.pop(name, None)
         self.waiting.pop(name, None)
+        self.latest.pop(name, None)
 
     def snapshot(self) -> PhantomsState:
         """The state to write down."""
-        return PhantomsState(self.idle.news, self._sent, tuple(self.waiting.values()), self.spoken)
+        latest = tuple(self.latest[name] for name in sorted(self.latest))
+        return PhantomsState(self.idle.news, self._sent, tuple(self.waiting.values()), self.spoken, latest)
 
     def restore(self, state: PhantomsState, members: int) -> None:
         """Continue from a snapshot, in a group of so many `members`."""
@@ -97,6 +103,7 @@ class Phantoms:
         self._sent = state.sent
         self._wait(state.waiting)
         self.spoken = state.spoken
+        self.latest = {phantom.origin: phantom for phantom in state.latest}
 
     def install(self, state: Transfer) -> None:
         """Take over the phantoms of a contact."""

@@ -1,8 +1,14 @@
 """This module carries calls: a request from one member to one other, and its reply.
 
 A call has no dot, is in no journal and no backlog, and reaches nobody else. So it is in no order with messages, and it
-is lost with its connection. All calls to one member share a *line*: an RPC that stays open. A line is used only while
-the link to that member is up, so whoever is barred from the one cannot use the other.
+is lost with its connection. Calls travel on a *line*: an RPC that stays open. A line is used only while the link to its
+member is up, so whoever is barred from the one cannot use the other.
+
+There are two *lanes* to each member, each with a line of its own: one for bulk calls, and one for all others. So a
+small call waits neither behind messages nor behind a large call. The price is a connection for each lane that is used.
+
+Either end of a line may call. A member that needs a line dials. If its peer has dialled their link, it also *rings*,
+which asks the peer to dial, since the peer may be behind NAT. The first line that opens is used.
 
 Like all output, a request and its reply wait until their member's journal is on the disk. Those of an *early* call do
 not, unless they are behind others on the line that do.
@@ -13,11 +19,13 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import msgspec
 
 from causalcast.model import CallError
+from causalcast.runtime.limits import CALL_WINDOW_BYTES
 from causalcast.runtime.links.rpc import OpenCallLine
 from causalcast.runtime.transport.frames import LinkError
 
@@ -29,6 +37,8 @@ if TYPE_CHECKING:
     from causalcast.runtime.links.rpc import Rpc
 
     Handler: TypeAlias = Callable[[ProcessId, bytes], Awaitable[bytes]]
+    Lane: TypeAlias = tuple[ProcessId, bool]
+    """A member, and whether the lane is the one for bulk calls."""
 
 logger = logging.getLogger("causalcast")
 
@@ -37,6 +47,7 @@ class _CallPart(msgspec.Struct, array_like=True, gc=False):
     """A request or its reply. Without a body, the caller has given up, or the callee has refused."""
 
     number: int
+    """Positive for a call by the end that has dialled the line, and negative for one by the other end."""
     body: bytes | None = None
     failed: bool = False
     """Whether the handler has raised."""
@@ -45,45 +56,63 @@ class _CallPart(msgspec.Struct, array_like=True, gc=False):
 
 
 _PART: Final = msgspec.msgpack.Decoder(_CallPart)
+_RING_BITS: Final = {False: 1, True: 2}
+"""By whether a lane is for bulk calls, its bit in a ring."""
 
 
-class _Outgoing:
-    """A line at the end that calls."""
+class _CallLine:
+    """One end of an open line."""
 
-    def __init__(self) -> None:
-        self.rpc: Rpc | None = None
-        """The connection of the line, while it is open."""
-        self.tried = asyncio.Event()
-        """Set once the line has opened, or has failed to."""
-        self.reason = "the line was closed"
+    def __init__(self, rpc: Rpc, *, dialled: bool) -> None:
+        self.rpc = rpc
+        self.sign = 1 if dialled else -1
+        """The sign of the numbers of this end's calls."""
+        self.turn = asyncio.Lock()
+        """Keeps the order of the requests that wait for room."""
         self.replies: dict[int, asyncio.Future[_CallPart]] = {}
         """The calls that wait for their reply, by number."""
+        self.handlers: dict[int, asyncio.Task[None]] = {}
+        """The calls of the other end that are being answered, by number."""
+
+
+class _Opening:
+    """An attempt to get a line for a lane."""
+
+    def __init__(self) -> None:
+        self.over = asyncio.Event()
+        """Set once the lane has a line, or the attempt has failed."""
+        self.reason = "the line was closed"
 
 
 class CallLines:
-    """The lines of one member, in both directions. There is at most one outgoing line to each other member."""
+    """The lines of one member. A lane has at most one line that this member has dialled."""
 
     def __init__(self, mesh: DynamicMesh) -> None:
         self.handler: Handler | None = None
         self._mesh = mesh
-        self._lines: dict[ProcessId, _Outgoing] = {}
+        self._lines: dict[Lane, list[_CallLine]] = {}
+        """The lines on which this member may call. It uses the first of a lane, so that its calls keep their order."""
+        self._openings: dict[Lane, _Opening] = {}
+        """The lanes for which this member dials, or has dialled a line that is still open."""
         self._numbers = itertools.count(1)
+        mesh.on_ring = self._dial_back
 
-    async def call(self, member: ProcessId, request: bytes, *, early: bool = False) -> bytes:
+    async def call(self, member: ProcessId, request: bytes, *, early: bool = False, bulk: bool = False) -> bytes:
         """Send `request` to `member`, and return the reply.
 
-        Raises `CallError`, which says whether it may have arrived.
+        A request waits here while `CALL_WINDOW_BYTES` are unacknowledged, so that it is never sent if its caller gives
+        up meanwhile. Raises `CallError`, which says whether the request may have arrived.
         """
-        if not self._mesh.is_connected(member):
-            raise CallError(f"there is no link to {member}", delivered=False)
-        if (line := self._lines.get(member)) is None:
-            line = _Outgoing()
-            self._lines[member] = line
-            self._mesh.spawn(self._keep(member, line)).add_done_callback(lambda _: self._close(member, line))
-        await line.tried.wait()
-        if (rpc := line.rpc) is None or rpc.error is not None:
-            raise CallError(f"{member} cannot be called: {line.reason}", delivered=False)
-        number = next(self._numbers)
+        line = await self._line_for((member, bulk))
+        rpc = line.rpc
+        try:
+            async with line.turn:
+                await rpc.until(lambda: rpc.resend_bytes < CALL_WINDOW_BYTES)
+            if rpc.error is not None:
+                raise rpc.error
+        except LinkError as error:
+            raise CallError(f"{member} cannot be called: {error.reason}", delivered=False) from None
+        number = line.sign * next(self._numbers)
         reply: asyncio.Future[_CallPart] = asyncio.get_running_loop().create_future()
         line.replies[number] = reply
         rpc.send(_CallPart(number, request, early=early), early=early)
@@ -97,77 +126,121 @@ class CallLines:
             raise CallError(f"{member} {why}", delivered=part.failed)
         return part.body
 
-    async def _keep(self, member: ProcessId, line: _Outgoing) -> None:
-        """Open the line to `member`, and pass each reply to its call until the line breaks."""
-        if (address := self._mesh.address_of(member)) is None:
-            return
-        try:
-            async with self._mesh.rpc(address, OpenCallLine()) as rpc:
-                await rpc.read(_PART)
-                if rpc.peer != member or not self.is_linked(rpc):
-                    raise LinkError(f"{rpc.peer} listens in its place")
-                rpc.acknowledges_at_once = False
-                line.rpc = rpc
-                line.tried.set()
-                while True:
-                    part = await self._read(rpc)
-                    if (reply := line.replies.pop(part.number, None)) is not None and not reply.done():
-                        reply.set_result(part)
-        except LinkError as error:
-            line.reason = error.reason
+    def restarted(self, member: ProcessId) -> None:
+        """End the lines to the earlier run of `member`. If its address has changed, nothing else would for a while."""
+        for bulk in (False, True):
+            for line in list(self._lines.get((member, bulk), ())):
+                self._mesh.end_rpc(line.rpc, f"{member} was started again")
 
-    def _close(self, member: ProcessId, line: _Outgoing) -> None:
-        """Forget a line that has ended, and fail the calls that wait on it."""
-        del self._lines[member]
-        line.rpc = None
-        line.tried.set()
-        while line.replies:
-            if not (reply := line.replies.popitem()[1]).done():
-                reply.set_exception(CallError(f"{member} has not replied: {line.reason}", delivered=True))
+    # ------------------------------------------------------------------ opening a line
 
-    async def _read(self, rpc: Rpc) -> _CallPart:
-        part = await rpc.read(_PART)
-        if not rpc.inbox:
-            self._mesh.update_reading()
-        return part
+    async def _line_for(self, lane: Lane) -> _CallLine:
+        """Return the line of `lane`, and open one if needed. Raises `CallError`."""
+        member, bulk = lane
+        if not self._mesh.is_connected(member):
+            raise CallError(f"there is no link to {member}", delivered=False)
+        if lane not in self._lines:
+            opening = self._openings.get(lane) or self._open(lane, has_rung=self._mesh.ring(member, _RING_BITS[bulk]))
+            await opening.over.wait()
+            if lane not in self._lines:
+                raise CallError(f"{member} cannot be called: {opening.reason}", delivered=False)
+        return self._lines[lane][0]
 
-    def is_linked(self, rpc: Rpc) -> bool:
-        """Return whether the other end of `rpc` is the same process as the other end of a link that is up."""
+    def _dial_back(self, member: ProcessId, bits: int) -> None:
+        for bulk, bit in _RING_BITS.items():
+            if bits & bit and (member, bulk) not in self._openings:
+                self._open((member, bulk), has_rung=False)
+
+    def _open(self, lane: Lane, *, has_rung: bool) -> _Opening:
+        opening = _Opening()
+        self._openings[lane] = opening
+
+        def ended(_: object) -> None:
+            del self._openings[lane]
+            opening.over.set()
+
+        self._mesh.spawn(self._dial(lane, opening, has_rung=has_rung)).add_done_callback(ended)
+        return opening
+
+    async def _dial(self, lane: Lane, opening: _Opening, *, has_rung: bool) -> None:
+        """Dial a line, and use it until it breaks. If the dial fails, give the peer the time to answer a ring."""
+        member, bulk = lane
         mesh = self._mesh
-        return (
-            mesh.is_connected(rpc.peer)
-            and mesh.links[rpc.peer].incarnation == rpc.hello.incarnation
-            and rpc.hello.roster == mesh.me.roster
-        )
+        try:
+            if (address := mesh.address_of(member)) is None:
+                return
+            async with mesh.rpc(address, OpenCallLine(bulk=bulk, both_ways=True)) as rpc:
+                await rpc.read(_PART)
+                if rpc.peer != member or not self._mesh.is_linked(rpc):
+                    raise LinkError(f"{rpc.peer} listens in its place")
+                await self._use(_CallLine(rpc, dialled=True), lane)
+        except LinkError as error:
+            opening.reason = error.reason
+        if has_rung and not opening.over.is_set():
+            await mesh.drained(member)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(mesh.health(member).patience_s):
+                    await opening.over.wait()
 
-    async def serve(self, rpc: Rpc) -> None:
-        """Answer the calls on a line until it ends, which raises `LinkError`."""
-        if not self.is_linked(rpc):
+    async def serve(self, rpc: Rpc, request: OpenCallLine) -> None:
+        """Use a line that another member has dialled until it ends, which raises `LinkError`."""
+        if not self._mesh.is_linked(rpc):
             raise LinkError(f"{self._mesh.me.name} has no link to {rpc.peer}")
-        running: dict[int, asyncio.Task[None]] = {}
-
-        async def answer(handler: Handler, number: int, request: bytes, *, early: bool) -> None:
-            try:
-                rpc.send(_CallPart(number, await handler(rpc.peer, request)), early=early)
-            except Exception as error:
-                logger.error("%s: the handler of a call of %s has raised %r", self._mesh.me.name, rpc.peer, error)
-                rpc.send(_CallPart(number, failed=True))
-            running.pop(number, None)
-
         rpc.keep_open()
-        rpc.acknowledges_at_once = False
         rpc.send(_CallPart(0))
+        await self._use(_CallLine(rpc, dialled=False), (rpc.peer, request.bulk) if request.both_ways else None)
+
+    # ------------------------------------------------------------------ an open line
+
+    async def _use(self, line: _CallLine, lane: Lane | None) -> None:
+        """Answer requests and pass on replies until the line breaks. With a `lane`, this member may call on it."""
+        rpc = line.rpc
+        rpc.acknowledges_at_once = False
+        if lane is not None:
+            self._lines.setdefault(lane, []).append(line)
+            if lane in self._openings:
+                self._openings[lane].over.set()
         try:
             while True:
-                part = await self._read(rpc)
-                if part.body is None:
-                    if part.number in running:
-                        running.pop(part.number).cancel()
-                elif self.handler is None or not self.is_linked(rpc):
-                    rpc.send(_CallPart(part.number))
-                else:
-                    answering = answer(self.handler, part.number, part.body, early=part.early)
-                    running[part.number] = self._mesh.spawn(answering)
+                part = await rpc.read(_PART)
+                if not rpc.inbox:
+                    self._mesh.update_reading()
+                self._take(line, part)
         finally:
-            for task in running.values():
-                task.cancel()
+            if lane is not None:
+                self._lines[lane].remove(line)
+                if not self._lines[lane]:
+                    del self._lines[lane]
+            self._fail_calls(line)
+
+    def _take(self, line: _CallLine, part: _CallPart) -> None:
+        if part.number * line.sign > 0:
+            if (reply := line.replies.pop(part.number, None)) is not None and not reply.done():
+                reply.set_result(part)
+        elif part.body is None:
+            if part.number in line.handlers:
+                line.handlers.pop(part.number).cancel()
+        elif self.handler is None or not self._mesh.is_linked(line.rpc):
+            line.rpc.send(_CallPart(part.number))
+        else:
+            line.handlers[part.number] = self._mesh.spawn(self._answer(line, self.handler, part))
+
+    async def _answer(self, line: _CallLine, handler: Handler, request: _CallPart) -> None:
+        assert request.body is not None
+        rpc = line.rpc
+        try:
+            rpc.send(_CallPart(request.number, await handler(rpc.peer, request.body)), early=request.early)
+        except Exception as error:
+            logger.error("%s: the handler of a call of %s has raised %r", self._mesh.me.name, rpc.peer, error)
+            rpc.send(_CallPart(request.number, failed=True))
+        line.handlers.pop(request.number, None)
+
+    @staticmethod
+    def _fail_calls(line: _CallLine) -> None:
+        """End the calls in both directions of a line that has ended."""
+        for task in line.handlers.values():
+            task.cancel()
+        reason = "the line was closed" if line.rpc.error is None else line.rpc.error.reason
+        while line.replies:
+            if not (reply := line.replies.popitem()[1]).done():
+                reply.set_exception(CallError(f"{line.rpc.peer} has not replied: {reason}", delivered=True))

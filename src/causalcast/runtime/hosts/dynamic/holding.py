@@ -29,6 +29,7 @@ from causalcast.runtime.limits import ASK_AGAIN_S, ASK_S, CUT_S, STATE_CHUNK_BYT
 from causalcast.runtime.links.rpc import ROWS, FetchTopic, PeerAnswer, Question
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.runtime.transport.identity import member_name
+from causalcast.waiting import poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator
@@ -60,11 +61,10 @@ class Holding:
     One call at a time holds or drops a topic, and one topic at a time is paused.
     """
 
-    def __init__(self, host: DynamicHost, is_linked: Callable[[Rpc], bool]) -> None:
+    def __init__(self, host: DynamicHost) -> None:
         self._host = host
         self._mesh = host.mesh
         self._table = host.table
-        self._is_linked = is_linked
         self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         """For each topic, the lock that a call of `hold` or `drop` takes."""
         self._pausing = asyncio.Lock()
@@ -170,7 +170,8 @@ class Holding:
 
     async def _is_able(self, name: ProcessId) -> bool:
         if (answer := await self._ask(name)) is None:
-            return False
+            # It may be behind NAT. Every release that echoes can multicast.
+            return self._mesh.is_connected(name) and self._mesh.links[name].peer_echoes
         if not answer.multicasts:
             raise UnsupportedByStackError(f"{name} runs a release that cannot multicast: upgrade every member first")
         return True
@@ -245,7 +246,7 @@ class Holding:
             raise LinkError(f"the address of {giver} is not known")
         async with self._mesh.rpc(address, FetchTopic(topic)) as rpc:
             size = await self._load(rpc, topic, check)
-            if rpc.peer != giver or not self._is_linked(rpc):
+            if rpc.peer != giver or not self._mesh.is_linked(rpc):
                 raise LinkError(f"{rpc.peer} listens in its place")
             while size > STATE_CHUNK_BYTES:
                 await rpc.write(Round())
@@ -271,7 +272,7 @@ class Holding:
             await self._load(rpc, topic, check)
             if (cut := await rpc.read(_CUT)) is None:
                 return False
-            await host.until(lambda: multicast.has_delivered(cut), CUT_S)
+            await self._until_stalled(lambda: multicast.has_delivered(cut))
             check()
             if not multicast.has_delivered(cut) or not multicast.may_copy_from(topic, rpc.peer):
                 raise LinkError("it has gone, or messages that its state has seen do not come")
@@ -280,6 +281,21 @@ class Holding:
         finally:
             if multicast.paused and host.is_member:
                 host.perform(HoldingStep("pause", ""))
+
+    async def _until_stalled(self, condition: Callable[[], bool]) -> bool:
+        """Wait for `condition`, which messages bring about, and return whether it holds.
+
+        The wait ends `CUT_S` after all that was under way has come, since giving up means to copy the topic again.
+        """
+        host = self._host
+        if await host.until(condition, ASK_AGAIN_S):
+            return True
+        arrivals = self._mesh.spawn(host.repair_pacing.arrivals_of(host.protocol.present()))
+        try:
+            await poll_until(lambda: condition() or arrivals.done())
+        finally:
+            arrivals.cancel()
+        return await host.until(condition, CUT_S)
 
     async def _load(self, rpc: Rpc, topic: str, check: Callable[[], None]) -> int:
         """Take the rows of one round; returns their size."""
@@ -307,7 +323,7 @@ class Holding:
         def may_give() -> bool:
             return topic in multicast.held and multicast.holders.role(topic, rpc.peer) == COMING
 
-        if not await host.until(may_give, CUT_S) or not self._is_linked(rpc):
+        if not await self._until_stalled(may_give) or not self._mesh.is_linked(rpc):
             raise LinkError(f"{host.name} does not hold {topic!r}, or has not heard that {rpc.peer} does")
         rpc.keep_open()
         part = self._table.part(topic)

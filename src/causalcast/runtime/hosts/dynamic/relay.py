@@ -1,0 +1,314 @@
+"""While the link from a member is down or far behind, a third member relays its messages, phantoms and liveness.
+
+The member that lacks them asks: it opens an RPC to the nearest other member, the *supplier*, which then sends what it
+delivers of that *origin* as soon as it has it. So one bad link delays nobody else, stability goes on, and nobody votes
+against a member that others hear. The supplier keeps nothing but the connection, see `RelayCursor`.
+
+A relay beside a slow link carries the same messages twice. That helps only if the two ways do not share their
+bottleneck, which only a trial can tell. A relay that falls behind too, and is not much faster, ends for `RELAY_REST_S`.
+
+Calls, joins and votes are not relayed: they need the link itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+import math
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from causalcast.protocols.tcb_dynamic.wire.messages import member_of
+from causalcast.runtime.journal.inputs import Relayed
+from causalcast.runtime.limits import (
+    ABSENT_S,
+    FAR_S,
+    HANDSHAKE_S,
+    LATE_LONG_S,
+    LATE_S,
+    RELAY_BEAT_S,
+    RELAY_REST_S,
+    RELAYS,
+    RELAYS_BESIDE_LINKS,
+    SEARCH_S,
+    STATE_WINDOW_BYTES,
+)
+from causalcast.runtime.links.rpc import OpenRelay
+from causalcast.runtime.transport.frames import LinkError
+from causalcast.waiting import SLOW_POLL_S, Backoff, poll_until
+
+if TYPE_CHECKING:
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.dynamic.host import DynamicHost
+    from causalcast.runtime.links.rpc import Rpc
+
+
+class _RelayPart(msgspec.Struct, array_like=True, gc=False):
+    """One of the replies to `OpenRelay`."""
+
+    batch: bytes
+    """An encoded `RelayedBatch`; empty if there is no news."""
+    quiet_s: dict[str, float]
+    """For each origin that the supplier hears, the seconds since it last did."""
+    clock: float
+    """The supplier's monotonic clock. Only differences count: they show how long parts have queued."""
+
+
+_PART: Final = msgspec.msgpack.Decoder(_RelayPart)
+
+
+class _Route:
+    """The relay of one origin, at the member that receives it."""
+
+    def __init__(self, origin: ProcessId) -> None:
+        self.origin = origin
+        self.was_down = False
+        """Whether the origin's link has been silent while this relay ran."""
+        self.supplier: ProcessId = ""
+        """The member that has said that it hears the origin, while its RPC stands."""
+        self.rpc: Rpc | None = None
+        self.heard = 0.0
+        """The loop time at which a supplier last heard the origin."""
+        self.made_at = 0.0
+        """The loop time at which the last part would have come over an empty connection."""
+        self.received = 0
+        """The bytes of all batches."""
+
+
+class Relays:
+    """Both sides of relaying at one member. The failure detector calls `tick`."""
+
+    def __init__(self, host: DynamicHost) -> None:
+        self._host = host
+        self._mesh = host.mesh
+        self._loop = asyncio.get_running_loop()
+        self._routes: dict[ProcessId, _Route] = {}
+        self._down: dict[ProcessId, float] = {}
+        """The members whose link was down at the last tick, and since when."""
+        self._awaited: dict[str, tuple[int, float]] = {}
+        """By column, a dot that others' dots or phantoms wait for, and since when."""
+        self._resting_until: dict[ProcessId, float] = {}
+
+    def heard(self, origin: ProcessId) -> float:
+        """Return the loop time at which a supplier last heard `origin`; 0 without a relay."""
+        return self._routes[origin].heard if origin in self._routes else 0.0
+
+    def supplier_of(self, origin: ProcessId) -> ProcessId:
+        """Return the member that relays `origin` now; empty if none does."""
+        return self._routes[origin].supplier if origin in self._routes else ""
+
+    def is_due(self, origin: ProcessId) -> bool:
+        """Return whether a member could relay `origin`, and none has answered yet."""
+        route = self._routes.get(origin)
+        has_answer = route is not None and route.made_at > 0
+        return not has_answer and self._host.protocol.listens_to(origin) and bool(self._suppliers(origin))
+
+    def is_bringing(self, origin: ProcessId) -> bool:
+        """Return whether a relay has messages of `origin` under way, as far as this end can tell."""
+        route = self._routes.get(origin)
+        if route is None or route.rpc is None or not route.rpc.connected:
+            return False
+        return route.rpc.receiving or bool(route.rpc.inbox) or self._lags(route)
+
+    # ------------------------------------------------------------------ when a relay is needed
+
+    def tick(self) -> None:
+        """Begin a relay that is needed: one at a time, since the group may be overloaded.
+
+        This costs O(members), and a pass over the graph while dots wait.
+        """
+        protocol = self._host.protocol
+        others = list(filter(protocol.listens_to, protocol.present()))
+        if len(others) <= 1:
+            return
+        now = self._loop.time()
+        late_s = self._measure_lateness(now)
+        down = [name for name in others if self._is_down(name, is_awaited=name in late_s)]
+        self._down = {name: self._down.get(name, now) for name in down}
+        self._resting_until = {name: until for name, until in self._resting_until.items() if until > now}
+        for name in others:
+            if name in self._routes or name in self._mesh.barred or self._mesh.is_refused(name):
+                continue
+            if name in self._down:
+                # One look is not enough, and a link that has never been up gets the time that it takes to open.
+                is_needed = now - self._down[name] > (0 if self._mesh.heard(name) else HANDSHAKE_S)
+            else:
+                is_needed = self._is_far_behind(name, late_s.get(name, 0.0))
+            if is_needed and self._has_room_for(name) and self._suppliers(name):
+                route = _Route(name)
+                self._routes[name] = route
+                self._mesh.spawn(self._keep(route))
+                return
+
+    def _measure_lateness(self, now: float) -> dict[ProcessId, float]:
+        """Return, for each origin that dots or phantoms here wait for, for how long one has waited."""
+        protocol = self._host.protocol
+        still_awaited = {column: mark for column, mark in self._awaited.items() if protocol.lacks(column, mark[0])}
+        self._awaited = {column: still_awaited.get(column, (count, now)) for column, count in protocol.awaited_dots()}
+        late_s: dict[ProcessId, float] = {}
+        for column, (_, since) in self._awaited.items():
+            late_s[member_of(column)] = max(late_s.get(member_of(column), 0.0), now - since)
+        return late_s
+
+    def _is_down(self, name: ProcessId, *, is_awaited: bool) -> bool:
+        if not self._mesh.is_connected(name):
+            return True
+        # Asking costs a probe, which a link that works and is not waited for is spared.
+        is_suspect = is_awaited or self._loop.time() - self._mesh.heard(name) > ABSENT_S
+        return is_suspect and self._mesh.health(name).is_silent
+
+    def _is_far_behind(self, origin: ProcessId, late_s: float) -> bool:
+        """Return whether a relay is worth a trial. A supplier that is much nearer is likely to use another line."""
+        if late_s < LATE_S or origin in self._resting_until or not self._mesh.links[origin].peer_echoes:
+            return False
+        nearest = next(map(self._mesh.health, self._suppliers(origin)), None)
+        if nearest is None or nearest.behind_s >= LATE_S:
+            return False
+        link = self._mesh.links[origin]
+        is_catching_up = link.expected < link.backlog_end or self._host.protocol.fetches_from(origin)
+        return (late_s >= LATE_LONG_S and not is_catching_up) or self._is_much_nearer(nearest.peer, origin)
+
+    def _is_much_nearer(self, supplier: ProcessId, origin: ProcessId) -> bool:
+        return bool(supplier) and 2 * self._distance(supplier) + FAR_S < self._distance(origin)
+
+    def _has_room_for(self, origin: ProcessId) -> bool:
+        """Return whether one more relay may begin. In an overloaded group all links seem bad, and relays add load."""
+        is_connected = self._mesh.is_connected
+        if is_connected(origin) and sum(map(is_connected, self._routes)) >= RELAYS_BESIDE_LINKS:
+            return False
+        return len(self._routes) < RELAYS
+
+    def _suppliers(self, origin: ProcessId) -> list[ProcessId]:
+        """Return the members that could relay `origin`, the nearest first."""
+        links = self._mesh.links
+        names = [name for name, link in links.items() if name != origin and link.connected and link.peer_echoes]
+        fit = [name for name in names if name not in self._down and self._host.protocol.listens_to(name)]
+        return sorted(fit, key=self._distance)
+
+    def _distance(self, name: ProcessId) -> float:
+        link = self._mesh.links.get(name)
+        round_trip_s = None if link is None else link.monitor.round_trip_s
+        return math.inf if round_trip_s is None else round_trip_s
+
+    async def _keep(self, route: _Route) -> None:
+        """Have `route` supplied for as long as it is needed."""
+        fetching = self._mesh.spawn(self._fetch_from_any(route))
+        try:
+            while await self._is_still_needed(route):
+                pass
+        finally:
+            fetching.cancel()
+            del self._routes[route.origin]
+
+    async def _is_still_needed(self, route: _Route) -> bool:
+        """Wait until the origin's own link works, watch it for a moment, and return whether the relay is to go on."""
+        mesh = self._mesh
+        origin = route.origin
+
+        def is_over() -> bool:
+            is_unwanted = origin in mesh.barred or mesh.is_refused(origin)
+            return is_unwanted or not (self._host.is_member and self._host.protocol.listens_to(origin))
+
+        route.was_down |= mesh.health(origin).is_silent
+        await poll_until(lambda: is_over() or not mesh.health(origin).is_silent, every_s=SLOW_POLL_S)
+        if is_over():
+            return False
+        before = mesh.health(origin)
+        relayed_before = route.received
+        if route.was_down and not self._is_much_nearer(route.supplier, origin):
+            # The link is back, perhaps with a backlog, which a relay over the same line would only slow down.
+            self._resting_until[origin] = self._loop.time() + RELAY_REST_S
+            return False
+        with suppress(TimeoutError):
+            async with asyncio.timeout(2 * before.patience_s):
+                await mesh.drained(origin, with_replies=False)
+                # An origin that has parked this member sends nothing until it is asked.
+                await poll_until(lambda: not self._host.protocol.fetches_from(origin), every_s=SLOW_POLL_S)
+            return mesh.health(origin).is_silent
+        is_much_faster = route.received - relayed_before > 2 * (
+            mesh.health(origin).received_bytes - before.received_bytes
+        )
+        if is_much_faster or (route.supplier and not self._lags(route)):
+            return True
+        self._resting_until[origin] = self._loop.time() + RELAY_REST_S
+        return False
+
+    def _lags(self, route: _Route) -> bool:
+        """Return whether parts queue on their way. The supplier makes one at least every `RELAY_BEAT_S`."""
+        return self._loop.time() - route.made_at > RELAY_BEAT_S + LATE_S
+
+    # ------------------------------------------------------------------ the receiver
+
+    async def _fetch_from_any(self, route: _Route) -> None:
+        """Try the suppliers in turn, and stay with one for as long as it hears the origin."""
+        backoff = Backoff(SLOW_POLL_S, SEARCH_S)
+        for turn in itertools.count():
+            if suppliers := self._suppliers(route.origin):
+                with suppress(LinkError):
+                    await self._fetch(route, suppliers[turn % len(suppliers)], backoff)
+            await backoff.pause()
+
+    async def _fetch(self, route: _Route, supplier: ProcessId, backoff: Backoff) -> None:
+        """Take what `supplier` relays, until another supplier deserves a try. Raises `LinkError`."""
+        host = self._host
+        mesh = self._mesh
+        if (address := mesh.address_of(supplier)) is None:
+            return
+        least_offset = math.inf
+        try:
+            async with mesh.rpc(address, OpenRelay((route.origin,), host.protocol.column_counts())) as rpc:
+                route.rpc = rpc
+                while True:
+                    part = await rpc.read(_PART)
+                    if rpc.peer != supplier or not mesh.is_linked(rpc):
+                        return
+                    now = self._loop.time()
+                    least_offset = min(least_offset, now - part.clock)
+                    route.made_at = part.clock + least_offset
+                    await self._take(route, supplier, part)
+                    if route.supplier:
+                        backoff.reset()
+                    elif not part.batch and len(self._suppliers(route.origin)) > 1:
+                        return
+        finally:
+            route.rpc = None
+            route.supplier = ""
+
+    async def _take(self, route: _Route, supplier: ProcessId, part: _RelayPart) -> None:
+        host = self._host
+        hears_origin = route.origin in part.quiet_s
+        if hears_origin:
+            if not route.heard:
+                host.log(logging.INFO, f"hears {route.origin} through {supplier}")
+            route.heard = max(route.heard, self._loop.time() - max(part.quiet_s[route.origin], 0.0))
+        route.supplier = supplier if hears_origin else ""
+        route.received += len(part.batch)
+        if part.batch:
+            await poll_until(lambda: host.takes_messages)
+            if host.is_member:
+                host.perform(Relayed(supplier, part.batch))
+        self._mesh.update_reading()
+
+    # ------------------------------------------------------------------ the supplier
+
+    async def serve(self, rpc: Rpc, request: OpenRelay) -> None:
+        """Relay to another member until it ends the RPC, which raises `LinkError`."""
+        host = self._host
+        mesh = self._mesh
+        cursor = host.protocol.relay_cursor(request.origins, request.delivered)
+        while host.is_member and mesh.is_linked(rpc) and host.protocol.listens_to(rpc.peer):
+            if rpc.error is not None:
+                raise rpc.error
+            batch = host.next_relayed(cursor)
+            now = self._loop.time()
+            heard = [name for name in request.origins if mesh.is_connected(name) and host.protocol.listens_to(name)]
+            quiet_s = {name: now - mesh.heard(name) for name in heard if now - mesh.heard(name) < ABSENT_S}
+            # Each dot and phantom is on its origin's disk, so this member's own disk is not waited for.
+            rpc.send(_RelayPart(batch, quiet_s, now), early=True)
+            await rpc.until(lambda: rpc.resend_bytes < STATE_WINDOW_BYTES)
+            await asyncio.sleep(0)
+            await host.until(lambda: cursor.has_news, RELAY_BEAT_S)
+        raise LinkError(f"{host.name} relays nothing to {rpc.peer} now")

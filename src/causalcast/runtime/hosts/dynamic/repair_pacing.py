@@ -1,0 +1,62 @@
+"""This module holds the timer of the protocol's repair back while what it would ask for may be under way.
+
+The protocol has no clock and sees no bytes, so it cannot tell a slow link from a dead one. Asking again on a slow link
+would fetch the same messages twice, and make it slower still. So the timer fires only once the links that the repair
+waits for have brought all that they had, or are silent. A timer may be late, so the protocol needs no change for that.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from causalcast.protocols.tcb_dynamic.wire.messages import member_of
+from causalcast.runtime.limits import RELAY_BEGINS_S
+from causalcast.waiting import SLOW_POLL_S, poll_until
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable, Iterable
+
+    from causalcast.model import ProcessId
+    from causalcast.runtime.hosts.dynamic.host import DynamicHost
+
+
+class RepairPacing:
+    """Delays at most one firing of the repair's timer."""
+
+    def __init__(self, host: DynamicHost) -> None:
+        self._host = host
+        self._waiting: asyncio.Task[None] | None = None
+
+    def delay(self, fire: Callable[[], None]) -> None:
+        """Call `fire` once nothing that the repair waits for is under way. This replaces an earlier call."""
+        if self._waiting is not None:
+            self._waiting.cancel()
+        self._waiting = self._host.mesh.spawn(self._fire_when_drained(fire))
+
+    async def _fire_when_drained(self, fire: Callable[[], None]) -> None:
+        protocol = self._host.protocol
+        if answering := protocol.answering:
+            await self._host.mesh.drained(answering)
+        await self.arrivals_of(sorted({member_of(column) for column, _ in protocol.awaited_dots()}))
+        self._waiting = None
+        fire()
+
+    async def arrivals_of(self, origins: Iterable[ProcessId]) -> None:
+        """Wait until the messages that `origins` have made so far have come, or come neither by link nor by relay."""
+        deadline = time.monotonic() + RELAY_BEGINS_S
+        for origin in origins:  # one at a time, so that a large group has few probes and timers
+            await self._arrival_of(origin, deadline)
+
+    async def _arrival_of(self, origin: ProcessId, deadline: float) -> None:
+        mesh = self._host.mesh
+        relays = self._host.relays
+
+        def has_a_way() -> bool:
+            return not (mesh.health(origin).is_silent and relays.is_due(origin))
+
+        # Links return one by one, and a relay takes a moment to begin.
+        await poll_until(has_a_way, every_s=SLOW_POLL_S, deadline=deadline)
+        await mesh.drained(origin, with_replies=False, unless=lambda: bool(relays.supplier_of(origin)))
+        await poll_until(lambda: not relays.is_bringing(origin), every_s=SLOW_POLL_S)

@@ -1,0 +1,211 @@
+"""One bad link hurts only its two ends, and a slow one brings nothing twice."""
+
+import asyncio
+import random
+
+import pytest
+
+from causalcast import Delivered, MembershipChanged
+from causalcast.runtime.hosts.dynamic.repair_pacing import RepairPacing
+from causalcast.testing import Cluster
+from tests.runtime.internals import host_of
+
+noise = random.Random(1).randbytes
+
+
+class Trio:
+    """Members that take all their events, and note when."""
+
+    def __init__(self, cluster, names="abc", **options):
+        self.cluster = cluster
+        self.now = cluster.network.loop.time
+        self.got = {name: {} for name in names}
+        self.silent = set()
+        for name in names:
+            cluster.group(name, **options)
+            self.follow(name)
+        cluster.settle()
+
+    def follow(self, name):
+        async def take(group):
+            async for event in group:
+                if isinstance(event, Delivered):
+                    self.got[name][event.message.tag.origin, event.message.tag.counter] = self.now()
+                elif isinstance(event, MembershipChanged):
+                    self.silent.update(event.silent)
+
+        task = self.cluster.network.loop.create_task(take(self.cluster[name]))
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())
+
+    def restart(self, name):
+        self.cluster.restart(name)
+        self.follow(name)
+
+    def cut(self, one, other):
+        self.cluster.cut(one, other)
+        self.cluster.cut(other, one)
+
+    def send(self, senders, count, size=10, every_s=0.1):
+        """Return the time at which each message was sent."""
+
+        async def sending():
+            sent = {}
+            for _ in range(count):
+                for name in senders:
+                    sent[name, (await self.cluster[name].broadcast(noise(size))).counter] = self.now()
+                await asyncio.sleep(every_s)
+            return sent
+
+        return self.cluster.run(sending())
+
+    def longest_delay(self, sent, receiver):
+        return max(self.got[receiver].get(dot, float("inf")) - at for dot, at in sent.items() if dot[0] != receiver)
+
+
+def test_messages_stability_and_liveness_go_around_a_dead_link():
+    with Cluster(1) as cluster:
+        trio = Trio(cluster, journal=False, grace_period=15)
+        trio.cut("a", "c")
+        cluster.advance(8)
+        sent = trio.send("a", 20, every_s=1)
+        assert trio.longest_delay(sent, "c") < 0.5
+        assert cluster["a"].status().unstable == 0
+        assert cluster["a"].link_health("c").relayed_by == cluster["c"].link_health("a").relayed_by == "b"
+        assert not trio.silent
+        assert cluster.running == ["a", "b", "c"]
+        cluster.heal()
+        cluster.advance(10)
+        assert cluster["c"].link_health("a").relayed_by == ""
+        assert trio.longest_delay(trio.send("a", 3), "c") < 0.5
+
+
+def test_a_relay_does_not_keep_a_dead_member_alive():
+    with Cluster(2) as cluster:
+        trio = Trio(cluster, journal=False, grace_period=15)
+        trio.cut("a", "c")
+        cluster.advance(8)
+        cluster.kill("c")
+        cluster.advance(25)
+        assert cluster["a"].status().members == ("a", "b")
+
+
+@pytest.mark.parametrize("restarted", "abc")
+def test_a_relay_outlasts_a_crash_of_any_of_its_three_members(restarted):
+    with Cluster(8) as cluster:
+        trio = Trio(cluster)
+        trio.cut("a", "c")
+        cluster.advance(8)
+        trio.send("abc", 10, every_s=0.02)
+        cluster.kill(restarted)
+        trio.restart(restarted)
+        sent = trio.send("a", 5)
+        cluster.advance(10)
+        assert trio.longest_delay(sent, "c") < 10
+        assert [cluster[name].status().unstable for name in "abc"] == [0, 0, 0]
+
+
+def test_members_behind_nat_meet_through_their_hub_also_after_it_restarts():
+    async def echo(_caller, request):
+        return request
+
+    with Cluster(3) as cluster:
+        trio = Trio(cluster, ["hub", "branch", "shop"])
+        for name in ("branch", "shop"):
+            cluster.dial_only(name)
+            cluster[name].answer_calls(echo)
+        cluster.partition("branch", "shop")
+        cluster.heal()
+        trio.restart("hub")
+        cluster.advance(10)
+        sent = trio.send(["hub", "branch", "shop"], 5)
+        cluster.advance(2)
+        assert max(trio.longest_delay(sent, name) for name in trio.got) < 1
+        assert [cluster[name].status().unstable for name in trio.got] == [0, 0, 0]
+        for name in ("branch", "shop"):
+            for bulk in (False, True):
+                assert cluster.run(cluster["hub"].call(name, b"back", bulk=bulk), 1) == b"back"
+
+
+def test_members_whose_names_lead_to_old_addresses_are_found_where_they_were_last_seen():
+    with Cluster(4) as cluster:
+        trio = Trio(cluster, "ab")
+        for name in "ab":
+            cluster.outdate_name(name, 100)
+        for name in "ab":
+            trio.restart(name)
+            cluster.advance(3)
+            assert cluster["a"].connected() == ["b"]
+
+
+def test_a_nearer_member_relays_what_a_slow_link_holds_up():
+    with Cluster(5) as cluster:
+        trio = Trio(cluster)
+        cluster.link("a", "c", round_trip=0.2, mbit=1)
+        trio.restart("c")
+        cluster.settle()
+        trio.send("a", 40, size=100_000, every_s=0)
+        sent = trio.send("b", 50)
+        cluster.advance(3)
+        assert trio.longest_delay(sent, "c") < 3
+
+
+def carried_over_written(cluster, senders, absence):
+    trio = Trio(cluster)
+    cluster.uplink("c", round_trip=0.2, mbit=4)
+    trio.restart("c")
+    cluster.settle()
+    before = cluster.carried("a", "c") + cluster.carried("b", "c")
+    if absence == "killed":
+        cluster.kill("c")
+    else:
+        for name in "ab":
+            cluster.stall(name, "c", 6)
+    sent = trio.send(senders, 30 // len(senders), size=100_000, every_s=0.02)
+    for name in "ab":
+        host_of(cluster[name]).park("c")
+    sent |= trio.send(senders, 30 // len(senders), size=100_000, every_s=0.02)
+    if absence == "killed":
+        trio.restart("c")
+    cluster.advance(40)
+    assert sent.keys() <= trio.got["c"].keys()
+    return (cluster.carried("a", "c") + cluster.carried("b", "c") - before) / 6e6
+
+
+@pytest.mark.parametrize("absence", ["killed", "stalled"])
+@pytest.mark.parametrize("senders", ["a", "ab"])
+def test_a_catch_up_on_a_slow_line_fetches_nothing_twice(senders, absence):
+    with Cluster(6) as cluster:
+        assert carried_over_written(cluster, senders, absence) < 1.1
+
+
+def test_without_pacing_a_catch_up_fetches_much_twice(monkeypatch):
+    monkeypatch.setattr(RepairPacing, "delay", lambda _, fire: fire())
+    with Cluster(6) as cluster:
+        assert carried_over_written(cluster, "ab", "killed") > 1.3
+
+
+def test_a_small_call_waits_neither_behind_messages_nor_behind_bulk_calls():
+    handled = []
+
+    async def measure(_caller, request):
+        handled.append(len(request))
+        return b""
+
+    async def calls(caller):
+        await caller.broadcast(noise(3_000_000))
+        bulk = [asyncio.create_task(caller.call("b", noise(1_500_000), bulk=True)) for _ in range(6)]
+        await asyncio.sleep(2)
+        began = trio.now()
+        await caller.call("b", b"small")
+        took = trio.now() - began
+        for task in bulk:
+            task.cancel()
+        return took
+
+    with Cluster(7) as cluster:
+        trio = Trio(cluster, "ab")
+        cluster.link("a", "b", round_trip=0.1, mbit=4)
+        cluster["b"].answer_calls(measure)
+        assert cluster.run(calls(cluster["a"])) < 1
+        cluster.advance(40)
+        assert handled.count(1_500_000) <= 3, "the requests beyond the window were given up before they were sent"
