@@ -28,12 +28,13 @@ _WRITES = f"""setbit s 0 1; bitop not n s; bitfield s set u8 0 1; set s 1; setex
     xgroup setid x g 0; xgroup destroy x g; xgroup delconsumer x g c; xack x g 1; restore n 0 PAYLOAD
     function restore FUNCTIONS replace; xreadgroup group g c streams x >; xclaim x g d 0 1; xautoclaim x g d 0 0
     xgroup createconsumer x g d"""
+DATA = _DATA.replace("\n", ";").split(";")
 WRITES = _WRITES.replace("\n", ";").split(";")
 
 
 def prepared(site, line):
     """Give a site of `tests.store.world` the data, and return the request for a line of `WRITES`."""
-    for each in ("flushall", "function flush", *_DATA.replace("\n", ";").split(";")):
+    for each in ("flushall", "function flush", *DATA):
         site(each)
     site.flush()
     payloads = {b"PAYLOAD": site("dump s"), b"FUNCTIONS": site("function dump")}

@@ -44,6 +44,15 @@ class ElsewhereError(AbortError):
         self.home = home
 
 
+class StaleReadError(AbortError):
+    """A script has read a key of the exact home without a barrier. It is rolled back, and runs again behind one."""
+
+    counted = True
+
+    def __init__(self) -> None:
+        super().__init__("LOADING the script reads a key of the exact home that it does not name: pass it in KEYS")
+
+
 class NotRunError(Exception):
     """A request for a home has not run, and never will. The text says why."""
 

@@ -235,6 +235,8 @@ class SiteProbe(_Operation, tag=4):
     homes: list[tuple[bytes, str]]
     public_key: bytes = b""
     """The key with which other sites encrypt for the author: see `Sealing`."""
+    takes_versions: bool = False
+    """As a leader, the author can check a WATCH by a `KeyVersion`. Sites before 0.3.0 compare only digests."""
 
 
 class SentinelState(msgspec.Struct, array_like=True, gc=False, frozen=True):
@@ -286,7 +288,7 @@ class Forward(_Operation, tag=6):
     rules: list[bytes]
     commands: list[list[bytes]]
     watched: dict[Name, bytes] | None
-    """For a transaction: digests of the watched keys."""
+    """For a transaction: a digest or a `KeyVersion` of each watched key."""
     more: list[list[list[bytes]]] = []
     """What follows in the client's pipeline: single commands, and transactions from MULTI to EXEC."""
     scripts: list[bytes] = []

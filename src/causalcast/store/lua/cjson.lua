@@ -7,7 +7,7 @@ local match, sub, concat = string.match, string.sub, table.concat
 local next, rawget, tonumber, type = next, rawget, tonumber, type
 
 local null = newproxy()
-local cjson = {null = null}
+local cjson = {null = null} -- these functions go by `settings`; `library` makes what scripts get
 
 -- Settings
 
@@ -17,10 +17,12 @@ local DEFAULTS = {__index = {
   encode_invalid_numbers = false, decode_invalid_numbers = true,
   converts_sparse = false, sparse_ratio = 2, sparse_safe = 10,
 }}
-local settings = DEFAULTS.__index
+-- The state of the library that was called last, and its settings. Each result of `cjson.new` has a state of its own.
+local state, settings
 
 local function set(key, value)
   if settings == DEFAULTS.__index then settings = setmetatable({}, DEFAULTS) end
+  state.settings = settings
   settings[key] = value
 end
 
@@ -85,11 +87,13 @@ local function printed(number)
   return precision == 14 and number or format("%." .. precision .. "g", number)
 end
 
+local MAX_INDEX = 2 ^ 31 - 1 -- a greater key, such as a time in milliseconds, makes an object in Redis
+
 -- The greatest index of a table that is encoded as an array, or 0.
 local function array_length(value)
   local last, count = 0, 0
   for key in next, value do
-    if type(key) ~= "number" or key < 1 or key % 1 ~= 0 then return 0 end
+    if type(key) ~= "number" or key < 1 or key > MAX_INDEX or key % 1 ~= 0 then return 0 end
     if key > last then last = key end
     count = count + 1
   end
@@ -348,9 +352,19 @@ end
 
 -- The shortcuts know only the default settings.
 local for_defaults = with_shortcuts("cjson", cjson)
-for _, name in ipairs({"encode", "decode"}) do
-  local general, shortcut = cjson[name], for_defaults[name]
-  cjson[name] = function(...) return (settings == DEFAULTS.__index and shortcut or general)(...) end
+
+local function library(own)
+  local made = {null = null}
+  for name, general in pairs(cjson) do
+    local shortcut = for_defaults[name]
+    made[name] = made[name] or function(...)
+      state, settings = own, own.settings
+      return (settings == DEFAULTS.__index and shortcut or general)(...)
+    end
+  end
+  function made.new() return library({settings = DEFAULTS.__index}) end
+  return made
 end
 
-return cjson, function() settings, labels, texts = DEFAULTS.__index, nil, nil end
+local shared = {settings = DEFAULTS.__index}
+return library(shared), function() shared.settings, state, labels, texts = DEFAULTS.__index, nil, nil, nil end

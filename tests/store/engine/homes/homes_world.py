@@ -19,7 +19,7 @@ from causalcast.model import Roster
 from causalcast.runtime.hosts.state import StateTable
 from causalcast.store.config import Config
 from causalcast.store.data.exchange.digests import Digests
-from causalcast.store.data.operations import NEWEST_FORMAT, SiteProbe, key_of
+from causalcast.store.data.operations import NEWEST_FORMAT, Echo, SiteProbe, key_of
 from causalcast.store.data.replication.replica import SiteReplica
 from causalcast.store.engine.access.acl import Users
 from causalcast.store.engine.client import Block, Client, Wait
@@ -224,6 +224,10 @@ class Site:
             elif isinstance(each, SiteProbe):
                 self.engine.formats.announced[tag.origin] = each.newest_format
                 self.homes.probed(each, tag.origin)
+                self.replica.emit(Echo(tag.origin, each.sent_ms))
+            elif isinstance(each, Echo):
+                if each.to == self.identity:
+                    self.homes.echoed(tag.origin, each.sent_ms, wall_ms)
             else:
                 self.homes.hear(each, tag, wall_ms)
         self.homes.advance()
@@ -238,7 +242,9 @@ class Site:
         self.homes.tick(1000 * STEP_S * STEPS_PER_TICK)
         if self._probed != (connected := self.connected()):
             self._probed = connected
-            self.replica.emit(SiteProbe(self.replica.now, NEWEST_FORMAT, self.engine.homes.directory.flags))
+            self.replica.emit(
+                SiteProbe(self.replica.now, NEWEST_FORMAT, self.engine.homes.directory.flags, takes_versions=True)
+            )
         if self.replica.keyspace.unsettled and self.replica.timeline.idle:
             self.replica.begin()
         self.engine.writer.follow_up()

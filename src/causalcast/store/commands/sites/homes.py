@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast import CallError, member_name
-from causalcast.store.data.operations import Forward, Name, key_of
+from causalcast.store.data.operations import Forward, LogId, Name, key_of
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.homes.directory import check_home, is_staged
 from causalcast.store.engine.homes.key_uses import UseReport, advise
 from causalcast.store.engine.homes.patterns import EVERY_KEY, EXACT_FORMAT, FREE, TABLE_FORMAT
-from causalcast.store.engine.remote.calls import AskUses
+from causalcast.store.engine.remote.calls import AskHighest, AskUses
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError, shown, wrong_arity
 from causalcast.store.patterns import matcher
 from causalcast.store.resp import Encoded
@@ -109,12 +109,38 @@ async def change_table(engine: Engine, send: Callable[[], None]) -> None:
     """Have `send` send a table of homes, and wait until that or a concurrent one is in force. Raises `ReplyError`."""
     # A site that has just joined has not said yet what it reads.
     await poll_until(engine.formats.has_heard_all_connected, deadline=time.monotonic() + GREETING_S)
+    await _require_answers(engine)
     if not engine.sites.has_room():
         raise ReplyError(engine.sites.refusal() or "TRYAGAIN this site cannot send now")
     with engine.writer.step():
         send()
     if not await poll_until(lambda: not engine.homes.directory.changing, deadline=time.monotonic() + CHANGE_S):
         raise ReplyError("TIMEOUT the change takes effect once every site has it; until then homed writes wait")
+
+
+async def _require_answers(engine: Engine) -> None:
+    """Raise `ReplyError` if a connected site does not answer.
+
+    A change stops all homes until every site has it. A site that hangs keeps its connections for a while, so only a
+    round trip shows that the change would end.
+    """
+    if engine.formats.lagging(EXACT_FORMAT):
+        return  # such a site may not know the question
+
+    async def is_silent(site: str) -> bool:
+        try:
+            async with asyncio.timeout(engine.config.home_timeout / 1000):
+                await engine.remote.calls.send(site, AskHighest(LogId(0, "")))
+        except (CallError, TimeoutError):
+            return True
+        return False
+
+    sites = engine.sites.connected()
+    verdicts = await asyncio.gather(*map(is_silent, sites))
+    if silent := sorted(member_name(site) for site, verdict in zip(sites, verdicts, strict=True) if verdict):
+        raise ReplyError(
+            f"TRYAGAIN a change of homes needs every site, and {', '.join(silent)} does not answer; nothing was changed"
+        )
 
 
 @command("causal|handover", -3, _ADMIN, NO_KEYS)

@@ -366,8 +366,15 @@ class SiteReplica:
         self.keyspace.write(write, self.emit(write))
 
     def push(self, push: ListPush) -> None:
-        """Apply an own `ListPush` and add it to the batch. Raises `TooLargeError` before anything changes."""
-        self.keyspace.pushes.apply(push, self._append(push))
+        """Apply an own `ListPush` and add it to the batch. Raises `TooLargeError` before anything changes.
+
+        A push that ends a hidden counter goes as its `Write`, since the short form cannot carry running sums.
+        """
+        key = self.keyspace.find(push.name)
+        if key is not None and key.observed(Write(push.name, push.kind)):
+            self.write(push.write())
+        else:
+            self.keyspace.pushes.apply(push, self._append(push))
 
     def move(self, move: Move) -> None:
         """Apply an own `Move` and add it to the batch. Raises `TooLargeError` before anything changes."""

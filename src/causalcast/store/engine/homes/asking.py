@@ -144,6 +144,7 @@ class HomeAsking:
             if is_nearly_over and request.number:  # a request with a number has been sent before
                 raise NotRunError(f"{request.home} got the command too late; nothing was written")
             try:
+                sent_ms = self._writer.now()
                 site, future = self._send(request, limit)
                 async with asyncio.timeout(
                     None if seconds is None else began + max(seconds, patience) - time.monotonic()
@@ -161,7 +162,9 @@ class HomeAsking:
                 if answer.reply is not None:
                     break
                 # The home took the request for too late, perhaps only because their clocks differ.
-                self._peers.clock_offsets[site] = wall_ms - self._replica.now
+                # The round trip bounds the difference, and an estimate within these bounds stays.
+                offsets = self._peers.clock_offsets
+                offsets[site] = max(wall_ms - self._replica.now, min(offsets.get(site, 0), wall_ms - sent_ms))
         client.tag = self._pending.last_tag
         # This site's own write or vote may count for the answer, which must then wait for its journal.
         is_voter = is_staged(request.home) and self._name in sites_of(request.home)

@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.store.commands.common import timeout_seconds
 from causalcast.store.commands.types.stream_groups import Awaited, awaited
-from causalcast.store.data.operations import LACKS_SCRIPT, Forward
+from causalcast.store.data.operations import LACKS_SCRIPT, Forward, key_of
 from causalcast.store.data.types.values import List, SortedSet
 from causalcast.store.engine.access.first_commands import FIRST_COMMANDS
 from causalcast.store.engine.client import Block, Wait
+from causalcast.store.engine.homes.versions import KeyVersion
 from causalcast.store.engine.remote.requests import drop, send_with_scripts
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError
 from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, Several
@@ -66,6 +67,8 @@ class HomeForwarding:
         self._draining = remote.draining
         self._requests = remote.requests
         self._asking = asking
+        self.takes_versions: dict[str, bool] = {core.name: True}
+        """By name, whether a site can check a WATCH by versions."""
 
     def forward(self, client: Client, home: str, steps: list[tuple[Command, Arguments]]) -> Reply:
         """Return what stands in for running a command or transaction here, or `None` for a pop that will only block.
@@ -87,6 +90,8 @@ class HomeForwarding:
             claim = self._unclaimed_group(client, wait)
         elif not self._asking.reachable(home) and not self._asking.expected(home):
             raise ReplyError(f"HOMEDOWN {self._asking.absence(home)}")
+        if client.is_last_attempt:
+            block = None  # it cannot wait any longer, so only the home may say that there is nothing
         if block and self._draining.begun:
             return block
         if block and not (claim and self._asking.reachable(home)):
@@ -96,9 +101,8 @@ class HomeForwarding:
         commands = self._requests.prepare(client, steps, sources)
         watched = None
         if client.queued is not None:
-            if any(entry.local and not self._runs_at(home, entry) for entry, _ in steps):
-                raise ReplyError(f"ERR a transaction that runs at {home} cannot change the connection or the server")
-            watched = self._requests.watched_digests(client, {})
+            self._require_portable(home, steps)
+            watched = self._requests.watched_digests(client, self._watched_versions(client, home))
             if not self._runner.end_transaction(client):
                 return NULL_ARRAY
         request = self._requests.build(client, home, commands, watched)
@@ -110,9 +114,22 @@ class HomeForwarding:
             return Wait(partial(self.send_alone, client, request))
         return Wait(partial(self._send_with_pipeline, client, request, sources), finite=True)
 
-    def _runs_at(self, home: str, entry: Command) -> bool:
-        """Whether a home runs a command of a transaction although that is about the connection or the server."""
-        return home == self._directory.exact_home and entry.name in ("select", "unwatch", "script|flush")
+    def _watched_versions(self, client: Client, home: str) -> dict[Name, bytes]:
+        """Return a `KeyVersion` of each watched key of a home with several sites, if its leader takes these."""
+        terms = self._directory.current.get(home)
+        if terms is None or terms.single or not self.takes_versions.get(terms.log.promised.site):
+            return {}
+        return {
+            name: KeyVersion(terms.log.id, terms.log.applied, phase).dump()
+            for name, phase in client.watched.items()
+            if self._directory.of(key_of(name)) == home
+        }
+
+    def _require_portable(self, home: str, steps: list[tuple[Command, Arguments]]) -> None:
+        """Raise `ReplyError` if a transaction has a command about the connection or the server that a home refuses."""
+        allowed = ("select", "unwatch", "script|flush") if home == self._directory.exact_home else ()
+        if any(entry.local and entry.name not in allowed for entry, _ in steps):
+            raise ReplyError(f"ERR a transaction that runs at {home} cannot change the connection or the server")
 
     def _require_known(self, client: Client, home: str, steps: list[tuple[Command, Arguments]]) -> None:
         """Raise `ReplyError` if the home is of the first release, and would not know a command."""

@@ -120,8 +120,6 @@ class Homes:
         elif not self._is_late(operation):
             self._due = True
             self.directory.enforce()
-            if not isinstance(operation, EntryVote):
-                self.staging.heard(tag.origin, wall_ms)
             self.directory.terms(operation.log).take(operation, member_name(tag.origin))
 
     def _is_late(self, vote: Vote) -> bool:
@@ -146,10 +144,13 @@ class Homes:
             self.advance()
 
     def probed(self, probe: SiteProbe, origin: str) -> None:
-        """Take the `--home` and the time of another site from its probe."""
+        """Take the `--home` of another site from its probe, and whether it checks a WATCH by versions."""
         self.directory.announced[origin] = probe.homes
-        if self.directory.table:
-            self.staging.heard(origin, probe.sent_ms, afresh=True)
+        self.forwarding.takes_versions[member_name(origin)] = probe.takes_versions
+
+    def echoed(self, origin: str, sent_ms: int, their_ms: int) -> None:
+        """Take the answer to a probe of this site. `their_ms` is the other site's time when it answered."""
+        self.staging.measure_clock(origin, sent_ms, their_ms)
 
     def update_witnesses(self) -> None:
         """Follow a change of the sites that can be reached."""

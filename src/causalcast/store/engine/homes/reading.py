@@ -7,6 +7,10 @@ register. The second is not needed, since a site applies only entries that a maj
 
 A barrier costs one round trip to the nearest voters, and no sync. It serves all requests that had arrived before it
 began, of all clients.
+
+Every reply that depends on the home's keys comes from the leader or from behind a barrier. Most requests show by their
+arguments that they need one (`screen`). A script may show it only while it runs (`require_fresh`), and a blocked
+command needs one before it says that nothing has come (`last_attempt`).
 """
 
 from __future__ import annotations
@@ -21,14 +25,17 @@ import msgspec
 
 from causalcast import CallError, member_name
 from causalcast.store.data.operations import LogId, Position, key_of
+from causalcast.store.data.types.values import KINDS
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.homes.asking import RETRIED_SHARE
 from causalcast.store.engine.remote import calls
-from causalcast.store.errors import ReplyError
+from causalcast.store.errors import ReplyError, StaleReadError
+from causalcast.store.resp import NULL_ARRAY
+from causalcast.store.table import find
 from causalcast.waiting import POLL_S
 
 if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
+    from causalcast.store.engine.client import Block, Client
     from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.homes.terms import HomeTerms
@@ -48,7 +55,14 @@ _READ_WITHOUT_KEYS: Final = frozenset(
     )
 )  # fmt: skip
 """The commands that may depend on the home's writes although they name no key."""
+_FUNCTION_CALLS: Final = frozenset(("fcall", "fcall_ro"))
+"""Functions belong to the exact home, so a call depends on its writes whatever keys it names."""
 _decode_highest: Final = msgspec.msgpack.Decoder(Position | None).decode
+
+
+def _sorts_by_other_keys(entry: Command, args: Arguments) -> bool:
+    """Whether a command is a SORT whose BY or GET has a pattern of keys."""
+    return entry.name in ("sort", "sort_ro") and any(b"*" in word for word in args[2:])
 
 
 class ExactReads:
@@ -59,6 +73,8 @@ class ExactReads:
         self._sites = core.sites
         self._config = core.config
         self._name = core.name
+        self._writer = core.writer
+        self._statistics = core.statistics
         self._directory = directory
         self._scripts = scripts
         self.barriers: set[asyncio.Task[str]] = set()
@@ -69,16 +85,20 @@ class ExactReads:
         self._nearest: list[str] = []
         """The identities that made the majority when all voters were last asked."""
         self._nearest_until = 0.0
+        self.is_fresh = True
+        """Whether the running request may read the home's keys: it has passed a barrier, or runs at a leader."""
 
     # The requests of this site's clients
 
     def screen(self, client: Client, entry: Command, args: Arguments, steps: list[tuple[Command, Arguments]]) -> Reply:
         """Return the wait for a barrier, or `None` if a request needs none now. Raises `ReplyError` if it failed."""
+        self.is_fresh = True
         if not client.id or client.woken_by:
             return None
         has_passed = client.behind_barrier.pop(id(args), None) is not None
         if has_passed and not client.barrier_failure:
             return None
+        self.is_fresh = False
         if not self._needs_barrier(client, entry, steps):
             return None
         if has_passed:
@@ -97,22 +117,80 @@ class ExactReads:
         for each, args in steps:
             if each.name.startswith("evalsha") and not self._scripts.is_cached(args[1].lower()):
                 return True
-            keys = each.keys(args)
-            is_read |= any(directory.of(key) == home for key in keys) if keys else each.name in _READ_WITHOUT_KEYS
+            is_read = is_read or self._depends_on_home(each, args)
         return is_read and home not in directory.written_homes(steps)
+
+    def _depends_on_home(self, entry: Command, args: Arguments) -> bool:
+        """Whether a command names a key of the exact home, or may read what that home writes without naming it."""
+        if entry.name in _FUNCTION_CALLS or _sorts_by_other_keys(entry, args):
+            return True
+        if keys := entry.keys(args):
+            return any(self._directory.of(key) == self._directory.exact_home for key in keys)
+        return entry.name in _READ_WITHOUT_KEYS
+
+    def require_fresh(self, entry: Command, args: Arguments) -> None:
+        """Raise `StaleReadError` if a command of a script reads the exact home's keys without a barrier.
+
+        A write to these keys takes the script to the leader instead.
+        """
+        if self.is_fresh or not self._depends_on_home(entry, args):
+            return
+        if self._directory.exact_home not in self._directory.written_homes([(entry, args)]):
+            raise StaleReadError
+
+    def repeat_behind_barrier(self, client: Client, args: Arguments) -> Wait:
+        """Return the wait after which a request that has met a `StaleReadError` runs again."""
+
+        async def repeat() -> Reply:
+            if failure := await self._pass_barrier():
+                if client.queued is not None:
+                    self._runner.end_transaction(client)
+                raise ReplyError(f"LOADING {failure}")
+            client.barrier_failure = ""
+            client.behind_barrier = {id(args): args}
+            return self._runner.execute_again(client, args)
+
+        return Wait(repeat, finite=True)
+
+    def last_attempt(self, client: Client, args: Arguments, block: Block) -> Reply:
+        """Return the reply to a blocked command that has timed out, or the wait for that reply.
+
+        A site that lags or is cut off would call a full queue empty. So the command passes a barrier, and runs once
+        more if one of its keys may serve it then.
+        """
+        home = self._directory.exact_home
+        if home is None or client.is_last_attempt or all(self._directory.of(key) != home for key in block.keys):
+            return NULL_ARRAY
+        client.is_last_attempt = True
+
+        async def attempt() -> Reply:
+            if failure := await self._pass_barrier():
+                raise ReplyError(f"LOADING {failure}")
+            self._writer.begin()  # whoever hands out the reply ends the step
+            for key in block.keys:
+                if block.group is not None or client.db.kind(key) is KINDS[block.kind]:
+                    self._statistics.uncount_call(find(args))  # it was counted when it blocked
+                    return self._runner.execute_woken(client, args, key)
+            return NULL_ARRAY
+
+        return Wait(attempt, finite=True)
 
     async def _run_after_barrier(self, client: Client, args: Arguments) -> Reply:
         """Pass a barrier for a request and for those behind it in its pipeline, and run the first."""
         arrived = {id(each): each for each in (args, *client.pipeline(0))}
-        if self._next is None:
-            self._next = asyncio.create_task(self._barrier())
-            self.barriers.add(self._next)
-            self._next.add_done_callback(self.barriers.discard)
-        client.barrier_failure = await asyncio.shield(self._next)
+        client.barrier_failure = await self._pass_barrier()
         client.behind_barrier = arrived
         return self._runner.execute_again(client, args)
 
     # A barrier
+
+    async def _pass_barrier(self) -> str:
+        """Wait for a barrier that has asked nobody yet. Returns why it has failed, or an empty text."""
+        if self._next is None:
+            self._next = asyncio.create_task(self._barrier())
+            self.barriers.add(self._next)
+            self._next.add_done_callback(self.barriers.discard)
+        return await asyncio.shield(self._next)
 
     async def _barrier(self) -> str:
         """Wait until this site has applied every entry that was decided before. Returns why not, or an empty text."""

@@ -93,10 +93,22 @@ class HomeServing:
         for terms in self._directory.current.values():
             if terms.may_append and not terms.single:
                 inbox = self._inbox(terms)
-                if inbox.requests or inbox.expired or terms.log.suspicions:
+                must_evict = terms.log.id.home == self._directory.exact_home and self._must_evict()
+                if inbox.requests or inbox.expired or terms.log.suspicions or must_evict:
                     # Within an entry no ordinary key may be evicted.
                     self._staging.has_memory = not self._config.maxmemory or self._runner.make_room()
-                    self._staging.append(terms, inbox, self._run_request)
+                    self._staging.append(terms, inbox, self._run_request, self._evict_exact_keys)
+
+    def _must_evict(self) -> bool:
+        """Whether memory is over its limit and a key of the exact home is to go, perhaps after writes to free keys."""
+        is_full = 0 < self._config.maxmemory < self._databases.used_memory
+        return is_full and self._runner.make_room() and self._staging.is_eviction_due
+
+    def _evict_exact_keys(self) -> None:
+        """Within an entry of the exact home, evict the keys that `make_room` has had to leave."""
+        if self._staging.is_exact and self._config.maxmemory and self._staging.is_eviction_due:
+            with contextlib.suppress(TooLargeError):
+                self._runner.make_room()
 
     def _inbox(self, terms: HomeTerms) -> Inbox:
         return self._inboxes[terms.log.id, terms.log.promised]
@@ -232,7 +244,7 @@ class HomeServing:
     def _run(self, request: Forward, origin: str) -> Reply:
         """Run the first command or transaction of a request, and return its reply."""
         client = RemoteClient(self._runner, request, origin)
-        return self._runner.execute(client, client.first_command(request, self._databases))
+        return self._runner.execute(client, client.first_command(request, self._staging.has_changed))
 
     def _run_more(self, request: Forward, origin: str, size: int) -> list[bytes]:
         """Run a prefix of `request.more` within `atomic`, and return its replies. `size` is that of the first reply.

@@ -4,7 +4,8 @@ The home runs its waiting requests, keeps their operations and replies, and roll
 applies them once a majority has the entry, with the timestamp of the entry's batch. Nothing else writes these keys, so
 nothing is concurrent with an entry, and one that is dropped leaves no trace.
 
-A successor's first entry moves the deadlines from its predecessor's clock to its own.
+A successor's first entry moves the deadlines from its predecessor's clock to its own, if round trips have shown that
+these differ.
 """
 
 from __future__ import annotations
@@ -14,7 +15,6 @@ import heapq
 import logging
 from collections import deque
 from contextlib import AbstractContextManager
-from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
@@ -26,6 +26,7 @@ from causalcast.store.data.operations import (
     Flush,
     Forward,
     ForwardAnswer,
+    LogId,
     Move,
     Name,
     Operation,
@@ -40,7 +41,10 @@ from causalcast.store.data.operations import (
 )
 from causalcast.store.data.replication.replica import BATCH_BYTES
 from causalcast.store.data.types.values import Value
+from causalcast.store.engine.homes.clocks import HomeClocks
+from causalcast.store.engine.homes.directory import is_staged
 from causalcast.store.engine.homes.library_homes import preset_advice
+from causalcast.store.engine.homes.versions import RecentWrites, load_version
 from causalcast.store.errors import AbortError, TooLargeError, shown
 from causalcast.store.patterns import matcher
 
@@ -61,7 +65,6 @@ MAX_MOVED_DEADLINES: Final = 10_000
 """The nearest so many deadlines are moved. Many more would delay a first entry until others suspect its author."""
 _RESERVE: Final = Publish(b"", bytes(4096))
 """An operation that reserves the room in the batch which an entry needs beside its operations."""
-_CLOCKS_ROW: Final = "!clocks"
 
 
 class WaitingRequest(NamedTuple):
@@ -86,18 +89,6 @@ class _Content(msgspec.Struct, array_like=True):
     """In the first entry of a term, the patterns of its home. A site that applies it may have a newer table already."""
 
 
-class _Clocks(msgspec.Struct, array_like=True):
-    """The row of what this site knows of the clocks of homes."""
-
-    owner: str
-    """The identity whose clock `leads` is about."""
-    leads: dict[str, tuple[int, int]] = {}
-    """By identity: the last time that was heard of that site, and an upper bound on how far this site's clock is
-    ahead."""
-    masters: dict[bytes, str] = {}
-    """By pattern, the identity by whose clock the deadlines stand."""
-
-
 class _RollBack(Exception):  # noqa: N818 - no error
     """Raised to take back the writes of an entry that has been recorded."""
 
@@ -113,14 +104,14 @@ def requested_operations(entry: HomeEntry) -> list[Operation]:
     return [] if content.patterns else unpack_operations(content.operations)
 
 
-def _deadlines_before(db: Database, far: int) -> list[tuple[int, Name, tuple[bytes, ...]]]:
-    """Return the deadlines before `far`, each with its key, and with its field if it is the deadline of a field."""
+def _deadlines_between(db: Database, passed: int, far: int) -> list[tuple[int, Name, tuple[bytes, ...]]]:
+    """Return the deadlines after `passed` and before `far`, each with its key, and with its field if it has one."""
     found: list[tuple[int, Name, tuple[bytes, ...]]] = [(at, name, ()) for name, at in db.deadlines.items() if at < far]
     for name in db.replica.keyspace.expiring:
         value = db.values.get(name) if name[0] == db.letter else None
         if isinstance(value, Value) and value.expiring:
             found += [(at, name, (field,)) for at, field in value.expiring.islice(0, value.overdue(far))]
-    return found
+    return [each for each in found if each[0] > passed]
 
 
 class Inbox:
@@ -152,33 +143,34 @@ class Staging:
         """The home for which an entry is being made, if one is."""
         self.has_memory = True
         """Whether eviction could make room before that entry. Within an entry no ordinary key may be evicted."""
-        identity = core.replica.identity
-        row = core.replica.own_rows.get(_CLOCKS_ROW)
-        self._clocks = msgspec.msgpack.decode(row, type=_Clocks) if row else _Clocks(identity)
-        if self._clocks.owner != identity:  # for a joiner, all has arrived just now
-            leads = {each: (then, core.replica.now - then) for each, (then, _) in self._clocks.leads.items()}
-            self._clocks = _Clocks(identity, leads, self._clocks.masters)
-            self._save()
+        self.is_eviction_due = False
+        """Eviction has last stopped at a key of the exact home, which only an entry can remove."""
+        self._clocks = HomeClocks(core.replica)
+        self._recent: dict[LogId, RecentWrites] = {}
+        self._written_now: set[Name] = set()
+        """The keys that the entry which is being made has written so far."""
+        self._flushed_now = False
 
-    def _save(self) -> None:
-        self._replica.store_later(_CLOCKS_ROW, partial(msgspec.msgpack.encode, self._clocks))
-
-    def heard(self, origin: str, wall_ms: int, *, afresh: bool = False) -> None:
-        """Record the time in a site's batch.
-
-        The quickest batch since the last one `afresh` bounds how the clocks differ.
-        """
-        leads = self._clocks.leads
-        lead = self._replica.now - wall_ms
-        if origin not in leads:
+    def measure_clock(self, origin: str, sent_ms: int, their_ms: int) -> None:
+        """Take a round trip to the site of that identity, which ends now. See `clocks`."""
+        if not self._clocks.knows(origin):
             entries = (staged.entry for terms in self._directory.logs.values() for staged in terms.log.staged.values())
-            needed = {*self._sites.others(), *self._clocks.masters.values(), self._replica.identity}
-            for gone in leads.keys() - needed - {_decode_content(each.content).origin for each in entries}:
-                del leads[gone]
-        elif not afresh:
-            lead = min(lead, leads[origin][1])
-        leads[origin] = wall_ms, lead
-        self._save()
+            authors = [_decode_content(each.content).origin for each in entries]
+            self._clocks.forget_all_but([*self._sites.others(), *authors])
+        if self._clocks.measure(origin, sent_ms, their_ms) and self._directory.table:
+            self._clocks.save()
+
+    def has_changed(self, name: Name, seen: bytes) -> bool:
+        """Return whether a watched key differs from what the client's site has seen: a `KeyVersion`, or a digest."""
+        db = self._databases.of(name)
+        if (version := load_version(seen)) is None:
+            return db.digest(name) != seen
+        terms = self._directory.current.get(self.home or "")
+        if terms is None or terms.log.id != version.log or db.phase(name) != version.phase:
+            return True
+        if self._flushed_now or name in self._written_now:
+            return True
+        return self._recent[version.log].may_have_written(name, version.applied)
 
     # Making
 
@@ -196,11 +188,16 @@ class Staging:
         with self._entry(terms, chain):
             self._move_deadlines(terms.log.id.home, _decode_content(chain[-1].content).origin if chain else None)
 
-    def append(self, terms: HomeTerms, inbox: Inbox, run: Callable[[WaitingRequest], object]) -> None:
-        """Send an entry with as much of an inbox as fits. `run` runs one request."""
+    def append(
+        self, terms: HomeTerms, inbox: Inbox, run: Callable[[WaitingRequest], object], make_room: Callable[[], None]
+    ) -> None:
+        """Send an entry with as much of an inbox as fits. `make_room` may evict keys, and `run` runs one request."""
         batch = self._replica.batch
         self._writer.make_way()
         with self._entry(terms, []):
+            mark = self._replica.mark()
+            make_room()
+            self.require_own(mark)
             full = len(batch) + BATCH_BYTES // 2
             while inbox.expired and len(batch) < full:
                 name, _ = inbox.expired.popitem()
@@ -233,29 +230,35 @@ class Staging:
                 raise _RollBack
         finally:
             self.home = None
+            self._written_now.clear()
+            self._flushed_now = False
         terms.append(content)
 
     def _content(self, terms: HomeTerms, mark: tuple[int, int]) -> bytes:
         """Return the content of an entry with the operations behind `mark` in the open batch."""
         replica = self._replica
         batch = self._replica.begin()
-        self.heard(replica.identity, replica.now)
         timestamp = batch.origin, batch.counter, batch.clock, batch.epoch
         patterns = [each for each, home in self._directory.patterns if home == terms.log.id.home and not terms.leads]
         return msgspec.msgpack.encode(_Content(*timestamp, replica.now, msgspec.Raw(replica.since(mark)), patterns))
 
     def require_own(self, mark: tuple[int, int]) -> None:
-        """Raise `AbortError` if an entry is being made, and another home's key or an ordinary one was written."""
+        """Raise `AbortError` if an entry is being made, and another home's key or an ordinary one was written.
+
+        The home's own keys are noted for `has_changed`.
+        """
         if self.home is None:
             return
         advice = ""
         for each in unpack_operations(self._replica.since(mark)):
             if isinstance(each, Put | Write):
                 if self._owns(each.name):
+                    self._written_now.add(each.name)
                     continue
                 other = f"'{shown(key_of(each.name))}'"
                 advice = preset_advice(key_of(each.name))
             elif isinstance(each, Flush) and self._owns_all(each.database):
+                self._flushed_now = True
                 continue
             elif isinstance(each, Flush | Move):
                 other = "other keys"
@@ -300,14 +303,16 @@ class Staging:
         patterns = [pattern for pattern, _ in self._directory.patterns]
         by_origin: dict[str, set[bytes]] = {}
         for pattern, listed in self._directory.patterns:
-            origin = master or clocks.masters.get(pattern)
+            origin = master or clocks.master_of(pattern)
             if listed == home and origin and origin != replica.identity:
                 by_origin.setdefault(origin, set()).add(pattern)
         for origin, own in by_origin.items():
-            then, lead = clocks.leads.get(origin, (0, 0))
-            far = then + DRIFT * abs(lead)
+            lead = clocks.lead(origin)
+            masters_now = replica.now - lead
+            passed = min(masters_now, replica.now)  # to move such a deadline could bring its key back at other sites
+            far = masters_now + DRIFT * abs(lead)
             for db in self._databases[:DATABASES] if lead else ():
-                for at, name, field in _deadlines_before(db, far):
+                for at, name, field in _deadlines_between(db, passed, far):
                     if next((each for each in patterns if matcher(each)(key_of(name))), None) in own:
                         nearest.append((at, name, lead, field))
         if len(nearest) > MAX_MOVED_DEADLINES:
@@ -353,12 +358,18 @@ class Staging:
                 answers.append(each)
         if names or flushed:
             self._sites.applied(names, flushed)
+        if is_staged(entry.log.home):
+            self._recent_writes(entry).record(entry.position, names, flushes=bool(flushed))
         if content.patterns:
-            masters = self._clocks.masters
-            kept = {pattern: masters[pattern] for pattern, _ in self._directory.patterns if pattern in masters}
-            self._clocks.masters = kept | dict.fromkeys(content.patterns, content.origin)
-            self._save()
+            self._clocks.pass_on(content.patterns, content.origin, self._directory.all_patterns())
         return content.wall_ms, answers
+
+    def _recent_writes(self, entry: HomeEntry) -> RecentWrites:
+        """Return the record of an entry's log. A new record ends those of logs that have ended."""
+        if entry.log not in self._recent:
+            self._recent = {log: each for log, each in self._recent.items() if log in self._directory.logs}
+            self._recent[entry.log] = RecentWrites(entry.parent)
+        return self._recent[entry.log]
 
     def _write(self, content: _Content) -> list[Operation]:
         """Apply the writes of an entry to the key space, and return all its operations."""

@@ -22,6 +22,9 @@ if TYPE_CHECKING:
 
 MAX_EVICTIONS: Final = 1000
 """The most keys that are evicted for one write. The following writes go on evicting."""
+MAX_EXCESS: Final = 0.05
+"""By this share of `maxmemory` a site may pass the limit while it waits for the exact home to evict. Beyond that it
+evicts free keys, whatever their worth."""
 _EVICTIONS_PER_SURVEY: Final = 32
 """After so many evictions the site finds out anew which databases are empty, which costs more than an eviction."""
 _SAMPLINGS: Final = 20
@@ -164,6 +167,7 @@ class KeyEviction:
 
     def make_room(self) -> bool:
         """Evict keys while memory is over the limit. Returns false if memory stays over it, since no key may go."""
+        self._staging.is_eviction_due = False
         if self._replica.keyspace.storage.disposal.flushes:
             return True  # the estimate still counts flushed keys, which go faster than clients write
         scope, _, order = self._config.maxmemory_policy.partition("-")
@@ -179,8 +183,13 @@ class KeyEviction:
                 if not (names := next(filter(None, map(self._candidates, [scope] * _SAMPLINGS)), [])):
                     # The exact home evicts its keys within its next entry.
                     may_go = any(db.values if scope == "allkeys" else db.deadlines for db in self._filled)
-                    return may_go and self._home_directory.exact_home is not None
+                    may_go &= self._home_directory.exact_home is not None
+                    self._staging.is_eviction_due = may_go and not self._staging.home
+                    return may_go
             name = min(names, key=partial(self._worth, order))
+            if not self._staging.home and self._home_directory.stages(key_of(name)):
+                self._staging.is_eviction_due = True
+                return True
             self._writer.make_way()
             self._databases.of(name).delete(key_of(name))
             self._databases.of(name).notify("e", "evicted", key_of(name))
@@ -189,7 +198,10 @@ class KeyEviction:
         return True
 
     def _candidates(self, scope: str) -> list[Name]:
-        """Return a sample of the keys that this site may evict. `scope` is `allkeys` or `volatile`."""
+        """Return a sample of the keys that this site may evict. `scope` is `allkeys` or `volatile`.
+
+        Keys of the exact home compete too while the excess is small, or they would push out all free keys.
+        """
         cursors = self._cursors
         samples = range(self._config.maxmemory_samples)
         if scope == "allkeys":
@@ -198,12 +210,14 @@ class KeyEviction:
             picks = [cursors.pick(db.deadlines) for db in self._filled if db.deadlines for _ in samples]
         if self._staging.home:
             return [name for name in picks if self._home_directory.of(key_of(name)) == self._staging.home]
-        return [
-            name
-            for name in picks
-            if (not (home := self._home_directory.of(key_of(name))) or self._home_directory.is_direct(home))
-            and self._places.may_write(name)
-        ]
+        may_wait = self._databases.used_memory <= (1 + MAX_EXCESS) * self._config.maxmemory
+        competing = self._home_directory.exact_home if may_wait else None
+        names = []
+        for name in picks:
+            home = self._home_directory.of(key_of(name))
+            if (not home or home == competing or self._home_directory.is_direct(home)) and self._places.may_write(name):
+                names.append(name)
+        return names
 
     def _worth(self, order: str, name: Name) -> float:
         """Return a key's rank under the policy's `order`. The key with the lowest rank is evicted."""

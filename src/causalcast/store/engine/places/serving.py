@@ -148,7 +148,7 @@ class PlaceServing:
 
     async def _run(self, guest: Guest, request: Forward, replies: list[bytes]) -> None:
         """Run a prefix of a request's commands, and add their replies. After a WATCH come the digests of its keys."""
-        first = guest.first_command(request, self._databases)
+        first = guest.first_command(request, lambda name, seen: self._databases.of(name).digest(name) != seen)
         for name in request.watched or ():
             self._waiting.watch(guest, name)  # the transaction may have to wait
         replies.append(await guest.run(first))

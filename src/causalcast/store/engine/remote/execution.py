@@ -9,8 +9,9 @@ from causalcast.store.engine.access.acl import User
 from causalcast.store.engine.client import Client
 
 if TYPE_CHECKING:
-    from causalcast.store.data.operations import Forward
-    from causalcast.store.engine.databases import Databases
+    from collections.abc import Callable
+
+    from causalcast.store.data.operations import Forward, Name
     from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.lua.runner import Scripts
     from causalcast.store.resp import Arguments
@@ -29,16 +30,16 @@ class RemoteClient(Client):
         self.resp3 = request.resp3
         self.address = f"{origin}:0"
 
-    def first_command(self, request: Forward, databases: Databases) -> Arguments:
+    def first_command(self, request: Forward, has_changed: Callable[[Name, bytes], bool]) -> Arguments:
         """Return what to execute first: the request's command, or EXEC once its transaction is queued here.
 
-        The client's site has sent a digest of each watched key. If a key differs here, it has been written since, and
-        EXEC will give the null reply.
+        The client's site has sent what it has seen of each watched key. If a key `has_changed` since, EXEC will give
+        the null reply.
         """
         if request.watched is None:
             return request.commands[0]
         self.queued = request.commands
-        self.disturbed = any(databases.of(name).digest(name) != seen for name, seen in request.watched.items())
+        self.disturbed = any(has_changed(name, seen) for name, seen in request.watched.items())
         return [b"exec"]
 
 

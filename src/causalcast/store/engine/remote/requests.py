@@ -120,9 +120,9 @@ class Requests:
         except ReplyError:
             pass  # the request gets this error when its turn comes
 
-    def watched_digests(self, client: Client, elsewhere: Mapping[Name, bytes]) -> dict[Name, bytes]:
-        """Return a digest of each key that a client watches. `elsewhere` has those of keys that this site lacks."""
-        return {name: elsewhere.get(name) or self._databases.of(name).digest(name) for name in client.watched}
+    def watched_digests(self, client: Client, given: Mapping[Name, bytes]) -> dict[Name, bytes]:
+        """Return a digest of each key that a client watches, unless a holder's digest or a version is `given`."""
+        return {name: given.get(name) or self._databases.of(name).digest(name) for name in client.watched}
 
 
 async def send_with_scripts(

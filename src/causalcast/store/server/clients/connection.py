@@ -19,7 +19,7 @@ from causalcast.store.data.types.values import KINDS
 from causalcast.store.engine.client import Block, Client, Wait
 from causalcast.store.errors import ReplyError
 from causalcast.store.primitives import clock
-from causalcast.store.resp import NULL_ARRAY, Arguments, Reply, RequestParser, encode, encode_into
+from causalcast.store.resp import Arguments, Reply, RequestParser, encode, encode_into
 from causalcast.store.server.clients import fast_path
 from causalcast.store.server.clients.listeners import addresses_of, keep_alive
 from causalcast.store.server.clients.loading import Loading
@@ -270,7 +270,8 @@ class ClientConnection(Client):
         elif not isinstance(reply, Block):
             self.resume(reply)
         elif self._timed_out:
-            self.resume(NULL_ARRAY)
+            assert self._waits_in is not None
+            self._take(self.engine.time_out(self, self._waits_in, reply))
         else:
             self._waiting.block(self, reply)
             self._pace_reading()
@@ -297,7 +298,7 @@ class ClientConnection(Client):
         # An attempt at the key's home is awaited, or the element it pops would be lost.
         self._timed_out = True
         if self.block is not None:
-            self.resume(NULL_ARRAY)
+            self._take(self.block)
 
     def wake(self, key: bytes) -> None:
         assert self._waits_in is not None
@@ -324,6 +325,7 @@ class ClientConnection(Client):
         self._timer = None
         self._task = None
         self._timed_out = False
+        self.is_last_attempt = False
 
     def push(self, reply: Reply) -> None:
         if self._closing:

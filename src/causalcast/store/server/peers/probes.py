@@ -68,7 +68,8 @@ class Probes:
             if catch_up is not None:
                 catch_up.probed(now_ms, time.monotonic())
             self._writer.make_way()
-            self._replica.emit(SiteProbe(now_ms, NEWEST_FORMAT, self._home_directory.flags, self._sealing.public_key))
+            flags = self._home_directory.flags
+            self._replica.emit(SiteProbe(now_ms, NEWEST_FORMAT, flags, self._sealing.public_key, takes_versions=True))
         self._probed = connected
 
     def hear_probe(self, probe: SiteProbe, origin: str) -> None:
@@ -92,6 +93,7 @@ class Probes:
         now = self._replica.now
         if echo.to != self._replica.identity or not 0 <= now - echo.sent_ms <= MAX_ROUND_TRIP_MS:
             return
+        self._homes.echoed(origin, echo.sent_ms, wall_ms)
         name = member_name(origin)
         offsets = self._peers.clock_offsets
         offset = wall_ms - (now + echo.sent_ms) // 2
