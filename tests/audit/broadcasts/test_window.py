@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 Row = dict[str, Any]
-SEEDS = examples(gate=8, full=60)
+SEEDS = examples(gate=14, full=60)
 """Traces of each kind."""
 
 

@@ -15,7 +15,7 @@ from tests.datatypes.network import Network
 from tests.effort import examples
 
 MARKER = "stays-in-europe"
-SEEDS = examples(gate=1, full=20)
+SEEDS = examples(gate=2, full=20)
 
 
 @pytest.fixture
