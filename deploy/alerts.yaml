@@ -10,6 +10,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer. Look at its log."
+      # A pod that is pending or deleted is no target, so it has no series that could be 0.
+      - alert: CausalcastNoSite
+        expr: absent(causalcast_store_ready)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No site of the store reports. Look for its pods."
       - alert: CausalcastSiteNotReady
         expr: causalcast_store_ready == 0
         for: 15m

@@ -3,6 +3,17 @@ rule_files: [alerts.yaml]
 tests:
   - interval: 1m
     input_series:
+      - {series: 'causalcast_store_ready{site="paris"}', values: 1x60 stale}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: CausalcastNoSite}
+      - eval_time: 140m
+        alertname: CausalcastNoSite
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "No site of the store reports. Look for its pods."
+  - interval: 1m
+    input_series:
       - {series: 'up{job="causalcast",instance="paris:9400"}', values: 1x60 0x90}
     alert_rule_test:
       - {eval_time: 55m, alertname: CausalcastSiteDown}

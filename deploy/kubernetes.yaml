@@ -23,6 +23,8 @@ kind: PodDisruptionBudget
 metadata: {name: store}
 spec:
   maxUnavailable: 1
+  # The others must find a replaced pod before the next one stops, and DNS may cache its old address for 30 s.
+  minReadySeconds: 30
   selector: {matchLabels: {app: store}}
 ---
 apiVersion: apps/v1

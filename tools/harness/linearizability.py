@@ -1,7 +1,8 @@
 """This module judges histories of a lock, a queue or a counter by what their clients saw.
 
 The search is that of Wing and Gong (1993), with a memory of the configurations that were tried. It looks for an order
-of the calls that keeps real time and gives every reply. A call without a reply may have run once, or never.
+of the calls that keeps real time and gives every reply. A call without a reply may have run once, or never. The
+element of such a pop may also have gone back to the head of its queue.
 """
 
 from __future__ import annotations
@@ -59,10 +60,8 @@ def _outcomes(call: Call, state: Any) -> Iterator[tuple[int | None, Any]]:
         yield (count := (state or 0) + 1), count
     elif call.kind == "get":
         yield state, state
-    elif call.kind == "push":
-        yield len(queue := (*(state or ()), call.value)), queue
-    elif call.kind == "pop":
-        yield (state[0], state[1:] or None) if state else (None, None)
+    elif call.kind in {"push", "pop", "return"}:
+        yield from _queue_outcomes(call, *(state or ((), frozenset())))
     else:
         # A lock may end once its time has passed since it was asked for.
         for held in (state, None) if state and call.ended >= state[1] else (state,):
@@ -72,10 +71,24 @@ def _outcomes(call: Call, state: Any) -> Iterator[tuple[int | None, Any]]:
                 yield (0, held) if held else (1, (call.value, call.began + call.ttl_ms * (1 - DRIFT) / 1000))
 
 
+def _queue_outcomes(call: Call, queue: tuple[int, ...], unclaimed: frozenset[int]) -> Iterator[tuple[int | None, Any]]:
+    """Do what `_outcomes` does. `unclaimed` has the elements that were popped for calls without a reply."""
+    if call.kind == "push":
+        yield len(queue) + 1, ((*queue, call.value), unclaimed)
+    elif call.kind == "return":
+        for element in unclaimed:
+            yield None, ((element, *queue), unclaimed - {element})
+    elif queue:
+        yield queue[0], (queue[1:], unclaimed if call.ended < math.inf else unclaimed | {queue[0]})
+    else:
+        yield None, (queue, unclaimed) if unclaimed else None
+
+
 def is_linearizable(calls: Sequence[Call]) -> bool | None:
     """Judge the calls on one key; `None` if the search gives up."""
     answered = sorted((each for each in calls if each.ended < math.inf), key=lambda each: each.began)
     unknown = [each for each in calls if each.ended == math.inf]
+    unknown += [Call("return", each.key, 0, each.began) for each in unknown if each.kind == "pop"]
     # All answered calls before `first` are placed, and so are those in the set.
     stack: list[tuple[int, frozenset[Call], Any]] = [(0, frozenset(), None)]
     tried = set(stack)

@@ -24,6 +24,8 @@ _IDLE_BYTES: Final = 8 * 1024
 """A link that has carried less during a probe had no queue worth the name."""
 _SAMPLES: Final = 8
 """The round trip is the least of so many measurements, because the others have waited in some queue."""
+_ECHO_SLACK_S: Final = 0.1
+"""An echo may take so much more than two round trips before it counts as queued."""
 _MARKS: Final = 256
 """Reports of a peer's queue that are kept. Further ones are dropped, so `behind_s` errs only towards less."""
 
@@ -66,6 +68,7 @@ class PeerMonitor:
         """When the probe left that is not echoed yet."""
         self._last_probe = -math.inf
         self._bytes_at_probe = 0
+        self._received_at_probe = 0
         self._deadline: asyncio.TimerHandle | None = None
         self._silent_at: float | None = None
         """The value of `heard` when a deadline last passed without a byte."""
@@ -98,6 +101,7 @@ class PeerMonitor:
             self._probed_at = now
             self._last_probe = now
             self._bytes_at_probe = self.sent + self.received
+            self._received_at_probe = self.received
         if self._probed_at is not None and self._deadline is None:
             # A timer, since the event loop reads its sockets first: a pause of this process is no silence of the peer.
             self._deadline = asyncio.get_running_loop().call_later(self.patience_s, self._expire, self.heard)
@@ -122,7 +126,13 @@ class PeerMonitor:
         marks = self._marks
         while marks and marks[0][0] <= expected:
             marks.popleft()
-        return now - marks[0][1] if marks else 0.0
+        return max(now - marks[0][1] if marks else 0.0, self._echo_delay_s(now))
+
+    def _echo_delay_s(self, now: float) -> float:
+        """Return by how much the echo is overdue while data comes. The kernel's queue is one that no echo overtakes."""
+        if self._probed_at is None or self.received - self._received_at_probe < _IDLE_BYTES:
+            return 0.0
+        return max(now - self._probed_at - 2 * (self.round_trip_s or 0.0) - _ECHO_SLACK_S, 0.0)
 
     def reconnected(self, now: float, next_number: int, *, has_restarted: bool) -> None:
         """Begin anew for another connection. A peer that has restarted may have moved, and have lost frames."""

@@ -89,6 +89,25 @@ class BacklogJob:
         return not self._outbox.delayed
 
 
+class LinksJob:
+    """Has the links measured while batches come, so that INFO knows at once how stale this site is."""
+
+    def __init__(self, core: SiteCore) -> None:
+        self._sites = core.sites
+        self._timeline = core.replica.timeline
+        self._seen: dict[str, int] = {}
+
+    def tick(self, tick: Tick) -> None:
+        seen = {site: self._timeline.seen.get(site, 0) for site in tick.connected}
+        for site, count in seen.items():
+            if count != self._seen.get(site):
+                self._sites.link(site)  # asking sends a probe
+        self._seen = seen
+
+    def is_idle(self) -> bool:
+        return True
+
+
 class AnnouncementsJob:
     """Tells the other sites, and the clients of Sentinel, what has changed."""
 

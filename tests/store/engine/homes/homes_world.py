@@ -13,7 +13,7 @@ import random
 import time
 from collections import Counter, deque
 
-from causalcast import CallError, State, Tag, member_name
+from causalcast import CallError, LinkHealth, State, Tag, member_name
 from causalcast.datatypes.comparing.comparison import Comparison
 from causalcast.model import Roster
 from causalcast.runtime.hosts.state import StateTable
@@ -118,7 +118,7 @@ class Site:
 
     def crash(self):
         self.up = False
-        for task in self.tasks:
+        for task in (*self.tasks, *self.engine.remote.taking.tasks):
             task.cancel()
 
     def spawn(self, coroutine):
@@ -143,6 +143,9 @@ class Site:
         """A link seems to stand for a while after it has failed."""
         return [each.identity for each in self.world.sites.values() if {self.name, each.name} in self.world.believed]
 
+    def link(self, identity):
+        return LinkHealth(identity, is_silent=not self.world.linked(self, self.world.sites[member_name(identity)]))
+
     def has_room(self):
         return True
 
@@ -160,7 +163,7 @@ class Site:
     async def arrival(self):
         await asyncio.sleep(0.005)
 
-    async def call(self, identity, request, early=False):
+    async def call(self, identity, request, early=False, bulk=False):
         """A call may be lost on either way."""
         callee, luck = self.world.sites.get(member_name(identity)), self.world.rng.random()
         if not (callee and callee.identity == identity and self.world.linked(self, callee)) or luck < 0.05:

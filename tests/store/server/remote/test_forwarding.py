@@ -29,7 +29,7 @@ def test_a_pipeline_for_one_home_takes_one_round_trip(tmp_path):
     @at_two_sites(tmp_path)
     async def _(sites):
         tokyo = await sites.dial("tokyo")
-        await tokyo("del q")
+        await tokyo("del q " + "q" * 20_000)  # opens the connection for large requests
         began = time.monotonic()
         lines = [f"lpush q {'x' * 200}", "llen q", "get other", "multi", f"{BY_SHA} qn", "incr beside", "exec"] * 100
         replies = await tokyo.pipeline([b"eval", COUNT, b"1", b"qn"], *lines)

@@ -251,7 +251,7 @@ def test_a_crash_during_a_move_loses_nothing(tmp_path, victim, stage, evicted):
     async def scenario(sites, paris, london, _tokyo):
         await paris.pipeline(*(f"SET eu:{n} {n}" for n in range(50)))
         london.send("CAUSAL PLACE eu:* tokyo") if victim == "tokyo" else paris.send("CAUSAL PLACE eu:* tokyo")
-        places = sites.engine("london" if victim == "tokyo" or evicted else "paris").places
+        places = sites.engine("london" if victim == "tokyo" or evicted else "paris").places.directory
         while not (any(x.stage == stage for x in places.changes.values()) or places.table.places[0].sites != EU.sites):
             await asyncio.sleep(0.01)
         await sites.kill(victim)

@@ -29,6 +29,10 @@ class Peers:
         """Return the names of this site and of the sites that it can reach."""
         return {self.own_name, *map(member_name, self._sites.connected())}
 
+    def identity_of(self, name: str) -> str | None:
+        """Return the identity of the other site with this name, if that site can be reached."""
+        return next((each for each in self._sites.connected() if member_name(each) == name), None)
+
     def require_members(self, names: list[str]) -> None:
         """Raise `ReplyError` unless each name is that of a site of the store."""
         for name in names:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
+    from causalcast import LinkHealth
     from causalcast.store.data.operations import Name
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.places.claims import KeptCopyFiles
@@ -44,6 +45,9 @@ class SiteGroup(Protocol):
 
     def connected(self) -> list[str]:
         """Return the identities of the other sites that can be reached."""
+
+    def link(self, site: str) -> LinkHealth:
+        """Return the health of the link to the site of that identity. Asking may send a probe."""
 
     def unsettled_bytes(self) -> int:
         """Return the estimate of the memory that is kept until writes are stable. `maxmemory` does not bound it."""
@@ -87,10 +91,10 @@ class SiteGroup(Protocol):
     async def begin_multicast(self) -> None:
         """Wait until batches can be sent to some sites only. Raises `UnsupportedByStackError`."""
 
-    async def call(self, site: str, request: bytes, *, early: bool = False) -> bytes:
+    async def call(self, site: str, request: bytes, *, early: bool = False, bulk: bool = False) -> bytes:
         """Return what `IncomingCalls.answer` replies at the site of that identity. Raises `CallError`.
 
-        With `early`, neither the request nor the reply waits for its site's disk.
+        With `early`, neither the request nor the reply waits for its site's disk. With `bulk`, either may be large.
         """
 
     async def replicas(self, client: Client, wanted: int, timeout: float, *, on_disk: bool = False) -> int:

@@ -2,7 +2,7 @@
 
 At a client's site, `routing` finds the home of a request, and `forwarding` decides what the client sees meanwhile.
 `asking` sends the request, by a `direct` call if it can, and `pending` has it until its answer comes. At the home,
-`serving` runs requests and `staging` makes entries of them.
+`serving` runs requests and `staging` makes entries of them. At both sites, `pacing` keeps bulk data out of the way.
 
 In an exact store, `reading` lets a read see all earlier writes, and `key_uses` says which prefixes can be freed.
 

@@ -6,16 +6,19 @@ import asyncio
 import itertools
 import secrets
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward, ForwardAnswer
+from causalcast.store.engine.group import patience
 from causalcast.store.engine.homes.directory import CHANGING, HomeDirectory, is_staged
 from causalcast.store.engine.homes.pending import PendingRequest, PendingRequests
 from causalcast.store.engine.homes.serving import HomeServing, is_replay
 from causalcast.store.engine.homes.staging import WaitingRequest
 from causalcast.store.engine.homes.terms import sites_of
+from causalcast.store.engine.remote.requests import size_of
 from causalcast.store.errors import (
     ElsewhereError,
     NotRunError,
@@ -28,11 +31,14 @@ if TYPE_CHECKING:
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.homes.direct import DirectRequests
+    from causalcast.store.engine.homes.pacing import Pacing
     from causalcast.store.engine.runner import CommandRunner
 
 
 RETRIED_SHARE: Final = 0.8
 """The share of `home-timeout` after which a client gets an error that it can retry."""
+SLOWEST_BYTES_PER_MS: Final = 500
+"""A large request may run later by the time that it needs at this rate, which is 4 Mbit/s."""
 
 
 class HomeAsking:
@@ -50,6 +56,7 @@ class HomeAsking:
         direct: DirectRequests,
         pending: PendingRequests,
         home_serving: HomeServing,
+        pacing: Pacing,
     ) -> None:
         self._runner = runner
         self._replica = core.replica
@@ -59,7 +66,9 @@ class HomeAsking:
         self._statistics = core.statistics
         self._writer = core.writer
         self._directory = directory
+        self._sites = core.sites
         self._direct = direct
+        self._pacing = pacing
         self._pending = pending
         self._home_serving = home_serving
         # Answers to an earlier process of this site may still come.
@@ -126,45 +135,35 @@ class HomeAsking:
     async def ask(self, client: Client, request: Forward, seconds: float | None = 0) -> ForwardAnswer:
         """Send a request and return its answer, which has a reply.
 
-        The answer is awaited for `home-timeout` or for `seconds`, whichever is longer; `None` is for ever. Raises
-        `NotRunError` if the request has certainly not run, `UnansweredError` if it may have, and `TooLargeError`.
+        The answer is awaited for `home-timeout` or for `seconds`, whichever is longer, and beyond that while bytes move
+        (see `group.patience`). `None` is for ever. Raises `NotRunError` if the request has certainly not run,
+        `UnansweredError` if it may have, and `TooLargeError`.
         """
-        patience = self._patience(request.home)
+        patience_s = self._patience(request.home)
         began = time.monotonic()
-        limit = began + patience
+        limit = began + patience_s
         while True:
             if not is_replay(request):
                 reached = request.home
                 await self.reach(reached, limit)
+                await self._direct.wait_for_turn(self._directory.site_of(reached), request, limit)
+                if client.has_gone:
+                    raise NotRunError("the client has gone")
                 if (answer := self._redirect(client, request)) is not None:
                     return answer
-                if request.home != reached and not self.reachable(request.home):
+                if not self.reachable(request.home):
                     continue
-            is_nearly_over = time.monotonic() > limit - patience / 8
+            is_nearly_over = time.monotonic() > limit - patience_s / 8
             if is_nearly_over and request.number:  # a request with a number has been sent before
                 raise NotRunError(f"{request.home} got the command too late; nothing was written")
-            try:
-                sent_ms = self._writer.now()
-                site, future = self._send(request, limit)
-                async with asyncio.timeout(
-                    None if seconds is None else began + max(seconds, patience) - time.monotonic()
-                ):
-                    if site != self._name:
-                        await self._carry(site, request, future)
-                    result = await future
-            except TimeoutError:
-                text = f"{site} did not answer in {patience * 1000:.0f} ms; it may have run the command"
-                raise UnansweredError(text) from None
-            finally:
-                self._pending.by_number.pop(request.number, None)
-            if result is not None:
-                answer, wall_ms = result
-                if answer.reply is not None:
-                    break
-                # The home took the request for too late, perhaps only because their clocks differ.
-                # The round trip bounds the difference, and an estimate within these bounds stays.
-                offsets = self._peers.clock_offsets
-                offsets[site] = max(wall_ms - self._replica.now, min(offsets.get(site, 0), wall_ms - sent_ms))
+            if time.monotonic() >= limit:
+                raise NotRunError(f"the link to the home {request.home} is full; nothing was written")
+            left_s = None
+            if seconds is not None and not client.awaits_every_answer:
+                left_s = began + max(seconds, patience_s) - time.monotonic()
+            site, answer = await self._attempt(request, limit, left_s)
+            if answer is not None:
+                break
         client.tag = self._pending.last_tag
         # This site's own write or vote may count for the answer, which must then wait for its journal.
         is_voter = is_staged(request.home) and self._name in sites_of(request.home)
@@ -175,6 +174,36 @@ class HomeAsking:
             self._without_pipelines.discard(request.home)
         self._statistics.events["forwarded_commands"] += (answer.reply != LACKS_SCRIPT) + len(answer.more or ())
         return answer
+
+    async def _attempt(self, request: Forward, limit: float, seconds: float | None) -> tuple[str, ForwardAnswer | None]:
+        """Send a request once. Returns the site that was asked, with its answer or `None` if the request has not run.
+
+        Raises `UnansweredError` after `seconds`.
+        """
+        sent_ms = self._writer.now()
+        try:
+            site, future = self._send(request, limit)
+            async with patience.timeout(self._sites, seconds, partial(self._direct.is_sending, request)):
+                if site != self._name:
+                    self._pacing.protect(site)
+                    await self._carry(site, request, future)
+                result = await future
+        except TimeoutError:
+            self._statistics.events["forward_timeouts"] += 1
+            text = f"{site} did not answer in {self._patience(request.home) * 1000:.0f} ms; it may have run the command"
+            raise UnansweredError(text) from None
+        finally:
+            self._pending.by_number.pop(request.number, None)
+        if result is None:
+            return site, None
+        answer, wall_ms = result
+        if answer.reply is not None:
+            return site, answer
+        # The home took the request for too late, perhaps only because their clocks differ.
+        # The round trip bounds the difference, and an estimate within these bounds stays.
+        offsets = self._peers.clock_offsets
+        offsets[site] = max(wall_ms - self._replica.now, min(offsets.get(site, 0), wall_ms - sent_ms))
+        return site, None
 
     def _redirect(self, client: Client, request: Forward) -> ForwardAnswer | None:
         """Fit a request to a table of homes that may be newer than the request.
@@ -219,6 +248,7 @@ class HomeAsking:
         home_now_ms = self._writer.now() + self._peers.clock_offsets.get(site, 0)
         # The other half of the time is for the answer.
         request.not_after_ms = home_now_ms + int(500 * (limit - time.monotonic()))
+        request.not_after_ms += size_of(request.commands) // SLOWEST_BYTES_PER_MS
         future = asyncio.get_running_loop().create_future()
         self._pending.by_number[request.number] = PendingRequest(request, future)
         if site == self._name:
@@ -236,7 +266,7 @@ class HomeAsking:
 
         Homes without a table may be of the first release, which takes no calls.
         """
-        is_delivered = request.term is not None and await self._direct.deliver(site, request)
+        is_delivered = request.term is not None and await self._direct.deliver(site, request, future)
         if not (is_delivered or future.done()):
             with self._writer.step():
                 self._replica.emit(request)

@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.store.commands.common import timeout_seconds
 from causalcast.store.commands.types.stream_groups import Awaited, awaited
-from causalcast.store.data.operations import LACKS_SCRIPT, Forward, key_of
+from causalcast.store.data.operations import LACKS_SCRIPT, Forward, ForwardAnswer, key_of
 from causalcast.store.data.types.values import List, SortedSet
 from causalcast.store.engine.access.first_commands import FIRST_COMMANDS
 from causalcast.store.engine.client import Block, Wait
 from causalcast.store.engine.homes.versions import KeyVersion
+from causalcast.store.engine.remote.pops import POPS, takes
 from causalcast.store.engine.remote.requests import drop, send_with_scripts
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError
 from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, Several
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.table import Command
 
-_POPS: Final = {
+_BLOCKING_POPS: Final = {
     **dict.fromkeys(("blpop", "brpop", "bzpopmin", "bzpopmax"), (None, -1)),
     **dict.fromkeys(("blmove", "brpoplpush"), (1, -1)),
     **dict.fromkeys(("blmpop", "bzmpop"), (None, 1)),
@@ -66,6 +67,7 @@ class HomeForwarding:
         self._directory = directory
         self._draining = remote.draining
         self._requests = remote.requests
+        self._taking = remote.taking
         self._asking = asking
         self.takes_versions: dict[str, bool] = {core.name: True}
         """By name, whether a site can check a WATCH by versions."""
@@ -79,7 +81,7 @@ class HomeForwarding:
         claim = None
         self._require_known(client, home, steps)
         single_command = steps[0][0].name if client.queued is None else None
-        if single_command in _POPS:
+        if single_command in _BLOCKING_POPS:
             if (block := _block_despite_elements(client, *steps[0])) is None:
                 return None
             claim = self._unclaimed(client, block)
@@ -112,7 +114,9 @@ class HomeForwarding:
             return Wait(partial(self._pop, client, request, block, claim))
         if watched is None and "blocking" in steps[0][0].flags:
             return Wait(partial(self.send_alone, client, request))
-        return Wait(partial(self._send_with_pipeline, client, request, sources), finite=True)
+        is_pop = watched is None and commands[0][0].lower() in POPS
+        # A closed socket looks like a half-closed one, so the end of the input ends a pop.
+        return Wait(partial(self._send_with_pipeline, client, request, sources), finite=not is_pop)
 
     def _watched_versions(self, client: Client, home: str) -> dict[Name, bytes]:
         """Return a `KeyVersion` of each watched key of a home with several sites, if its leader takes these."""
@@ -202,9 +206,8 @@ class HomeForwarding:
         A pop gives the `block` in which it can wait.
         """
         try:
-            # To give up on an answer may lose an element, so a pop waits for it as long as its client will.
             with self._draining.request():
-                answer = await self._asking.ask(client, request, (block.timeout or None) if block else 0)
+                answer = await self._ask(client, request, (block.timeout or None) if block else 0)
         except NotRunError as error:
             return self._until_return(client, request.home, block) if block else self._failed(client, request, error)
         except UnansweredError as error:
@@ -220,7 +223,7 @@ class HomeForwarding:
             if self._asking.takes_pipelines(request.home):
                 self._requests.gather(client, request, sources, partial(self._is_for, client, request.home, reads=True))
             with self._draining.request():
-                ask = partial(self._asking.ask, client, request)
+                ask = partial(self._ask, client, request, 0)
                 answer = await send_with_scripts(request, sources, ask, lambda each: each.reply == LACKS_SCRIPT)
         except NotRunError as error:
             # Else each write of a pipeline would wait as long.
@@ -233,6 +236,14 @@ class HomeForwarding:
             self._follow_selects(client, request.commands)
         self._tracking.answered(client, request)
         return Encoded(b"".join([answer.reply or b"", *(answer.more or ())]))
+
+    async def _ask(self, client: Client, request: Forward, seconds: float | None) -> ForwardAnswer:
+        """Do what `HomeAsking.ask` does, but never give up on an answer that may have an element."""
+        if not takes(request):
+            return await self._asking.ask(client, request, seconds)
+        # Without a table there are no terms, whose end would show that a request can never run.
+        asking = self._asking.ask(client, request, None if self._directory.table else seconds)
+        return await self._taking.own(client, request, asking, lambda each: [each.reply or b"", *(each.more or ())])
 
     def _follow_selects(self, client: Client, commands: list[Arguments]) -> None:
         """Give a client the database that its transaction has selected at the home."""
@@ -267,7 +278,7 @@ class HomeForwarding:
 
 def _block_despite_elements(client: Client, entry: Command, args: Arguments) -> Block | None:
     """Return how a pop waits for its home, or `None` if this site has nothing for it, so that it need not ask."""
-    count, timeout = _POPS[entry.name]
+    count, timeout = _BLOCKING_POPS[entry.name]
     keys = entry.keys(args)[:count]
     kind = next(filter(None, map(client.db.kind, keys)), None)
     return None if kind is None else Block(keys, kind.kind, timeout_seconds(args[timeout]))

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from causalcast import Tag, member_name
 from causalcast.store.data.operations import EntryVote, Forward, ForwardAnswer, LogId, SiteProbe, Table, Vote
+from causalcast.store.engine.group import patience
 from causalcast.store.engine.homes.asking import HomeAsking
 from causalcast.store.engine.homes.contention import Contention
 from causalcast.store.engine.homes.direct import DirectRequests
@@ -15,6 +16,7 @@ from causalcast.store.engine.homes.directory import HomeDirectory, is_staged
 from causalcast.store.engine.homes.forwarding import HomeForwarding
 from causalcast.store.engine.homes.handover import HomeHandover
 from causalcast.store.engine.homes.key_uses import KeyUses
+from causalcast.store.engine.homes.pacing import Pacing
 from causalcast.store.engine.homes.pending import PendingRequests
 from causalcast.store.engine.homes.reading import ExactReads
 from causalcast.store.engine.homes.routing import HomeRouter
@@ -64,11 +66,13 @@ class Homes:
         """A vote or a request for an entry has arrived since the last `advance`."""
         self._pending = PendingRequests()
         self._direct = DirectRequests(core, remote.calls)
+        self._statistics = core.statistics
+        self.pacing = Pacing(core)
         self.witnesses = Witnesses(core)
         self.directory = HomeDirectory(core, places, self.witnesses, runner.configure, flags)
         self.staging = Staging(core, self.directory, runner.atomic)
         self.serving = HomeServing(core, runner, self.directory, self.staging, remote.scripts, trials, self._pending)
-        self.asking = HomeAsking(core, runner, self.directory, self._direct, self._pending, self.serving)
+        self.asking = HomeAsking(core, runner, self.directory, self._direct, self._pending, self.serving, self.pacing)
         self.forwarding = HomeForwarding(core, runner, places, self.directory, remote, self.asking)
         self.router = HomeRouter(core.name, self.directory, self.serving, self.forwarding)
         self.exact_reads = ExactReads(core, runner, self.directory, remote.scripts)
@@ -130,6 +134,8 @@ class Homes:
     def _take(self, request: Forward, origin: str) -> None:
         """Serve a request, unless it has come before: it may come both by a call and in a message."""
         is_for_this_site = request.term is not None and request.term[1].site == self._name
+        if is_for_this_site:
+            self.pacing.protect(member_name(origin))
         if not is_for_this_site or self._direct.is_new(origin, request):
             self.serving.serve(WaitingRequest(request, origin, tried=False))
         self._due |= is_staged(request.home)
@@ -176,11 +182,23 @@ class Homes:
         if directory.awaits_horizon and self._replica.timeline.idle:
             self._replica.begin()
         present = self._peers.reachable_names()
-        asked = {each.request.home for each in self._pending.by_number.values()}
+        requests = [each.request for each in self._pending.by_number.values()]
+        asked = {request.home for request in requests if not self._direct.is_sending(request)}
         for home, terms in directory.current.items():
-            unlinked = self._name in terms.sites and terms.log.promised.site not in present
-            terms.tick(elapsed_ms, self._config.failover_timeout, waits=home in asked or unlinked)
+            leader = terms.log.promised.site
+            unlinked = self._name in terms.sites and leader not in present
+            is_missed = home in asked or terms.term is None or bool(terms.log.suspicions)
+            missed_ms = 0 if is_missed and self._is_only_slow(leader) else elapsed_ms
+            terms.tick(missed_ms, self._config.failover_timeout, waits=home in asked or unlinked)
         self.advance(forced=True)
+
+    def _is_only_slow(self, leader: str) -> bool:
+        """Return whether a leader can be heard, and its entries or the votes for these may be waiting in a queue."""
+        if leader != self._name:
+            identity = self._peers.identity_of(leader)
+            if identity is None or self._sites.link(identity).is_silent:
+                return False
+        return bool(patience.congestion_s(self._sites))
 
     def advance(self, *, forced: bool = False) -> None:
         """Vote, apply the entries that are decided, begin the terms that are won, and send the next entries.
@@ -196,6 +214,7 @@ class Homes:
             self._decide(terms)
             if terms.may_begin:
                 logger.info("%s becomes the home of %s", self._name, directory.shown(log.home))
+                self._statistics.events["home_failovers"] += terms.log.applied.term.site not in {"", self._name}
                 self.staging.begin(terms)
                 self._decide(terms)
         self.serving.propose()

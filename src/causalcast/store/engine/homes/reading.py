@@ -27,6 +27,7 @@ from causalcast import CallError, member_name
 from causalcast.store.data.operations import LogId, Position, key_of
 from causalcast.store.data.types.values import KINDS
 from causalcast.store.engine.client import Wait
+from causalcast.store.engine.group import patience
 from causalcast.store.engine.homes.asking import RETRIED_SHARE
 from causalcast.store.engine.remote import calls
 from causalcast.store.errors import ReplyError, StaleReadError
@@ -195,7 +196,7 @@ class ExactReads:
     async def _barrier(self) -> str:
         """Wait until this site has applied every entry that was decided before. Returns why not, or an empty text."""
         try:
-            async with asyncio.timeout(RETRIED_SHARE * self._config.home_timeout / 1000), self._slots:
+            async with patience.timeout(self._sites, RETRIED_SHARE * self._config.home_timeout / 1000), self._slots:
                 self._next = None
                 while not await self._attempt():
                     self._nearest = []
@@ -217,7 +218,7 @@ class ExactReads:
         if (terms := directory.current.get(home)) is None:
             return False
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self._config.failover_timeout / 1000):
+            async with patience.timeout(self._sites, self._config.failover_timeout / 1000):
                 highest = await self._highest_of_majority(terms)
                 while highest is not None and directory.current.get(home) is terms:
                     if terms.log.applied >= highest:

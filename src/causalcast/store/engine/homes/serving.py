@@ -229,7 +229,7 @@ class HomeServing:
                 )
                 await poll_until(self._sites.has_room, every_s=QUICK_POLL_S)
         except TimeoutError:
-            return
+            request.not_after_ms = 0  # the answer says that it has not run
         except AbortError as error:
             refusal = encode(error)
         with self._writer.step():

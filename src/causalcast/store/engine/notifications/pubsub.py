@@ -210,6 +210,8 @@ class PubSub:
         self.outbox.count(publish)
         if self._replica.now + self._peers.clock_offsets.get(member_name(origin), 0) - wall_ms <= MAX_MESSAGE_AGE_MS:
             self.deliver(publish)
+        else:
+            self.outbox.dropped += 1
 
     def deliver(self, publish: Publish) -> int:
         """Make a message due for the subscribers here; returns their number."""

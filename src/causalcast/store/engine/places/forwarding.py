@@ -6,10 +6,15 @@ waits at the holder. A write is sent again only if it is known not to have run.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import itertools
+import secrets
 import time
 from functools import partial
 from typing import TYPE_CHECKING, Final
+
+import msgspec
 
 from causalcast import CallError, member_name
 from causalcast.store.commands.types.streams import MAX_FOLLOWED_STREAMS
@@ -17,6 +22,7 @@ from causalcast.store.data.operations import LACKS_SCRIPT, NEVER, Name, Place
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.places.session import PlaceSession, asked_holders, session_of
 from causalcast.store.engine.remote.calls import MOVED, Execute, Result, dump_followed, load_followed
+from causalcast.store.engine.remote.pops import POPS, takes
 from causalcast.store.engine.remote.requests import drop, send_with_scripts
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.resp import NULL_ARRAY, Encoded
@@ -30,6 +36,8 @@ if TYPE_CHECKING:
     from causalcast.store.resp import Arguments, Reply
     from causalcast.store.table import Command
 
+NEAR_S: Final = 0.02
+"""Holders whose round trips differ by less are about equally near, and are read in the order of their list."""
 SHUNNED_S: Final = 10.0
 """A holder that has failed to answer is asked last for so long."""
 
@@ -56,6 +64,10 @@ class PlaceForwarding:
         self._draining = remote.draining
         self._calls = remote.calls
         self._requests = remote.requests
+        self._taking = remote.taking
+        self._asked_holders: dict[int, str] = {}
+        """By `Execute.ticket`, the holder at which a blocking pop is."""
+        self._tickets = itertools.count(1 + secrets.randbits(62))
         self._failed: dict[str, float] = {}
         """By holder, when it last refused a request or gave no answer."""
 
@@ -69,7 +81,9 @@ class PlaceForwarding:
         if client.queued is not None and any(entry.local for entry, _ in steps):
             raise ReplyError(f"ERR a transaction that runs at {sites} cannot change the connection or the server")
         blocks = client.queued is None and "blocking" in steps[0][0].flags
-        return Wait(partial(self._forward, client, place, steps, blocks=blocks), finite=not blocks)
+        is_pop = client.queued is None and steps[0][1][0].lower() in POPS
+        # A closed socket looks like a half-closed one, so the end of the input ends a pop.
+        return Wait(partial(self._forward, client, place, steps, blocks=blocks), finite=not (blocks or is_pop))
 
     async def _forward(
         self, client: Client, place: Place, steps: list[tuple[Command, Arguments]], *, blocks: bool
@@ -98,7 +112,12 @@ class PlaceForwarding:
             names = (client.db.name(key) for entry, args in steps for key in entry.keys(args))
             execute.followed = dump_followed(client.followed_streams, names)
         try:
-            site, result = await self._ask(place, execute, sources, writes=writes, blocks=blocks)
+            asking = self._ask(client, place, execute, sources, writes=writes, blocks=blocks)
+            if takes(request):
+                execute.ticket = next(self._tickets) if blocks else 0
+                withdraw = partial(self._withdraw, execute) if blocks else None
+                asking = self._taking.own(client, request, asking, lambda each: each[1].replies, withdraw)
+            site, result = await asking
         except ReplyError as error:
             if client.queued is not None:
                 self._runner.end_transaction(client)
@@ -137,7 +156,7 @@ class PlaceForwarding:
             self._waiting.watch(client, name)
 
     async def _ask(
-        self, place: Place, execute: Execute, sources: dict[bytes, bytes], *, writes: bool, blocks: bool
+        self, client: Client, place: Place, execute: Execute, sources: dict[bytes, bytes], *, writes: bool, blocks: bool
     ) -> tuple[str, Result]:
         """Ask the holders in turn, and return the first that has not refused, with its replies. Raises `ReplyError`.
 
@@ -148,10 +167,15 @@ class PlaceForwarding:
         limit = time.monotonic() + config.home_timeout / 1000
         connected = self._sites.connected()
         holders = [each for each in self._places.present(place) if each in connected]
+        if not writes and len(holders) > 1:  # writes stay at the first holder, so that one site pops a queue
+            holders.sort(key=self._distance)
         holders.sort(key=lambda each: max(self._failed.get(each, 0), limit - SHUNNED_S - config.home_timeout / 1000))
         reason = "none of its sites can be reached" if self._places.present(place) else "none of its holders is left"
         reason = reason if place.holders else "no site of such a name has joined"
+        awaits_reply = client.awaits_every_answer or takes(execute.forward)
         for site in holders:
+            if client.has_gone:
+                break
             seconds = limit - time.monotonic()
             name = member_name(site)
             if not writes and site != holders[-1]:
@@ -159,10 +183,13 @@ class PlaceForwarding:
             execute.forward.not_after_ms = (
                 self._writer.now() + int(1000 * seconds) + self._peers.clock_offsets.get(name, 0)
             )
+            if not writes:  # a read does no harm however late it runs
+                execute.forward.not_after_ms = NEVER
             try:
                 with contextlib.nullcontext() if blocks else self._draining.request():
-                    result = await self._try(site, execute, sources, blocks, seconds)
+                    result = await self._try(site, execute, sources, None if blocks or awaits_reply else seconds)
             except (CallError, TimeoutError) as error:
+                self._statistics.events["forward_timeouts"] += isinstance(error, TimeoutError)
                 result = Result("it has not answered")
                 if writes and (isinstance(error, TimeoutError) or error.delivered):
                     self._failed[site] = time.monotonic()
@@ -175,12 +202,30 @@ class PlaceForwarding:
             f"PLACEDOWN '{shown(place.pattern)}' is kept at {','.join(place.sites)}, and {reason}; nothing was written"
         )
 
-    async def _try(
-        self, site: str, execute: Execute, sources: dict[bytes, bytes], blocks: bool, seconds: float
-    ) -> Result:
+    def _distance(self, site: str) -> int:
+        """Return the round trip to a site in steps of `NEAR_S`. One that is not measured yet counts as none."""
+        return int((self._sites.link(site).round_trip_s or 0) / NEAR_S)
+
+    async def _try(self, site: str, execute: Execute, sources: dict[bytes, bytes], seconds: float | None) -> Result:
         """Call one holder, a second time if it lacks a script. Raises `CallError` and `TimeoutError`."""
-        call = partial(self._calls.call, site, execute, None if blocks else seconds)
-        return await send_with_scripts(execute.forward, sources, call, lambda result: result.replies == [LACKS_SCRIPT])
+        call = partial(self._calls.call, site, execute, seconds)
+        if execute.ticket:
+            self._asked_holders[execute.ticket] = site
+        try:
+            return await send_with_scripts(execute.forward, sources, call, lambda each: each.replies == [LACKS_SCRIPT])
+        finally:
+            self._asked_holders.pop(execute.ticket, None)
+
+    async def _withdraw(self, execute: Execute, asking: asyncio.Task[tuple[str, Result]]) -> None:
+        """Have a holder end a blocking pop. Cancelling the call instead could drop a reply that has an element."""
+        if (site := self._asked_holders.get(execute.ticket)) is None:
+            return
+        ping = msgspec.structs.replace(execute.forward, commands=[[b"ping"]])
+        with contextlib.suppress(CallError, TimeoutError):
+            result = await self._calls.call(site, Execute(ping, execute.holders, dismissed=execute.ticket))
+            if result.replies or result.refusal:  # a holder of 0.2.0 has not understood
+                await asyncio.wait([asking], timeout=self._config.failover_timeout / 1000)
+                asking.cancel()
 
     def at_last_write(self, client: Client, args: Arguments, here: Wait) -> Wait:
         """Return the wait for a command about a client's last write: at the site where that has run."""
@@ -193,7 +238,7 @@ class PlaceForwarding:
         """Return a holder's reply to a command about a whole place, however long it takes. Raises `ReplyError`."""
         if asked_holders(client) is None:
             execute = Execute(self._requests.build(client, "", [args], None), place.holders)
-            _, result = await self._ask(place, execute, {}, writes=True, blocks=True)
+            _, result = await self._ask(client, place, execute, {}, writes=True, blocks=True)
             if result.replies:
                 return Encoded(result.replies[0])
         raise ReplyError(f"TRYAGAIN '{shown(place.pattern)}' has moved meanwhile")

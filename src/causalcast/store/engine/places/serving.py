@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward
 from causalcast.store.engine.client import Block, Wait
+from causalcast.store.engine.group import patience
 from causalcast.store.engine.places.session import PlaceSession
 from causalcast.store.engine.remote import calls
 from causalcast.store.engine.remote.calls import MOVED, Execute, Result
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 
 TURN_S: Final = 0.01
 """After so long, the rest of a request waits for the site's other clients."""
+_CLIENT_GONE: Final = "the client has gone"
 _STOPPING: Final = "it is stopping"
 
 
@@ -81,6 +83,8 @@ class Guest(RemoteClient):
         """Wait until a blocked command is woken and has a result, or until the monotonic time `ends`."""
         if self._draining.begun:
             raise _TurnedAwayError(_STOPPING)
+        if self.has_gone:
+            raise _TurnedAwayError(_CLIENT_GONE)
         woken = asyncio.get_running_loop().create_future()
         self._woken = woken
         self._waiting.block(self, block)
@@ -115,6 +119,8 @@ class PlaceServing:
         self._draining = remote.draining
         self._calls = remote.calls
         self.guests: dict[Guest, None] = {}
+        self._by_ticket: dict[tuple[str, int], Guest] = {}
+        """The guests with a blocking pop, by their site and their `Execute.ticket`."""
 
     def dismiss(self) -> None:
         """Send the blocked guests to another holder, since this site is ending."""
@@ -123,9 +129,27 @@ class PlaceServing:
 
     async def serve(self, origin: str, cut: calls.Cut, execute: Execute) -> Result:
         """Run another site's request once this site has applied `cut`, and return the replies or a refusal."""
-        request = execute.forward
+        if execute.dismissed:
+            self._dismiss_one((origin, execute.dismissed))
+            return Result()
+        guest = Guest(self._core, self._runner, self._draining, execute, origin)
+        if execute.ticket:
+            self._by_ticket[origin, execute.ticket] = guest
         try:
-            async with asyncio.timeout(self._config.failover_timeout / 1000):
+            return await self._serve(guest, cut, execute.forward)
+        finally:
+            self._by_ticket.pop((origin, execute.ticket), None)
+
+    def _dismiss_one(self, ticket: tuple[str, int]) -> None:
+        """End a blocking pop whose client has gone. If the pop has an element already, its reply is on the way."""
+        if (guest := self._by_ticket.get(ticket)) is not None:
+            guest.has_gone = True
+            if guest.block is not None:
+                guest.resume(turn_away(_CLIENT_GONE))
+
+    async def _serve(self, guest: Guest, cut: calls.Cut, request: Forward) -> Result:
+        try:
+            async with patience.timeout(self._core.sites, self._config.failover_timeout / 1000):
                 await self._calls.reach(cut)
         except TimeoutError:
             return Result("it lacks writes that this site has seen")
@@ -133,7 +157,6 @@ class PlaceServing:
             return Result(_STOPPING if self._draining.begun else "it got the command too late")
         if not load_scripts(request, self._scripts):
             return Result(replies=[LACKS_SCRIPT])
-        guest = Guest(self._core, self._runner, self._draining, execute, origin)
         self.guests[guest] = None
         replies: list[bytes] = []
         try:

@@ -10,7 +10,6 @@ The fields of these messages are encoded by position, and their tags are fixed. 
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import msgspec
@@ -18,6 +17,8 @@ import msgspec
 from causalcast.store.data.exchange.copies import Row
 from causalcast.store.data.operations import Forward, LogId, Name
 from causalcast.store.data.types.groups import GroupPosition, load_position
+from causalcast.store.engine.group import patience
+from causalcast.store.engine.remote.pops import takes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 Cut: TypeAlias = dict[str, int]
 Followed: TypeAlias = dict[Name, tuple[bytes, bytes]]
 """`Client.followed_streams` of the keys that a request names, which goes to the holder and back."""
+MOVING_BYTES: Final = 16 * 1024
+"""A link that carries more between two looks of a time-out is taken to carry a large request or reply."""
 MOVED: Final = "it holds these keys no more"
 """The refusal of a site that has a newer table of places."""
 
@@ -41,6 +44,10 @@ class Execute(msgspec.Struct, array_like=True, tag=0):
     forward: Forward
     holders: tuple[str, ...]
     followed: Followed = {}
+    ticket: int = 0
+    """For a blocking pop, a number by which the calling site can dismiss the request."""
+    dismissed: int = 0
+    """The `ticket` of an earlier request whose client has gone. A site of 0.2.0 ignores this, and runs `forward`."""
 
 
 class Prepare(msgspec.Struct, array_like=True, tag=1):
@@ -160,25 +167,40 @@ class SiteCalls:
 
     async def send(self, site: str, subject: Subject) -> bytes:
         """Call the site of that identity, and return its reply as it comes. Raises `CallError`."""
-        return await self._sites.call(site, encode(Call(self.cut(), subject)))
+        is_bulk = isinstance(subject, Execute | ReceiveKeys)
+        return await self._sites.call(site, encode(Call(self.cut(), subject)), bulk=is_bulk)
 
-    async def ask_home(self, site: str, request: Forward) -> None:
+    async def ask_home(self, site: str, request: Forward, *, is_bulk: bool) -> None:
         """Hand a request to the site of that identity. Raises `CallError`.
 
         The call waits for this site's disk only while a write of this site may not be there. Otherwise the home could
         run a request whose client's earlier write is then lost. The reply says no more than that the call has arrived.
         """
         call = encode(Call(self.cut(), AskHome(request)))
-        await self._sites.call(site, call, early=not self._sites.may_lose_writes())
+        await self._sites.call(site, call, early=not self._sites.may_lose_writes(), bulk=is_bulk)
 
     async def call(self, site: str, subject: Subject, seconds: float | None = None) -> Result:
         """Return a site's reply once all that the reply depends on is here. Raises `CallError` and `TimeoutError`.
 
-        Without `seconds` the site may take any time, as a blocking command does.
+        Without `seconds` the site may take any time, as a blocking command does. The time does not run out while the
+        request or a large reply is on its way, or while a link is congested.
         """
-        async with asyncio.timeout(seconds) as limit:
+        sites = self._sites
+        moved = None
+
+        def is_moving() -> bool:
+            nonlocal moved
+            link = sites.link(site)
+            before = moved
+            moved = link.sent_bytes + link.received_bytes
+            return before is not None and not link.is_silent and moved - before > MOVING_BYTES
+
+        async with patience.timeout(sites, seconds, is_moving):
             result = _decode_result(await self.send(site, subject))
-            if seconds is None:  # only the command may block
-                limit.reschedule(asyncio.get_running_loop().time() + self._config.home_timeout / 1000)
+            if seconds is not None:
+                await self.reach(result.cut)
+                return result
+        is_taken = isinstance(subject, Execute) and bool(result.replies) and takes(subject.forward)
+        async with patience.timeout(sites, None if is_taken else self._config.home_timeout / 1000):
             await self.reach(result.cut)
         return result

@@ -7,17 +7,20 @@ from typing import TYPE_CHECKING
 from causalcast.store.engine.remote.calls import SiteCalls
 from causalcast.store.engine.remote.draining import Draining
 from causalcast.store.engine.remote.requests import Requests
+from causalcast.store.engine.remote.taking import Taking
 
 if TYPE_CHECKING:
     from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.lua.runner import Scripts
 
 
 class Remote:
     """The parts that build requests for other sites, carry the requests there, and count those under way."""
 
-    def __init__(self, core: SiteCore, scripts: Scripts) -> None:
+    def __init__(self, core: SiteCore, runner: CommandRunner, scripts: Scripts) -> None:
         self.scripts = scripts
         self.requests = Requests(core, scripts)
         self.calls = SiteCalls(core)
         self.draining = Draining()
+        self.taking = Taking(core, runner, self.draining)

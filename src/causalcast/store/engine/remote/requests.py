@@ -96,7 +96,7 @@ class Requests:
         request.more = []
         if client.muted:
             return
-        room = min(MAX_REQUEST_BYTES, self._replica.value_limit) - _size([*request.commands, list(sources.values())])
+        room = min(MAX_REQUEST_BYTES, self._replica.value_limit) - size_of([*request.commands, list(sources.values())])
         pipeline = itertools.islice(client.pipeline(MAX_REQUEST_BYTES), MAX_REQUEST_COMMANDS)
         units: list[list[Arguments]] = []
         try:
@@ -110,7 +110,7 @@ class Requests:
                     break
                 named: dict[bytes, bytes] = {}
                 unit[inner] = self.prepare(client, steps, named)
-                if (room := room - _size([*unit, [named[sha] for sha in named.keys() - sources.keys()]])) < 0:
+                if (room := room - size_of([*unit, [named[sha] for sha in named.keys() - sources.keys()]])) < 0:
                     break
                 sources |= named
                 units.append(unit)
@@ -172,6 +172,6 @@ def _may_travel(client: Client, entry: Command, args: Arguments) -> bool:
     return client.user.unrestricted or client.user.denial(entry, args, client.db.number) is None
 
 
-def _size(commands: list[Arguments]) -> int:
+def size_of(commands: list[Arguments]) -> int:
     """Return at least the bytes that commands take in a message."""
     return sum(sum(map(len, args)) + _ARGUMENT_BYTES * (len(args) + 2) for args in commands)

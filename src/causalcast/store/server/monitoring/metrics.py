@@ -39,6 +39,7 @@ _CAUSAL_GAUGES: Final = (
     "backlog_bytes",
     "backlog_limit",
     "behind_seconds",
+    "stale_seconds",
 )
 _GAUGES: Final = {
     **{name: CAUSAL_FIELDS[name] for name in _CAUSAL_GAUGES},
@@ -56,6 +57,9 @@ _COUNTERS: Final = {
     "journal_commits": "Times that replies have waited for the journal.",
     "journal_commit_seconds": "Total time that replies have waited for the journal.",
     "forwarded_commands": "Commands sent to a home.",
+    "forward_timeouts": "Requests that a home or a place has not answered in time.",
+    "home_failovers": "Times that this site has become the leader of a home in place of another site.",
+    "returned_pops": "Pops whose elements were put back, because their clients had gone.",
     "keyspace_hits": "Keys that reads found.",
     "keyspace_misses": "Keys that reads did not find.",
     "expired_keys": "Expired keys that this site removed.",
@@ -63,7 +67,17 @@ _COUNTERS: Final = {
     **{name: CAUSAL_FIELDS[name] for name in ("comparisons", "dropped_messages", "lost_commands")},
 }
 _LINKS: Final = {
-    name: LINK_FIELDS[name] for name in ("up", "lag_writes", "lag_seconds", "kept_bytes", "clock_offset_ms")
+    name: LINK_FIELDS[name]
+    for name in (
+        "up",
+        "lag_writes",
+        "lag_seconds",
+        "kept_bytes",
+        "round_trip_ms",
+        "queued_bytes",
+        "stale_seconds",
+        "clock_offset_ms",
+    )
 }
 
 
@@ -111,6 +125,9 @@ def metrics_of(figures: dict[str, Any]) -> Iterator[Metric]:
     links = [each for name, each in figures.items() if name.startswith("link")]
     for name, text in _LINKS.items():
         yield family(f"link_{name}", "gauge", text, [({"peer": link["site"]}, link[name]) for link in links])
+    for name in ("sent_bytes", "received_bytes"):
+        samples = [({"peer": link["site"]}, link[name]) for link in links]
+        yield family(f"link_{name}", "counter", LINK_FIELDS[name], samples)
     behind = [({"peer": figures["places_wait_for"]}, figures["places_behind"])] if figures["places_behind"] else []
     yield family("places_behind", "gauge", "Places that lack a write of the peer. All later writes wait.", behind)
     options = [({"option": each}, 1.0) for each in figures["missing_homes"].split("; ") if each]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Protocol
 
 from causalcast import (
@@ -55,6 +56,7 @@ class CausalReport:
     def _group_fields(self, status: Status, links: list[dict[str, Any]]) -> dict[str, Any]:
         replica = self._replica
         awaited = status.awaited_message
+        stalest = max(links, key=itemgetter("stale_seconds"), default={"stale_seconds": 0})
         return {
             "site": self._peers.own_name,
             "identity": replica.identity,
@@ -66,6 +68,8 @@ class CausalReport:
             "isolated": int(status.isolated),
             "unstable_batches": status.unstable,
             "oldest_unstable_seconds": int(self._lag.of(status.unstable, replica.now)[1]),
+            "stale_seconds": stalest["stale_seconds"],
+            "stale_waits_for": stalest["site"] if stalest["stale_seconds"] else "",
             "backlog_bytes": status.backlog_bytes,
             "backlog_limit": self._group.backlog_limit,
             "total_net_repl_input_bytes": status.received_bytes,
@@ -89,6 +93,7 @@ class CausalReport:
         links: list[dict[str, Any]] = []
         for peer in self._sites.others():
             probe = self._probes.last_of.get(member_name(peer))
+            health = self._sites.link(peer)
             writes, seconds = self._lag.of(batches.get(peer, 0), self._replica.now)
             links.append(
                 {
@@ -97,6 +102,12 @@ class CausalReport:
                     "lag_writes": writes,
                     "lag_seconds": seconds,
                     "kept_bytes": kept.get(peer, 0),
+                    "round_trip_ms": round(1000 * (health.round_trip_s or 0), 1),
+                    "sent_bytes": health.sent_bytes,
+                    "received_bytes": health.received_bytes,
+                    "queued_bytes": health.queued_bytes,
+                    "stale_seconds": round(health.behind_s, 3),
+                    "relayed_by": member_name(health.relayed_by),
                     "clock_offset_ms": self._peers.clock_offsets.get(member_name(peer), 0),
                     "newest_format": probe.newest_format if probe else 0,
                     "homes_differ": int(probe is not None and probe.homes != self._homes.directory.flags),

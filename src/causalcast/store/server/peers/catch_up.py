@@ -51,6 +51,11 @@ class StartupCatchUp:
             self._moved = now
             self.behind_s = max(age_s, 0.0)
 
+    def receiving(self, origin: str, now: float) -> None:
+        """Record that the bytes of a site's backlog are arriving, although they may complete no batch."""
+        if origin not in self._caught_up:
+            self._moved = now
+
     def echoed(self, origin: str, sent_ms: int, now: float) -> None:
         """Take an echo to this site.
 

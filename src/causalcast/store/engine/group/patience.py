@@ -1,0 +1,70 @@
+"""The one rule of the store's time-outs: a wait does not end while bytes are moving ahead of what it waits for.
+
+The group measures each link (`LinkHealth`). A link is *congested* if it is not silent, and has a queue in either
+direction. A time-out counts only while no link is congested, since an answer may depend on the messages of any site.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from causalcast import LinkHealth
+    from causalcast.store.engine.group.sites import SiteGroup
+
+LOOK_S: Final = 0.25
+"""How often a wait looks at the links. A quicker answer costs no look, and no probe."""
+BULK_BYTES: Final = 64 * 1024
+"""So many bytes take a slow link longer than its round trip."""
+MAX_EXTENSION_S: Final = 120.0
+"""The most by which congestion extends one wait. A link can stay full for ever."""
+_TIMER_SLACK_S: Final = 0.001
+"""The event loop may run a timer a little early."""
+
+
+def is_congested(link: LinkHealth) -> bool:
+    """Return whether a link is alive, and messages wait for their turn on it."""
+    return not link.is_silent and (link.behind_s > 0 or link.queued_bytes > BULK_BYTES)
+
+
+def congestion_s(sites: SiteGroup) -> float:
+    """Return 0 if no link is congested, and else how long an answer may take once the queues have drained."""
+    return max((link.patience_s for link in map(sites.link, sites.connected()) if is_congested(link)), default=0.0)
+
+
+@contextlib.asynccontextmanager
+async def timeout(
+    sites: SiteGroup, seconds: float | None, is_sending: Callable[[], bool] | None = None
+) -> AsyncIterator[None]:
+    """Do what `asyncio.timeout` does, but not while a link is congested, or while `is_sending` is true."""
+    if seconds is None:
+        yield
+        return
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + seconds
+    latest = deadline + MAX_EXTENSION_S
+    timer: asyncio.TimerHandle
+
+    def look() -> None:
+        nonlocal deadline, timer
+        now = loop.time()
+        if is_sending is not None and is_sending():
+            deadline = max(deadline, now + seconds)
+        elif extension := congestion_s(sites):
+            deadline = max(deadline, now + extension)
+        deadline = min(deadline, latest)
+        if deadline - now > _TIMER_SLACK_S:
+            timer = loop.call_at(min(now + LOOK_S, deadline), look)
+        else:
+            limit.reschedule(now)
+
+    async with asyncio.timeout(None) as limit:
+        timer = loop.call_later(min(LOOK_S, seconds), look)
+        try:
+            yield
+        finally:
+            timer.cancel()

@@ -1,0 +1,134 @@
+"""This module gives each element that another site has popped an owner: its client, or else its key again.
+
+A pop that has been sent is awaited for as long as its client stays. If the client goes first, this site waits on in its
+place, and puts the element back by an ordinary write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from causalcast import CausalcastError
+from causalcast.store.engine.access.acl import User
+from causalcast.store.engine.client import Client, Wait
+from causalcast.store.engine.remote.pops import undoing
+from causalcast.store.errors import NotRunError, ReplyError, UnansweredError, shown
+from causalcast.store.resp import encode
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+    from causalcast.store.data.operations import Forward
+    from causalcast.store.engine.core import SiteCore
+    from causalcast.store.engine.remote.draining import Draining
+    from causalcast.store.engine.runner import CommandRunner
+    from causalcast.store.resp import Arguments
+
+logger = logging.getLogger("causalcast")
+T = TypeVar("T")
+
+MAX_ABANDONED: Final = 10_000
+"""The most pops that are awaited for clients that have gone."""
+FIRST_RETRY_S: Final = 0.1
+MAX_RETRY_S: Final = 5.0
+"""The pause before another attempt to put an element back doubles up to this."""
+_PASSING: Final = (
+    b"-LOADING",
+    b"-HOMEDOWN",
+    b"-PLACEDOWN",
+    b"-TRYAGAIN",
+    b"-OOM",
+    b"-BACKLOG",
+    b"-MISCONF",
+    b"-NOREPL",
+)
+"""The errors that may end by themselves."""
+_EVERY_RIGHT: Final = (b"on", b"~*", b"&*", b"+@all")
+
+
+class Taking:
+    """The pops that this site's clients have at other sites."""
+
+    def __init__(self, core: SiteCore, runner: CommandRunner, draining: Draining) -> None:
+        self._writer = core.writer
+        self._statistics = core.statistics
+        self._runner = runner
+        self._draining = draining
+        self.tasks: set[asyncio.Task[Any]] = set()
+        """The requests and the returns that are under way. They must be cancelled when the site ends."""
+        self._abandoned = 0
+
+    async def own(
+        self,
+        client: Client,
+        request: Forward,
+        asking: Coroutine[Any, Any, T],
+        replies_of: Callable[[T], list[bytes]],
+        withdraw: Callable[[asyncio.Task[T]], Coroutine[Any, Any, None]] | None = None,
+    ) -> T:
+        """Return the result of `asking`. If the caller is cancelled, `asking` goes on, and its elements go back.
+
+        `withdraw` is then called to end a request that would block for ever.
+        """
+        task = self._start(asking)
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            client.has_gone = True
+            if self._abandoned >= MAX_ABANDONED:
+                logger.warning("%d pops await an answer for clients that have gone; one more is dropped", MAX_ABANDONED)
+                task.cancel()
+            elif not task.cancelled():
+                self._abandoned += 1
+                self._start(self._return_elements(request, task, replies_of))
+                if withdraw is not None:
+                    self._start(withdraw(task))
+            raise
+
+    def _start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        task = asyncio.create_task(work)
+        self.tasks.add(task)
+        task.add_done_callback(self.tasks.discard)
+        return task
+
+    async def _return_elements(
+        self, request: Forward, asking: asyncio.Task[T], replies_of: Callable[[T], list[bytes]]
+    ) -> None:
+        try:
+            with self._draining.request():
+                for args in undoing(request, replies_of(await asking)):
+                    await self._put_back(request.database, args)
+        except (NotRunError, UnansweredError, ReplyError, CausalcastError):
+            pass  # no element has come, or the group has ended
+        finally:
+            self._abandoned -= 1
+
+    async def _put_back(self, database: int, args: Arguments) -> None:
+        """Run a write as a client would, again and again while it certainly has not run."""
+        client = Client(self._runner, User(b"returning", _EVERY_RIGHT), database)
+        client.id = next(self._runner.client_ids)
+        client.awaits_every_answer = True
+        pause_s = FIRST_RETRY_S
+        while (reply := await self._execute(client, args)).startswith(_PASSING) and b"may have run" not in reply:
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, MAX_RETRY_S)
+        if reply.startswith(b":"):
+            self._statistics.events["returned_pops"] += 1
+        else:
+            logger.warning(
+                "what was popped for a client that has gone may be missing from '%s': %s", shown(args[1]), shown(reply)
+            )
+
+    async def _execute(self, client: Client, args: Arguments) -> bytes:
+        """Return the reply to a command in RESP."""
+        try:
+            reply = self._runner.execute_again(client, args)
+            while isinstance(reply, Wait):
+                self._writer.end()
+                reply = await reply.start()
+        except ReplyError as error:
+            reply = error
+        self._writer.end()
+        return encode(reply)

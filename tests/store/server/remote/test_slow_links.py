@@ -1,0 +1,165 @@
+"""Homes and places on a link that is long, and full or stalled. The sites are simulated, and nothing crashes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+
+import pytest
+import redis.asyncio
+from redis.asyncio.retry import Retry
+from redis.backoff import NoBackoff
+
+from causalcast.store.engine.remote import pops
+from causalcast.store.table import COMMANDS
+from causalcast.testing import Cluster
+
+NAMES = ("paris", "london", "tokyo")
+ALL = ",".join(NAMES)
+RULES = {
+    "voted": ("--home", f"q*={ALL}"),
+    "single": ("--home", "q*=paris"),
+    "placed": ("--place", "q*=paris,london"),
+}
+POPS = {
+    "list": (
+        "lpop q", "rpop q 2", "blpop q0 q 0", "brpop q 0", "lmpop 2 q0 q right count 2", "blmpop 0 1 q left count 2",
+    ),
+    "zset": ("zpopmin q", "zpopmax q 2", "bzpopmin q 0", "bzpopmax q 0", "zmpop 1 q min count 2", "bzmpop 0 1 q max"),
+    "set": ("spop q", "spop q 2"),
+}  # fmt: skip
+FILLS = {"list": "rpush q a b c", "zset": "zadd q 1 a 2.5 b inf c", "set": "sadd q a b c"}
+noise = random.Random(1).randbytes
+
+
+@contextlib.contextmanager
+def far_tokyo(*options, mbit=2):
+    with Cluster(seed=1) as cluster:
+        sites = [cluster.site(name, *options, start=False) for name in NAMES]
+        cluster.uplink("tokyo", mbit=mbit, round_trip=0.22)
+        for site in sites:
+            cluster.restart(site.name)
+        cluster.settle()
+        yield cluster
+
+
+def client_of(name, protocol=2):
+    """A client that waits for ever, and repeats nothing."""
+    options = {"socket_timeout": None, "socket_connect_timeout": None, "retry": Retry(NoBackoff(), 0)}
+    return redis.asyncio.Redis(host=name, protocol=protocol, **options)
+
+
+async def load(name, megabytes):
+    async with client_of(name) as client:
+        for number in range(int(10 * megabytes)):
+            await client.set(f"cache:{number}", noise(100_000))
+
+
+def test_every_command_that_takes_something_has_a_rule():
+    taking = {name for name in COMMANDS if b"pop" in name or name.endswith((b"lmove", b"getdel", b"readgroup"))}
+    assert taking == pops.TAKERS
+    tried = {pop.split()[0].encode() for group in POPS.values() for pop in group}
+    assert tried == pops.TAKERS - pops.LEFT_WITH_OWNER - pops.DELETIONS
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_what_was_popped_for_a_client_that_has_gone_goes_back(rule):
+    async def content(paris, kind):
+        return sorted(await paris.smembers("q")) if kind == "set" else await paris.dump("q")
+
+    async def scenario():
+        async with client_of("paris") as paris:
+            for kind, group in POPS.items():
+                await paris.delete("q")
+                await paris.execute_command(*FILLS[kind].split())
+                before = await content(paris, kind)
+                for number, pop in enumerate(group):
+                    await asyncio.sleep(0.5)
+                    _, writer = await asyncio.open_connection("tokyo", 6379)
+                    writer.write(f"hello {2 + number % 2}\r\n{pop}\r\n".encode())
+                    await asyncio.sleep(0.02)
+                    writer.transport.abort()
+                    await asyncio.sleep(2)
+                    assert await content(paris, kind) == before, pop
+
+    with far_tokyo(*RULES[rule]) as cluster:
+        cluster.run(scenario())
+        assert cluster["tokyo"].client().info("stats")["returned_pops"] == sum(map(len, POPS.values()))
+
+
+@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize("trouble", ["load", "stall"])
+def test_workers_that_poll_lose_no_job(rule, trouble):
+    jobs = [b"%d" % number for number in range(40)]
+    taken = []
+
+    async def work(*pop):
+        async with client_of("tokyo") as client:
+            while len(taken) < len(jobs):
+                with contextlib.suppress(redis.RedisError):
+                    if reply := await client.execute_command(*pop):
+                        taken.append(reply if isinstance(reply, bytes) else reply[1])
+                await asyncio.sleep(0.2)
+
+    async def disturb():
+        await asyncio.sleep(1)
+        await load("paris", 3) if trouble == "load" else cluster.stall("tokyo", "paris", 7)
+
+    async def scenario():
+        await asyncio.gather(disturb(), work("BRPOP", "q", 1), work("BRPOP", "q", 1), work("LPOP", "q"))
+
+    with far_tokyo(*RULES[rule]) as cluster:
+        cluster["paris"].client().rpush("q", *jobs)
+        cluster.run(scenario())
+    assert sorted(taken) == sorted(jobs)
+
+
+def test_a_large_exact_write_travels_once_and_causes_no_failover():
+    async def write():
+        async with client_of("tokyo") as client:
+            assert await client.set("page", noise(2_000_000))
+
+    with far_tokyo("--exact", ALL, mbit=10) as cluster:
+        before = cluster.carried("tokyo", "paris") + cluster.carried("tokyo", "london")
+        cluster.run(write())
+        assert cluster.carried("tokyo", "paris") + cluster.carried("tokyo", "london") - before < 2_200_000
+        assert [cluster[name].client().info("stats")["home_failovers"] for name in NAMES] == [0, 0, 0]
+
+
+@pytest.mark.parametrize("loader", ["tokyo", "paris"])
+def test_a_bulk_load_delays_no_renewal_of_a_lock_by_long(loader):
+    async def scenario():
+        loop = asyncio.get_running_loop()
+        async with client_of("tokyo") as holder:
+            assert await holder.set("q", "tokyo", px=10_000)
+            loading = asyncio.create_task(load(loader, 8))
+            while not loading.done():
+                began = loop.time()
+                assert await holder.pexpire("q", 10_000)
+                assert loop.time() - began < 2.5
+                await asyncio.sleep(0.5)
+            await loading
+
+    with far_tokyo(*RULES["voted"], mbit=10) as cluster:
+        cluster.run(scenario())
+
+
+def test_a_place_is_read_at_its_nearest_holder_and_a_full_link_shows_in_info():
+    with far_tokyo("--place", "q*=tokyo,paris") as cluster:
+        london = cluster["london"].client()
+        london.set("q", "v")
+        carried = cluster.carried("london", "tokyo")
+        assert [london.get("q" + "x" * 10_000) for _ in range(5)] == [None] * 5
+        assert cluster.carried("london", "tokyo") - carried < 1000
+
+        cluster.run(load("paris", 2))
+        tokyo = cluster["tokyo"].client()
+        for _ in range(3):
+            cluster.advance(1)
+            fields = tokyo.info("causal")
+        assert (fields["stale_waits_for"], fields["stale_seconds"] > 1) == ("paris", True)
+        links = [each for name, each in cluster["paris"].client().info("causal").items() if name.startswith("link")]
+        assert [each["site"] for each in links if each["queued_bytes"] > 10**5 and each["round_trip_ms"] > 200] == [
+            "tokyo"
+        ]
