@@ -36,7 +36,10 @@ class RejoinState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Lifecycle(msgspec.Struct, array_like=True):
-    """The stages of one incarnation: one identity in one group, however often its process starts."""
+    """The stages of one incarnation: one identity in one group, however often its process starts.
+
+    Only its methods change the fields. A snapshot also sets `busy`, which is no stage.
+    """
 
     begun: bool = False
     """Whether the member has founded its group, or has asked to be let in."""
@@ -65,3 +68,48 @@ class Lifecycle(msgspec.Struct, array_like=True):
     forced: bool = False
     given_up: tuple[Gap, ...] = ()
     """The last `RejoinState.given_up`, which the status goes on showing."""
+
+    @property
+    def is_half_joined(self) -> bool:
+        """Whether the member has asked to be let in, and its application does not know that it is a member."""
+        return self.begun and not self.entered
+
+    def assume(self, identity: str, group_id: str = "", *, applies: bool = False) -> None:
+        """Take an identity in a group."""
+        self.identity = identity
+        self.group_id = group_id
+        self.applies = applies
+
+    def begin(self, *, takes_state: bool = False) -> None:
+        """Note that the member founds its group, or asks to be let in."""
+        self.begun = True
+        self.takes_state = takes_state
+
+    def enter(self) -> None:
+        """Note that the application knows that it is a member."""
+        self.entered = True
+
+    def inherit(self, rejoin_state: RejoinState) -> None:
+        """Replace what is left of the incarnation before this one."""
+        self.rejoin_state = rejoin_state
+        self.given_up = rejoin_state.given_up or self.given_up
+
+    def give_way(self, donor: str, address: tuple[str, int] | None, *, outdated: bool, forced: bool) -> None:
+        """Note why the incarnation is about to end, and whose state the next one is to copy."""
+        self.donor = donor
+        self.donor_address = address
+        self.outdated = outdated
+        self.forced = forced
+
+    def end(self, how: str) -> None:
+        """End the incarnation as one that `WAS_EVICTED` or `HAS_LEFT`."""
+        self.over = how
+
+    def close_for_good(self) -> None:
+        """End the incarnation as one that has left, unless it has ended already."""
+        self.over = self.over or HAS_LEFT
+
+    def revive(self) -> None:
+        """Undo the end of an evicted member that goes on alone. This is the only step back."""
+        self.over = ""
+        self.give_way("", None, outdated=False, forced=False)
