@@ -43,7 +43,7 @@ class AddressPin:
             advice = "if this is a copy, it takes the member's place; --pin-address (pin_address=True) prevents that"
             host.log(logging.WARNING, f"{change}; {advice}")
             return
-        if isinstance(host, DynamicHost) and host.is_spent:
+        if isinstance(host, DynamicHost) and host.recovery.is_spent:
             raise JournalError(
                 f"{change}, and has to join its group anew; if it has moved and is no copy, run "
                 f"`causalcast moved --journal {journal.path}`; it is left as it is"

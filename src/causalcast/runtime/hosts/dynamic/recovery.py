@@ -1,0 +1,183 @@
+"""This module takes up the journal of a member of `tcb-dynamic`, and hands a spent incarnation on to the next.
+
+`DurableHost` restores the process and repeats the inputs. Here is what members that come and go add to that: their
+lifecycle, links and rows, and the rules by which earlier releases wrote their inputs.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from functools import partial
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from causalcast.model import (
+    CausalcastError,
+    Delivered,
+    Lost,
+    MembershipChanged,
+    Message,
+    StateTransferError,
+)
+from causalcast.runtime.hosts.dynamic import lost
+from causalcast.runtime.hosts.state import State
+from causalcast.runtime.journal import inputs
+from causalcast.runtime.journal.journal import JournalError
+from causalcast.runtime.journal.lifecycle import WAS_EVICTED, RejoinState
+from causalcast.runtime.journal.replay import FIRST_RELEASE, UNPACED_RELEASES
+from causalcast.runtime.journal.threads import in_thread
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import TypeAlias
+
+    from causalcast.model import Event
+    from causalcast.runtime.hosts.dynamic.host import DynamicHost
+    from causalcast.runtime.journal.snapshot import HostState, RecoveredSteps, SentMessage
+
+    Step: TypeAlias = tuple[int, SentMessage | Event | None] | None
+    """The time of a repeated input and its step in the trace, if the trace has one for it."""
+
+
+class HostRecovery:
+    """The recovery of one host. It runs before the host listens, and so may change the protocol without an input."""
+
+    def __init__(self, host: DynamicHost) -> None:
+        self._host = host
+        self._given: deque[bytes | None] = deque()
+        """In the replay of a journal of 0.1.0: the results of `give_state` that the process has yet to ask for."""
+
+    async def read_rows(self) -> None:
+        """Load the rows of the journal's snapshot in another thread.
+
+        Call this before `recover`. Raises `JournalError`.
+        """
+        host = self._host
+        if host.is_atomic and (recorder := host.recorder) is not None:
+            await in_thread(partial(host.table.load_snapshot, recorder.journal))
+
+    def restore(self, state: HostState) -> None:
+        """Continue with the lifecycle, the backlog and the links of a snapshot."""
+        host = self._host
+        moving = state.moving
+        assert moving is not None
+        host.lifecycle = moving.lifecycle
+        host.pages.restore(moving.pages)
+        host.name = host.lifecycle.identity or host.name
+        host.mesh.assume(host.name, host.lifecycle.group_id)
+        host.mesh.restore(moving.book, moving.gone, moving.fragments, state.links, state.frames)
+        for name, address in moving.last_seen_at.items():
+            host.mesh.links[name].last_seen_at = address
+
+    def repeat(self, entry: inputs.AnyInput, writer: str, repeat_plainly: Callable[[inputs.AnyInput], Step]) -> Step:
+        """Repeat an input by the rules of the release `writer`. `repeat_plainly` does what all hosts do with it."""
+        host = self._host
+        protocol = host.protocol
+        protocol.follow_first_rules(on=writer == FIRST_RELEASE)
+        protocol.pace_repair(on=not writer.startswith(UNPACED_RELEASES))
+        if isinstance(entry, inputs.MulticastInput):
+            return self._repeat_multicast(entry)
+        if isinstance(entry, inputs.Taken):
+            protocol.delay_joiners()
+            if isinstance(event := host.queue[0], MembershipChanged) and host.name in event.joined:
+                host.lifecycle.enter()
+        elif isinstance(entry, inputs.Recovered):
+            protocol.begin_run(entry.time_ns)
+            protocol.delay_joiners(on=host.lifecycle.entered)
+            if not host.lifecycle.entered:
+                # There is no trace yet that could go on.
+                return None
+        return repeat_plainly(entry)
+
+    def _repeat_multicast(self, entry: inputs.MulticastInput) -> tuple[int, SentMessage] | None:
+        host = self._host
+        payload = entry.payload
+        topic = entry.topic
+        multicast = host.protocol.multicast
+        try:
+            tag = multicast.send(payload, topic, entry.to, entry.sealed)
+        except CausalcastError:
+            # What the process refused then, it refuses now.
+            return None
+        if host.undone is not None and multicast.is_mine(topic, entry.to):
+            host.undone.append(Delivered(Message(payload, tag, topic)))
+        return entry.time_ns, host.sent(tag, topic, b"")._replace(payload_bytes=len(payload))
+
+    def _give_again(self) -> bytes | None:
+        """In the replay of a journal of 0.1.0, return the next recorded result of `give_state`."""
+        host = self._host
+        if not self._given:
+            return None
+        state = self._given.popleft()
+        if state is None:
+            raise StateTransferError(f"{host.name} could not give its state")
+        return state
+
+    def give_as_first_release(self, state: bytes | None) -> None:
+        """Repeat that `give_state` returned `state` under 0.1.0, which sent that inside the protocol."""
+        self._given.append(state)
+        self._host.protocol.send_state_from(self._give_again)
+
+    def complete(self, past: RecoveredSteps | None) -> RecoveredSteps | None:
+        """Prepare the host to go on after the replay, and return the steps for the trace. Raises `JournalError`."""
+        host = self._host
+        protocol = host.protocol
+        lifecycle = host.lifecycle
+        assert host.recorder is not None
+        host.table.split(protocol.multicast.holders.roles)
+        if lifecycle.entered and not lifecycle.over and lifecycle.applies != host.is_atomic:
+            raise JournalError(
+                f"the journal {host.recorder.journal.path} was written {'with' if lifecycle.applies else 'without'} "
+                "apply=, so the "
+                "state would lack messages; open it as before, or remove it to join afresh; it is left as it is"
+            )
+        if past is not None:
+            protocol.begin_run(past.steps[-1][0])
+        host.mesh.finish_replay()
+        protocol.follow_first_rules(on=False)
+        protocol.pace_repair(on=True)
+        host.leaves = protocol.is_leaving
+        host.over = lifecycle.over == WAS_EVICTED
+        protocol.delay_joiners()
+        # `give_state` has nothing to give before the application has loaded what it keeps, and asks for an event.
+        host.busy = lifecycle.entered
+        return past if lifecycle.entered else None
+
+    # ------------------------------------------------------------------ an incarnation that cannot go on
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether the incarnation in the journal cannot go on, and has no events left to redeliver."""
+        host = self._host
+        lifecycle = host.lifecycle
+        if not lifecycle.entered:
+            return lifecycle.begun or bool(lifecycle.identity)
+        must_redeliver = host.settings.redeliver and lifecycle.over == WAS_EVICTED
+        owed = (*(host.undone or ()), *host.queue) if must_redeliver else ()
+        return bool(lifecycle.over) and not any(isinstance(event, Delivered | Lost) for event in owed)
+
+    async def prepare_rejoin(self) -> RejoinState | None:
+        """Return what the next incarnation of this name has to know, or `None` if this one goes on after all.
+
+        An evicted member first looks for a donor, see `rejoin`. Raises as `start` does.
+        """
+        host = self._host
+        lifecycle = host.lifecycle
+        if not lifecycle.entered:
+            return lifecycle.rejoin_state
+        if lifecycle.over == WAS_EVICTED:
+            await host.listen()
+            return await host.rejoin.prepare()
+        contacts = tuple(filter(None, map(host.mesh.address_of, host.protocol.present())))
+        # A leaver waits only so long for the others to take its last messages.
+        rejoin_state = lost.with_unconfirmed(lifecycle.rejoin_state, host.protocol, host.name, None, outdated=False)
+        return replace(rejoin_state, contacts=contacts, donor=None)
+
+    def offer_state(self, rejoin_state: RejoinState) -> None:
+        """Let the application keep what it needs of the state of this former member, which is closed."""
+        host = self._host
+        if host.settings.set_aside is not None and host.lifecycle.entered:
+            host.table.on_change = None
+            inherited = len(host.lifecycle.rejoin_state.unconfirmed)
+            host.settings.set_aside(host.name, State(host.table), rejoin_state.unconfirmed[inherited:])
