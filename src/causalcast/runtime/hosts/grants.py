@@ -1,16 +1,18 @@
 """A *grant* lets an application take or send many messages of a span, of which the process is then told at once.
 
-A host has at most one open grant. The host *settles* that grant before every other input, and before it answers a
-question about what is taken or sent. So the process gets the same inputs in the same order as without grants, and a
-message has exactly the taken events as its causes. The next turn of the event loop settles too, in case the application
-has stopped. Only a member without a journal or trace gets grants, since those record each step before it is done.
+A host has at most one open grant. That grant *ends* before every other input, and before a question about what is taken
+or sent is answered: each such method is marked `ends_grant`. So the process gets the same inputs in the same order as
+without grants, and a message has exactly the taken events as its causes. The next turn of the event loop ends the grant
+too, in case the application has stopped. Only a member without a journal or trace gets grants, since those record each
+step before it is done.
 """
 
 from __future__ import annotations
 
 import asyncio
+from functools import wraps
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Concatenate, Final, ParamSpec, Protocol, TypeVar
 
 from causalcast.model import Delivered, Stable, Tag
 from causalcast.runtime.limits import EVENTS_AT_ONCE, QUICK_EVENTS_AT_ONCE, SPAN_BYTES
@@ -25,6 +27,29 @@ FIRST_SENDS: Final = 16
 """The size of a first grant of sends. The next grant is twice as large as one that was used up."""
 
 
+class _HasGrants(Protocol):
+    grants: Grants
+
+
+_Owner = TypeVar("_Owner", bound=_HasGrants)
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
+
+
+def ends_grant(method: Callable[Concatenate[_Owner, _P], _T]) -> Callable[Concatenate[_Owner, _P], _T]:
+    """Mark a method that gives the process an input, or reads its counts, so that the open grant ends first.
+
+    The mark costs a call. So the four methods that run for each message or write look at `Grants.open` themselves.
+    """
+
+    @wraps(method)
+    def marked(owner: _Owner, /, *arguments: _P.args, **named: _P.kwargs) -> _T:
+        owner.grants.end()
+        return method(owner, *arguments, **named)
+
+    return marked
+
+
 class Grants:
     """The two kinds of grants of one host, and the one that is open."""
 
@@ -35,9 +60,9 @@ class Grants:
         self.takes = SpanTakes(self._begin)
         self.sends = SpanSends(self._begin)
         self._is_due = False
-        """Whether `_settle_in_next_turn` is scheduled."""
+        """Whether `_end_in_next_turn` is scheduled."""
 
-    def settle(self) -> None:
+    def end(self) -> None:
         """Tell the process what the application has done under the open grant, and withdraw the rest of that grant."""
         grant = self.open
         if grant is not None:
@@ -49,11 +74,11 @@ class Grants:
         self.open = grant
         if not self._is_due:
             self._is_due = True
-            asyncio.get_running_loop().call_soon(self._settle_in_next_turn)
+            asyncio.get_running_loop().call_soon(self._end_in_next_turn)
 
-    def _settle_in_next_turn(self) -> None:
+    def _end_in_next_turn(self) -> None:
         self._is_due = False
-        self.settle()
+        self.end()
 
 
 class SpanTakes:
@@ -113,7 +138,7 @@ class SpanTakes:
         return count
 
     def end(self) -> None:
-        """Do the work of `Grants.settle`."""
+        """Do the work of `Grants.end`."""
         taken = self._granted[: len(self._granted) - self.left]
         if self.left > len(taken):
             # This application sends or waits between its events, so grants only cost it time.
@@ -184,7 +209,7 @@ class SpanSends:
         return len(tags)
 
     def end(self) -> None:
-        """Do the work of `Grants.settle`."""
+        """Do the work of `Grants.end`."""
         payloads = self.payloads
         used = self._granted[: len(payloads)]
         if not self.tags:
