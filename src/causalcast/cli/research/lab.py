@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from causalcast.lab.experiment import Experiment
     from causalcast.lab.sockets.run import Beside
+    from causalcast.lab.steps import SweepPlan
     from causalcast.lab.sweeps.summary import Repetition, Summary
     from causalcast.lab.sweeps.sweep import SweepProgress, Swept
     from causalcast.lab.verdicts.compare import PaperComparison
@@ -140,7 +141,8 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - see `list_`
     from causalcast.cli.auditing.audit import MASTER  # noqa: PLC0415
     from causalcast.lab.experiment import load, name_of  # noqa: PLC0415
-    from causalcast.lab.sweeps import code, grid, records, summary, sweep  # noqa: PLC0415
+    from causalcast.lab.steps import SweepPlan  # noqa: PLC0415
+    from causalcast.lab.sweeps import grid, summary  # noqa: PLC0415
 
     if master is not None and not MASTER.match(master):
         raise CommandError(
@@ -153,11 +155,10 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
     numbers = _seeds(seeds) if seeds is not None else grid.seeds_of(chosen, quick=quick)
     if sockets:
         _refuse_on_sockets({"--master": master, "--traces": traces, "--save": save, "--all-probes": all_probes})
-        _run_on_sockets(experiment, chosen, quick, numbers, out / "sockets", json)
+        command = _command(experiment, quick, ",".join(map(str, numbers)), traces=False) + " --sockets"
+        _run_on_sockets(SweepPlan(chosen, experiment, numbers, quick, out / "sockets", command), name, json)
         return
-    tasks = grid.runs(chosen, experiment, quick=quick, seeds=numbers, all_probes=all_probes)
-    folders = sweep.Folders.under(out, name)
-    wants_traces = traces or chosen.traces
+    plan = SweepPlan(chosen, experiment, numbers, quick, out, _command(experiment, quick, seeds, traces))
     began: dict[str, float] = {}
     try:
         with showing(name) as show:
@@ -166,26 +167,16 @@ def run(  # noqa: PLR0913, PLR0917 - the options of the command
                 left = time_left(began.setdefault(step.what, time.monotonic()), step.done / max(step.of, 1))
                 show(f"{step.what.lower()}, {step.done} of {step.of} runs done{left}")
 
-            swept = sweep.sweep(tasks, folders, master=master, traces=wants_traces, progress=tell, cpu_limit=cpu_limit)
+            outcome = plan.on_spark(tell, master=master, traces=traces, all_probes=all_probes, cpu_limit=cpu_limit)
     except AuditError as error:
         raise CommandError(str(error), error.exit_code) from error
-    failed = {failure.run.key for failure in swept.failures}
-    kept = [records.read(folders.runs, task.key, task.marks.values()) for task in tasks if task.key not in failed]
-    found = summary.summarize(
-        chosen,
-        sweep.with_audits(kept, swept.audits),
-        numbers,
-        name=name,
-        command=_command(experiment, quick, seeds, traces),
-        version=code.code_version(),
-        digest=grid.experiment_digest(tasks),
-    )
-    found = msgspec.structs.replace(found, failed=len(failed))
-    if stopped := sum(record.measured.get("ended") in {"idle", "endless"} for record in kept):
-        note = f"{stopped} runs never came to rest and were stopped; set until_ns where traffic is measured"
+    swept = outcome.swept
+    found = outcome.summary
+    if outcome.stopped:
+        note = f"{outcome.stopped} runs never came to rest and were stopped; set until_ns where traffic is measured"
         stderr_console().print(Text(note), soft_wrap=True)
-    files = [summary.write(found, out / "quick" if quick else out)]
-    if save is not None and not failed:
+    files = [plan.write(found)]
+    if save is not None and not found.failed:
         files.append(summary.write(found, save))
     before = _kept(results, name) if quick else None
     repetition = summary.repeat(chosen, before, found) if before is not None else None
@@ -207,38 +198,16 @@ def _refuse_on_sockets(options: dict[str, object]) -> None:
         raise CommandError(f"--sockets runs the named probes on this machine, into --out: leave out {given}", 2)
 
 
-def _run_on_sockets(file: str, chosen: Experiment, quick: bool, seeds: Sequence[int], out: Path, json: bool) -> None:
-    from causalcast.lab.experiment import name_of  # noqa: PLC0415
-    from causalcast.lab.sockets import run as on_sockets  # noqa: PLC0415
-    from causalcast.lab.sweeps import code, grid, records, summary, task  # noqa: PLC0415 - see `list_`
-    from causalcast.lab.sweeps.sweep import Folders  # noqa: PLC0415
-
-    name = name_of(file)
-    tasks = grid.runs(chosen, file, quick=quick, seeds=seeds, all_probes=False)
-    on_sockets.check(tasks, file)
-    folder = Folders.under(out, name).runs
+def _run_on_sockets(plan: SweepPlan, name: str, json: bool) -> None:
     with showing(name) as show:
-        swept = on_sockets.sweep(tasks, folder, lambda step: show(f"on sockets, {step.done} of {step.of} runs done"))
-    failed = {failure.run.key for failure in swept.failures}
-    done = [each for each in tasks if each.key not in failed]
-    summarize = functools.partial(
-        summary.summarize,
-        chosen,
-        seeds=seeds,
-        name=name,
-        command=_command(file, quick, ",".join(map(str, seeds)), traces=False) + " --sockets",
-        version=code.code_version(),
-        digest=grid.experiment_digest(tasks),
-    )
-    real = summarize(records.read(folder, each.key, each.marks.values()) for each in done)
-    rows = on_sockets.beside(summarize(map(task.measure, done)), real)
-    files = [summary.write(msgspec.structs.replace(real, failed=len(failed)), out / "quick" if quick else out)]
+        outcome = plan.on_sockets(lambda step: show(f"on sockets, {step.done} of {step.of} runs done"))
+    files = [plan.write(outcome.summary)]
     if json:
-        print(msgspec.json.encode(_run_report(name, swept, None, files) | {"beside": rows}).decode())
+        print(msgspec.json.encode(_run_report(name, outcome.swept, None, files) | {"beside": outcome.beside}).decode())
     else:
-        _show_beside(chosen, rows)
-        _show_run(name, swept, None, files, quick=False)
-    if failed:
+        _show_beside(plan.experiment, outcome.beside)
+        _show_run(name, outcome.swept, None, files, quick=False)
+    if outcome.swept.failures:
         raise typer.Exit(EXIT_FAILED)
 
 
