@@ -20,7 +20,6 @@ if TYPE_CHECKING:
 
 MANY_ORIGINS: Final = 128
 """The number of origins from which on a topic's closure is computed by this module."""
-_NEW: Final = 0
 _OPEN: Final = 1
 _CLOSED: Final = 2
 
