@@ -8,7 +8,7 @@ import random
 
 from causalcast.store.data.keys.keyspace import MOVING_VALUES
 from causalcast.store.data.rows import parse_field_row
-from causalcast.store.data.types.values import KINDS
+from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.engine.client import Client, Wait
 from causalcast.store.resp import words
 from tests.store.data.fills import FILLS

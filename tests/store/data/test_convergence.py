@@ -12,7 +12,7 @@ from causalcast.store.data.forms import packed
 from causalcast.store.data.operations import Echo
 from causalcast.store.data.rows import parse_field_row
 from causalcast.store.data.types.cells import BytesCell
-from causalcast.store.data.types.values import KINDS
+from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.engine import engine
 from causalcast.store.engine.client import Wait
 from tests.store.data.schedules import GROUPS, draw, play, worlds

@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING, Final
 from causalcast.store.data.memory.disposal import cells_of
 from causalcast.store.data.operations import FORMAT_3, Trim
 from causalcast.store.data.types.groups import LEASE, ConsumerGroup
-from causalcast.store.data.types.values import Ordered, SortedSet, StreamValue
+from causalcast.store.data.types.sorted_set_values import SortedSet
+from causalcast.store.data.types.stream_values import StreamValue
 
 if TYPE_CHECKING:
+    from causalcast.store.data.types.values import Ordered
     from causalcast.store.engine.client import Client
 
 MAX_NAMED_ELEMENTS: Final = 250

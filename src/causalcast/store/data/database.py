@@ -17,8 +17,12 @@ from causalcast.store.data.keys.shards import SHARDS
 from causalcast.store.data.operations import NEVER, Flush, ListPush, Name, Trim, Write, name_of
 from causalcast.store.data.row_header import HAS_DEADLINE, IS_COMPACT, VALUE_AT
 from causalcast.store.data.types.field_deadlines import EXPIRED, FORMAT, parts_of, unexpired
+from causalcast.store.data.types.hash_values import Hash
+from causalcast.store.data.types.kinds import KINDS
+from causalcast.store.data.types.list_values import List
 from causalcast.store.data.types.pages import MAX_UNPAGED_BYTES, unpaged
-from causalcast.store.data.types.values import KINDS, WHOLE, Hash, List, StreamValue, String, Value
+from causalcast.store.data.types.stream_values import StreamValue
+from causalcast.store.data.types.values import WHOLE, String, Value
 from causalcast.store.errors import WRONG_TYPE, ReplyError, TooLargeError
 from causalcast.store.primitives import prefixed
 

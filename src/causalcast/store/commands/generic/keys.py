@@ -16,7 +16,11 @@ from causalcast.store.data.exchange.portable import value_of
 from causalcast.store.data.keys.keyspace import DATABASES, STRING_OVERHEAD
 from causalcast.store.data.operations import NEVER, key_of
 from causalcast.store.data.types import field_deadlines
-from causalcast.store.data.types.values import Hash, List, SortedSet, StreamValue, String
+from causalcast.store.data.types.hash_values import Hash
+from causalcast.store.data.types.list_values import List
+from causalcast.store.data.types.sorted_set_values import SortedSet
+from causalcast.store.data.types.stream_values import StreamValue
+from causalcast.store.data.types.values import String
 from causalcast.store.engine.keys.large_moves import LargeMoveNeededError
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.numbers import INT_MAX, INT_MIN, integer, natural

@@ -10,7 +10,11 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from causalcast.store.data.exchange.portable import obstacle, plain_of, unkept
-from causalcast.store.data.types.values import Hash, List, Set, SortedSet, StreamValue, String
+from causalcast.store.data.types.hash_values import Hash, Set
+from causalcast.store.data.types.list_values import List
+from causalcast.store.data.types.sorted_set_values import SortedSet
+from causalcast.store.data.types.stream_values import StreamValue
+from causalcast.store.data.types.values import String
 from causalcast.store.errors import ReplyError, TooLargeError
 from causalcast.store.rdb.model import RdbError
 from causalcast.store.rdb.reading import ExpansionError, has_checksum, read_libraries, read_payload

@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.store.commands.common import Options, store
 from causalcast.store.data.types.field_deadlines import unexpired
-from causalcast.store.data.types.values import Hash, List, Set, SortedSet
+from causalcast.store.data.types.hash_values import Hash, Set
+from causalcast.store.data.types.list_values import List
+from causalcast.store.data.types.sorted_set_values import SortedSet
 from causalcast.store.errors import SYNTAX, ReplyError
 from causalcast.store.numbers import double, integer
 from causalcast.store.resp import gathered

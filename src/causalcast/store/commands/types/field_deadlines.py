@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from causalcast.store.commands.common import Options, pairs
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.types.field_deadlines import FEATURE, FORMAT, timed
-from causalcast.store.data.types.values import Hash
+from causalcast.store.data.types.hash_values import Hash
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.numbers import integer
 from causalcast.store.rdb.model import MAX_FIELD_DEADLINE

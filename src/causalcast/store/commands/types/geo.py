@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.store.commands.common import Options, store
 from causalcast.store.commands.types.sorted_sets import add_scores
-from causalcast.store.data.types.values import SortedSet
+from causalcast.store.data.types.sorted_set_values import SortedSet
 from causalcast.store.errors import SYNTAX, ReplyError, shown
 from causalcast.store.geohash import MAX_LATITUDE, MAX_LONGITUDE, Area, distance, position_of, score_of, text_of
 from causalcast.store.numbers import double, integer

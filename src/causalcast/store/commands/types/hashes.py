@@ -14,7 +14,7 @@ from causalcast.store.commands.common import (
     scan_fields,
 )
 from causalcast.store.data.types.cells import ADD_FLOAT
-from causalcast.store.data.types.values import Hash
+from causalcast.store.data.types.hash_values import Hash
 from causalcast.store.errors import ReplyError, shown, wrong_arity
 from causalcast.store.numbers import difference, extended, float_sum, integer
 from causalcast.store.resp import Arguments, Reply, flat

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast.store.commands.common import Options, atomic, choice, multi_pop, timeout_seconds
 from causalcast.store.commands.ranges import remove_ranks
 from causalcast.store.data.operations import FORMAT_3
-from causalcast.store.data.types.values import List
+from causalcast.store.data.types.list_values import List
 from causalcast.store.engine.client import Block, Client
 from causalcast.store.errors import ReplyError, shown, wrong_arity
 from causalcast.store.numbers import INT_MAX, Integer, integer, natural, span

@@ -20,7 +20,7 @@ from causalcast.store.commands.common import (
     sole_fields,
     store,
 )
-from causalcast.store.data.types.values import Set
+from causalcast.store.data.types.hash_values import Set
 from causalcast.store.errors import SYNTAX, ReplyError
 from causalcast.store.numbers import integer, natural
 from causalcast.store.resp import Arguments, Members, Reply, require_sendable

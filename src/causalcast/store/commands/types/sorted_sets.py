@@ -21,7 +21,8 @@ from causalcast.store.commands.common import (
     timeout_seconds,
 )
 from causalcast.store.commands.ranges import remove_ranks
-from causalcast.store.data.types.values import Set, SortedSet, Value
+from causalcast.store.data.types.hash_values import Set
+from causalcast.store.data.types.sorted_set_values import SortedSet
 from causalcast.store.engine.client import Block, Client
 from causalcast.store.errors import SYNTAX, ReplyError, wrong_arity
 from causalcast.store.numbers import Integer, double, double_text, integer, natural, span
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from causalcast.store.data.database import Database
+    from causalcast.store.data.types.values import Value
 
 _READ: Final = "readonly fast @sortedset"
 _SLOW_READ: Final = "readonly @sortedset"

@@ -5,7 +5,7 @@ from causalcast.store.data.database cimport Database
 from causalcast.store.data.types.groups cimport ConsumerGroup, GroupPosition, delivery
 from causalcast.store.data.types.group_positions cimport deliver, unread
 from causalcast.store.data.types.chunks cimport ChunkedMap
-from causalcast.store.data.types.values cimport StreamValue
+from causalcast.store.data.types.stream_values cimport StreamValue
 from causalcast.store.engine.client cimport Client
 from causalcast.store.numbers cimport integer
 

@@ -42,7 +42,7 @@ from causalcast.store.data.types.groups import (
     preceding,
     prefix_for,
 )
-from causalcast.store.data.types.values import StreamValue
+from causalcast.store.data.types.stream_values import StreamValue
 from causalcast.store.engine.client import Block, Client
 from causalcast.store.errors import SYNTAX, ReplyError, shown
 from causalcast.store.numbers import INT_MAX, Integer, integer

@@ -18,7 +18,7 @@ from causalcast.store.commands.ranges import remove_ranks
 from causalcast.store.data.forms.packed import MAX_PACKED_ELEMENTS
 from causalcast.store.data.types import group_positions
 from causalcast.store.data.types.groups import BEFORE_ENTRIES, LAST_ID, NO_ID, is_of_group, preceding
-from causalcast.store.data.types.values import LANE_BYTES, LANE_MARK, StreamValue
+from causalcast.store.data.types.stream_values import LANE_BYTES, LANE_MARK, StreamValue
 from causalcast.store.engine.client import Block, Client
 from causalcast.store.errors import SYNTAX, ReplyError, wrong_arity
 from causalcast.store.numbers import INT_MAX, Integer, integer

@@ -10,7 +10,9 @@ import msgspec
 from causalcast.store.data.exchange.portable_groups import exported_groups, imported_stream
 from causalcast.store.data.types.field_deadlines import parts_of
 from causalcast.store.data.types.groups import BEFORE_ENTRIES, GROUPS
-from causalcast.store.data.types.values import KINDS, SortedSet, StreamValue
+from causalcast.store.data.types.kinds import KINDS
+from causalcast.store.data.types.sorted_set_values import SortedSet
+from causalcast.store.data.types.stream_values import StreamValue
 from causalcast.store.rdb.model import HASH, SET, STREAM, STRING, ZSET, RdbValue
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from causalcast.store.data.types.groups import (
     preceding,
     prefix_for,
 )
-from causalcast.store.data.types.values import StreamValue
+from causalcast.store.data.types.stream_values import StreamValue
 from causalcast.store.rdb.model import Pending, RdbGroup, RdbValue, counted
 
 _NO_WORDS: Final = b"\x90"

@@ -25,7 +25,10 @@ from causalcast.store.data.memory.disposal import STEP_ELEMENTS, cells_of
 from causalcast.store.data.operations import NEVER, Name
 from causalcast.store.data.types.field_deadlines import value_of
 from causalcast.store.data.types.groups import GROUPS
-from causalcast.store.data.types.values import KINDS, List, StreamValue, String, Value
+from causalcast.store.data.types.kinds import KINDS
+from causalcast.store.data.types.list_values import List
+from causalcast.store.data.types.stream_values import StreamValue
+from causalcast.store.data.types.values import String, Value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -17,7 +17,9 @@ from causalcast.datatypes.core.timeline import dot_of
 from causalcast.store.data import rows
 from causalcast.store.data.memory.disposal import cells_of, drained
 from causalcast.store.data.operations import NEVER
-from causalcast.store.data.types.values import KINDS, List, StreamValue, Value
+from causalcast.store.data.types.kinds import KINDS
+from causalcast.store.data.types.list_values import List
+from causalcast.store.data.types.stream_values import StreamValue
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
     from causalcast.store.data.forms.key import Key
     from causalcast.store.data.keys.keyspace import Keyspace
     from causalcast.store.data.operations import Move, Name, Write
+    from causalcast.store.data.types.values import Value
 
 MAX_REMOVED_AT_ONCE: Final = 64
 """Fields of a value, or keys of a database. More are removed in steps."""

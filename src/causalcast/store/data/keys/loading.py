@@ -11,7 +11,9 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.data import rows
-from causalcast.store.data.types.values import KINDS, Ordered, StreamValue, Value
+from causalcast.store.data.types.kinds import KINDS
+from causalcast.store.data.types.stream_values import StreamValue
+from causalcast.store.data.types.values import Ordered, Value
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -19,7 +19,8 @@ import msgspec
 from causalcast.store.data import rows
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS
 from causalcast.store.data.operations import Name, PushedPositions
-from causalcast.store.data.types.values import List, plain_rows
+from causalcast.store.data.types.list_values import List
+from causalcast.store.data.types.values import plain_rows
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from causalcast.store.data.keys.storage import AddedFields
 from causalcast.store.data.operations import PushedPositions, Write
 from causalcast.store.data.types.list_positions import clock_of
-from causalcast.store.data.types.values import List
+from causalcast.store.data.types.list_values import List
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -21,14 +21,17 @@ from causalcast.store.data.memory.disposal import Disposal, StoredGarbage, cells
 from causalcast.store.data.memory.trimmed import StoredTrims, TrimmedRows
 from causalcast.store.data.operations import Name, PushedPositions
 from causalcast.store.data.types.field_deadlines import value_of
-from causalcast.store.data.types.values import KINDS, WHOLE, List, String, Value, plain_rows
+from causalcast.store.data.types.kinds import KINDS
+from causalcast.store.data.types.list_values import List
+from causalcast.store.data.types.values import WHOLE, String, Value, plain_rows
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from causalcast import State
     from causalcast.store.data.forms.key import Key
-    from causalcast.store.data.types.values import Ordered, SortedSet
+    from causalcast.store.data.types.sorted_set_values import SortedSet
+    from causalcast.store.data.types.values import Ordered
 
 SPARE_PATCH_ROWS: Final = 1000
 """A field is written whole once so many of its patch rows have been folded into its value.

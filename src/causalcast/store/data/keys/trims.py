@@ -19,7 +19,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from causalcast.store.data.keys.large import MAX_REMOVED_AT_ONCE, contested_fields
-from causalcast.store.data.types.values import Ordered, SortedSet
+from causalcast.store.data.types.sorted_set_values import SortedSet
+from causalcast.store.data.types.values import Ordered
 
 if TYPE_CHECKING:
     from causalcast.datatypes.core.timeline import Context

@@ -14,12 +14,14 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast.store.data import rows
 from causalcast.store.data.memory.collector import hide
 from causalcast.store.data.types.chunks import ChunkedMap
-from causalcast.store.data.types.values import KINDS, SortedSet, Value
+from causalcast.store.data.types.kinds import KINDS
+from causalcast.store.data.types.sorted_set_values import SortedSet
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from causalcast import State
+    from causalcast.store.data.types.values import Value
 
 STEP_ELEMENTS: Final = 500
 """Fields, keys or rows that are handled in one step of any work on much data."""

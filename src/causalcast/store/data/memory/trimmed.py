@@ -19,13 +19,14 @@ import msgspec
 from causalcast.store.data import rows
 from causalcast.store.data.memory.collector import hide
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS, drained
-from causalcast.store.data.types.values import Ordered, SortedSet
+from causalcast.store.data.types.sorted_set_values import SortedSet
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from causalcast import State
     from causalcast.store.data.memory.disposal import Disposal
+    from causalcast.store.data.types.values import Ordered
 
 MAX_PENDING_TRIMS: Final = 8
 """The most trims of one value whose rows wait, since each write looks at them all. Then the smallest goes at once."""

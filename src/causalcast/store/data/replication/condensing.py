@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.store.data.forms import packed
 from causalcast.store.data.operations import ListPush, Move, Name, Put, Write
-from causalcast.store.data.types.values import Hash, List, Set, SortedSet
+from causalcast.store.data.types.hash_values import Hash, Set
+from causalcast.store.data.types.list_values import List
+from causalcast.store.data.types.sorted_set_values import SortedSet
 
 if TYPE_CHECKING:
     from causalcast.store.data.keys.keyspace import Keyspace

@@ -2,7 +2,7 @@ cimport cython
 
 from causalcast.store.data.types.groups cimport GroupPosition
 from causalcast.store.data.types.chunks cimport ChunkedMap
-from causalcast.store.data.types.values cimport StreamValue
+from causalcast.store.data.types.stream_values cimport StreamValue
 
 @cython.locals(lanes=dict, ends=dict, ids=ChunkedMap)
 cpdef dict ends_of(StreamValue stream)

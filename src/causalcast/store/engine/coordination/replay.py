@@ -19,7 +19,8 @@ from causalcast.store.data.forms import packed
 from causalcast.store.data.keys.keyspace import LIBRARIES
 from causalcast.store.data.operations import NEVER, LostId, Name, Place, key_of
 from causalcast.store.data.row_header import HAS_DEADLINE, IS_COMPACT
-from causalcast.store.data.types.values import Hash, Value
+from causalcast.store.data.types.hash_values import Hash
+from causalcast.store.data.types.values import Value
 from causalcast.store.engine.client import Client, Wait
 from causalcast.store.errors import AbortError, ReplyError, shown
 from causalcast.store.numbers import integer, natural

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Final
 from causalcast.store.commands.common import timeout_seconds
 from causalcast.store.commands.types.stream_groups import Awaited, awaited
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward, ForwardAnswer, key_of
-from causalcast.store.data.types.values import List, SortedSet
+from causalcast.store.data.types.list_values import List
+from causalcast.store.data.types.sorted_set_values import SortedSet
 from causalcast.store.engine.access.first_commands import FIRST_COMMANDS
 from causalcast.store.engine.client import Block, Wait
 from causalcast.store.engine.homes.versions import KeyVersion

@@ -25,7 +25,7 @@ import msgspec
 
 from causalcast import CallError, member_name
 from causalcast.store.data.operations import LogId, Position, key_of
-from causalcast.store.data.types.values import KINDS
+from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.group import patience
 from causalcast.store.engine.homes.asking import RETRIED_SHARE

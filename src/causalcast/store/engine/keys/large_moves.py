@@ -19,7 +19,8 @@ from causalcast.store.data.memory.disposal import groups_of
 from causalcast.store.data.operations import Move, Name, Write, key_of
 from causalcast.store.data.replication.replica import BATCH_BYTES, SiteReplica
 from causalcast.store.data.types.field_deadlines import bytes_in
-from causalcast.store.data.types.values import StreamValue, String, Value
+from causalcast.store.data.types.stream_values import StreamValue
+from causalcast.store.data.types.values import String, Value
 from causalcast.store.engine.client import Wait
 from causalcast.store.errors import ReplyError
 from causalcast.store.primitives import total_length

@@ -6,7 +6,7 @@ from collections import OrderedDict
 from typing import TYPE_CHECKING, TypeAlias
 
 from causalcast.store.data.operations import Name, key_of
-from causalcast.store.data.types.values import StreamValue
+from causalcast.store.data.types.stream_values import StreamValue
 
 if TYPE_CHECKING:
     from causalcast.store.data.replication.replica import SiteReplica

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from causalcast import GroupClosedError, NotAMemberError
 from causalcast.store.data.replication.replica import BATCH_BYTES
-from causalcast.store.data.types.values import KINDS
+from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.engine.client import Block, Client, Wait
 from causalcast.store.errors import ReplyError
 from causalcast.store.primitives import clock

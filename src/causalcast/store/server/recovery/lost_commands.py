@@ -15,9 +15,13 @@ from causalcast.store.data.operations import NEVER, Flush, Move, Operation, Put,
 from causalcast.store.data.types import groups
 from causalcast.store.data.types.cells import ADD_FLOAT, APPEND, RAISE_REGISTERS, SET_RANGE
 from causalcast.store.data.types.field_deadlines import EXPIRED
+from causalcast.store.data.types.hash_values import Hash, Set
 from causalcast.store.data.types.hyperloglog import raised
 from causalcast.store.data.types.list_positions import FIRST
-from causalcast.store.data.types.values import Hash, List, Set, SortedSet, StreamValue, String
+from causalcast.store.data.types.list_values import List
+from causalcast.store.data.types.sorted_set_values import SortedSet
+from causalcast.store.data.types.stream_values import StreamValue
+from causalcast.store.data.types.values import String
 from causalcast.store.engine.homes.staging import requested_operations
 
 if TYPE_CHECKING:
