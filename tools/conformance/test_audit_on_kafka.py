@@ -69,8 +69,9 @@ class Broker:
         return [TopicPartition(topic, at.partition, answer.result().offset) for at, answer in asked.items()]
 
     def commits(self, group):
-        answer = self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result()
-        return {each.partition: each.offset for each in answer.topic_partitions}
+        with contextlib.closing(Consumer(self.settings | {"group.id": group})) as reader:
+            found = reader.committed([TopicPartition(group, each) for each in range(2)], PATIENCE_S)
+        return {each.partition: each.offset for each in found}
 
     def records(self, topic, partitions=1):
         """Return the key and the value of every record."""

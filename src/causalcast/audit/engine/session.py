@@ -184,7 +184,7 @@ def _started(master: str | None, connector: str | None) -> Iterator[SparkSession
         settings = settings_for(master, scratch)
         if connector is not None:
             settings = with_connector(settings, connector, scratch)
-        with _own_interrupts():
+        with _own_interrupts(), _printing_to_stderr() if connector else contextlib.nullcontext():
             session = _start(settings, environment_for(is_local(settings["spark.master"]), scratch))
         stack.callback(session.stop)
         yield session
@@ -199,6 +199,18 @@ def _own_interrupts() -> Iterator[None]:
     finally:
         if threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGINT, before)
+
+
+@contextlib.contextmanager
+def _printing_to_stderr() -> Iterator[None]:
+    """Give a JVM that starts in the block the standard error as its output, where it reports on fetching jars."""
+    output = os.dup(1)
+    os.dup2(2, 1)
+    try:
+        yield
+    finally:
+        os.dup2(output, 1)
+        os.close(output)
 
 
 @contextlib.contextmanager
