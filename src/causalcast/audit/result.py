@@ -268,6 +268,16 @@ class GroupTotals:
 
 
 @dataclass(frozen=True, slots=True)
+class LoggedPeriod:
+    """The time that one file covers of one process's events, in nanoseconds since 1970, or 0 without times."""
+
+    process: str
+    file: str
+    first_ns: int
+    last_ns: int
+
+
+@dataclass(frozen=True, slots=True)
 class QueueReport:
     """The part of a result that only the audit of a queue has."""
 
@@ -285,13 +295,21 @@ class QueueReport:
     """Cases that the logs neither prove nor rule out, by kind."""
     undecided: tuple[QueueFinding, ...]
     """The earliest of the undecided cases."""
+    compared: dict[str, int] = field(default_factory=dict)
+    """The number of `deliveries`, and of those that were judged for `loss` and, if one is promised, for `order`."""
+    doubts: tuple[str, ...] = ()
+    """Why the logs can get no pass, and what to change."""
+    incidents: tuple[str, ...] = ()
+    """A sentence on each of the largest groups of like findings."""
+    logs: tuple[LoggedPeriod, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class AuditResult:
     """The verdict of an audit, with its findings, measures and notes."""
 
-    verdict: Literal["pass", "fail"]
+    verdict: Literal["pass", "fail", "inconclusive"]
+    """Only a queue is `inconclusive`: there is no finding, but `queue.doubts` say why there is no pass either."""
     events: int
     processes: tuple[ProcessSummary, ...]
     messages: int

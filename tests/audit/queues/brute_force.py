@@ -49,9 +49,10 @@ def _of_message(story: list[Record], setting: Setting) -> Iterator[tuple[str, st
     count = [each["event"] for each in story].count
     if not count("acknowledged") and not count("dead_lettered") and setting.delivery != "at-most-once":
         yield "lost", "violated"
-    handled_twice = count("acknowledged") > 1 and setting.delivery != "at-least-once"
-    if handled_twice or (setting.delivery == "at-most-once" and count("received") > 1 + count("retried")):
-        yield "duplicate", "violated"
+    if _is_repeated(count, setting):
+        distinct = {(each["event"], each["process"], each["time"]) for each in story}
+        is_sure = _is_repeated([event for event, _, _ in distinct].count, setting)
+        yield "duplicate", "violated" if is_sure else "undecided"
     attempts = [(each, _end_of(each, story)) for each in story if each["event"] == "received"]
     depths = [
         min(end["time"] - other_begin["time"], other_end["time"] - begin["time"])
@@ -60,6 +61,11 @@ def _of_message(story: list[Record], setting: Setting) -> Iterator[tuple[str, st
     ]
     if depths and max(depths) >= -setting.tolerance_ms:
         yield "overlap", "violated" if max(depths) > setting.tolerance_ms else "undecided"
+
+
+def _is_repeated(count, setting: Setting) -> bool:
+    handled_twice = count("acknowledged") > 1 and setting.delivery != "at-least-once"
+    return handled_twice or (setting.delivery == "at-most-once" and count("received") > 1 + count("retried"))
 
 
 def _end_of(receipt: Record, story: list[Record]) -> Record:

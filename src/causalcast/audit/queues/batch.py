@@ -13,8 +13,8 @@ import pyarrow as pa
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.queues import checks, stages
-from causalcast.audit.queues.checks import MICROS
 from causalcast.audit.queues.dates import dated
+from causalcast.audit.queues.edges import LogDoubt, find_edges
 from causalcast.audit.queues.stages import LogExtent, RowBlock, StagePlan, put_blocks
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ def judge(
     terms: CheckTerms,
     grace: float | None,
     topic: TopicSnapshot | None,
-) -> LogExtent:
+) -> tuple[LogExtent, list[LogDoubt]]:
     """Run all checks. `buckets` has the rows that were read, and afterwards all cases.
 
     The database must have `writers` and `readers`. It gets `totals`, `lag`, `limits`, `case_counts`, `first_cases` and
@@ -90,13 +90,14 @@ def judge(
     plan = replace(plan, tables=(*plan.tables, RowBlock("subscriptions", subscriptions)))
     put_blocks(database, buckets.run("Checking the messages", partial(stages.deliver, plan)))
 
-    database.keep("limits", _limits(terms, extent, grace))
-    plan = replace(plan, tables=(files, RowBlock("limits", database.table("FROM limits")), *of_topic))
+    edges = find_edges(database, terms, extent, grace)
+    database.put("limits", edges.limits)
+    plan = replace(plan, tables=(files, RowBlock("limits", edges.limits), *of_topic))
     put_blocks(database, buckets.run("Checking the order", partial(stages.judge_slices, plan)))
     put_blocks(database, buckets.run("Gathering the findings", partial(stages.conclude, plan)))
     database.keep("totals", _TOTALS)
     database.keep("lag", _lag(extent))
-    return extent
+    return extent, edges.doubts
 
 
 def _measure(database: SqlDatabase, date_shift: int) -> LogExtent:
@@ -149,54 +150,6 @@ def _subscriptions(database: SqlDatabase, buckets: Buckets, plan: StagePlan) -> 
     found = buckets.engine.run("Finding the groups", partial(stages.find_subscriptions, plan), buckets.tasks)
     put_blocks(database, found.results)
     return database.table("SELECT DISTINCT topic, grp FROM found")
-
-
-# --------------------------------------------------------------------------------------------- the edges of the logs
-
-
-def _limits(terms: CheckTerms, extent: LogExtent, grace: float | None) -> str:
-    """Return the query of `limits`."""
-    if grace is not None:
-        return _stated_limits(terms, extent, round(grace * MICROS))
-    if terms.has_record:  # the commits decide, but for an attempt that is under way when the logs end
-        return _stated_limits(terms, extent, terms.tolerance)
-    return _observed_limits(terms)
-
-
-def _stated_limits(terms: CheckTerms, extent: LogExtent, margin: int) -> str:
-    """Return `limits` for a given grace. Not judged are the grace after a group's first line, and the last grace."""
-    opens = f"coalesce(min(began), {extent.first}) + {margin}" if margin else "0"
-    # The records of a topic go on after the logs of a whole run have ended.
-    closes = 2**62 if terms.has_record and not margin else extent.last - margin
-    return f"""
-        SELECT grp, {opens} AS opens, {closes} AS closes
-        FROM (FROM beginnings UNION ALL SELECT grp, NULL FROM subscriptions) GROUP BY grp
-    """
-
-
-def _observed_limits(terms: CheckTerms) -> str:
-    """Return `limits` without a grace: a message is judged if its group has clearly gone past it.
-
-    The measure is the time at which the group's handled messages were published. A consumer's log that seems to end
-    with the group's may have been truncated a little earlier, so the earliest such end counts. A message may still be
-    under way for twice as long as one consumer's lag has varied. The offset between two clocks cancels out in both.
-    """
-    near = 2 * terms.tolerance
-    # Without a publisher, the lag is the time that handling takes, by one clock.
-    spread = "max(most_lag)" + (" - min(least_lag)" if terms.has_publisher else "")
-    return f"""
-        SELECT grp,
-            max(CASE WHEN earliest <= group_earliest + {near} THEN earliest END) + 2 * max(spread) AS opens,
-            min(CASE WHEN latest >= group_latest - {near} THEN latest END) - 2 * max(spread) AS closes
-        FROM (
-            SELECT *, min(earliest) OVER (PARTITION BY grp) AS group_earliest,
-                max(latest) OVER (PARTITION BY grp) AS group_latest
-            FROM (
-                SELECT grp, min(earliest) AS earliest, max(latest) AS latest, {spread} AS spread FROM lags
-                WHERE {"is_published" if terms.has_publisher else "true"} GROUP BY grp, process
-            )
-        ) GROUP BY grp
-    """
 
 
 # -------------------------------------------------------------------------------------------------------- measures

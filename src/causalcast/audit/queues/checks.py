@@ -8,7 +8,7 @@ some slices of lanes. The tables, in the order in which they are made:
 - `events`: the same with topics and groups filled in. `grp` is null for a publisher, and where no line tells it.
 - `subscriptions`: `topic` and `grp`, for each group that is owed the messages of a topic.
 - `addressed`, `deliveries` and `suspects`: the results of the queries of these names.
-- `limits`: for each `grp`, the times `opens` and `closes` between which a missing message counts as lost.
+- `limits`: the columns `LIMITS` for each group.
 - pairs: `topic`, `grp`, and the items `earlier` and `later`, which are neighbours in one lane.
 
 - A *group* is a consumer group, and a *delivery* is what one group is owed of one message.
@@ -26,7 +26,7 @@ Each check returns *cases*: rows with the columns `CASES`. The `status` of a cas
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 import pyarrow as pa
@@ -34,6 +34,8 @@ import pyarrow as pa
 from causalcast.audit.mapping.promise import DEFAULT_TOLERANCE
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.mapping.promise import Promise
     from causalcast.audit.queues.database import SqlDatabase
@@ -50,12 +52,23 @@ EVERY_TOPIC: Final = "*"
 
 LINE: Final = "struct_pack(micros, file, line, event, process, id)"
 MOMENT: Final = "struct_pack(micros, file, line, process)"
-ITEM: Final = "struct_pack(ordinal, sent, id, done, message_key, partition_id, log_offset)"
+ITEM: Final = "struct_pack(ordinal, sent, id, done, message_key, partition_id, log_offset, is_published)"
 LANE_ORDER: Final = "ordinal, item.sent, item.id, item.done"
 """The sort key within a lane. It orders as whole items do, at less cost."""
 PLACE: Final = "coalesce(partition_id || '/', '') || log_offset"
 """The name of a message of which only the offset is known."""
 NO_TEXT: Final = "CAST(NULL AS VARCHAR)"
+NEVER: Final = 2**62
+LIMITS: Final = pa.schema(
+    [
+        ("grp", pa.string()),
+        *((name, pa.int64()) for name in ("opens", "closes", "opens_alone", "closes_alone", "sure_from", "sure_until")),
+        ("is_skewed", pa.bool_()),
+    ]
+)
+"""A missing message is judged if its time lies between `opens` and `closes`, or, if no line shows its publishing,
+between `opens_alone` and `closes_alone`. Before `sure_from` and after `sure_until` a log is absent, so a loss is
+undecided. `is_skewed` says that clocks are hours apart. The last three may be null."""
 _EVIDENCE_LINE: Final = pa.struct(
     [
         ("micros", pa.int64()),
@@ -93,6 +106,8 @@ class CheckTerms:
     """Whether the lines of one file are in the order of their events."""
     has_record: bool = False
     """Whether the rows `published` are the records of a Kafka topic, and the table `positions` has the commits."""
+    deadline: int | None = None
+    """Microseconds from its first line within which a message must be handled: a grace above 0."""
 
     @classmethod
     def of(cls, mapping: LogMapping, *, has_publisher: bool, by_lines: bool) -> CheckTerms:
@@ -120,8 +135,8 @@ class CheckTerms:
 
     @property
     def checks_gaps(self) -> bool:
-        """Whether a gap between offsets is what shows a loss."""
-        return self.has_offsets and not self.has_publisher and self.promise.offsets == "consecutive"
+        """Whether a gap between offsets shows a loss, where no line shows the publishing of its neighbours."""
+        return self.has_offsets and not self.has_record and self.promise.offsets == "consecutive"
 
     @property
     def only_group(self) -> str:
@@ -242,16 +257,27 @@ def deliveries() -> str:
     """
 
 
-SUSPECTS: Final = f"""
-    WITH suspect AS (FROM deliveries WHERE grp IS NOT NULL AND (is_missing OR attempts > 1 OR aborts > 0))
-    FROM suspect JOIN (
-        SELECT topic, grp, id, list(entry ORDER BY entry) AS trail FROM (
-            SELECT topic, grp, id, {LINE} AS entry FROM addressed SEMI JOIN suspect USING (topic, grp, id)
-            QUALIFY row_number() OVER (PARTITION BY topic, grp, id ORDER BY entry) <= {TRAIL}
-        ) GROUP BY topic, grp, id
-    ) USING (topic, grp, id)
-"""
-"""The query of `suspects`: the deliveries in which `of_messages` can find anything, with their first lines."""
+def suspects(terms: CheckTerms) -> str:
+    """Return the query of `suspects`: the deliveries that may have a fault, with their first lines."""
+    return f"""
+        WITH suspect AS (
+            FROM deliveries WHERE grp IS NOT NULL AND (is_missing OR attempts > 1 OR aborts > 0 OR {_is_late(terms)})
+        )
+        FROM suspect JOIN (
+            SELECT topic, grp, id, list(entry ORDER BY entry) AS trail FROM (
+                SELECT topic, grp, id, {LINE} AS entry FROM addressed SEMI JOIN suspect USING (topic, grp, id)
+                QUALIFY row_number() OVER (PARTITION BY topic, grp, id ORDER BY entry) <= {TRAIL}
+            ) GROUP BY topic, grp, id
+        ) USING (topic, grp, id)
+    """
+
+
+def _is_late(terms: CheckTerms) -> str:
+    """Return the condition that a delivery was handled after its deadline, or was still being tried then."""
+    if terms.deadline is None:
+        return "false"
+    ended = "CASE WHEN is_missing THEN last_seen ELSE handled.micros END"
+    return f"coalesce(born > 0 AND {ended} - born > {terms.deadline + terms.tolerance}, false)"
 
 
 # ------------------------------------------------------------------------------------------- checks of one message
@@ -259,22 +285,27 @@ SUSPECTS: Final = f"""
 
 def of_messages(terms: CheckTerms, *, has_grace: bool) -> str:
     """Return the cases `lost`, `overdue`, `aborted`, `duplicate` and `overlap` among `suspects`."""
-    placed = _by_commits() if terms.has_record else _by_times(terms, has_grace=has_grace)
-    is_undecided = "ungrouped > 0"
+    placed = _by_commits(terms) if terms.has_record else _by_times(terms, has_grace=has_grace)
+    is_undecided = "ungrouped > 0 OR born < sure_from OR born > sure_until"
+    if has_grace:  # the limits then compare two clocks
+        is_undecided += " OR is_skewed"
     if terms.promise.offsets == "sparse":  # the broker no longer knows whether an expired offset held a message
         is_undecided += " OR fate = 'expired'"
     status = f"""
         CASE kind
             WHEN 'lost' THEN CASE WHEN is_missing AND aborts = 0 AND fate IS DISTINCT FROM 'overdue'
                 THEN {_loss_status(terms, is_undecided)} END
-            WHEN 'overdue' THEN CASE WHEN is_missing AND aborts = 0 AND fate = 'overdue' THEN 'violated' END
+            WHEN 'overdue' THEN CASE WHEN aborts = 0 AND fate = 'overdue' THEN 'violated' END
             WHEN 'aborted' THEN CASE WHEN aborts > 0 AND acknowledgements > 0 THEN 'violated' END
-            WHEN 'duplicate' THEN CASE WHEN {_is_duplicate(terms)} THEN 'violated' END
+            WHEN 'duplicate' THEN CASE WHEN {_is_duplicate(terms)} THEN
+                CASE WHEN len(trail) = {TRAIL} OR {_is_duplicate(terms, _distinct_lines)} THEN 'violated'
+                ELSE 'undecided' END END
             WHEN 'overlap' THEN CASE WHEN len(sure) > 0 THEN 'violated' WHEN len(possible) > 0 THEN 'undecided' END
         END"""
     case = case_columns(
         kind="kind",
         status=status,
+        partition="partition_id",
         reason="CASE WHEN kind = 'lost' THEN coalesce(edge, fate) END",
         key="message_key",
         message="id",
@@ -289,28 +320,32 @@ def of_messages(terms: CheckTerms, *, has_grace: bool) -> str:
 
 
 def _by_times(terms: CheckTerms, *, has_grace: bool) -> str:
-    """Return `suspects` with `edge`, a reason not to judge the loss of a message, and without a `fate`."""
+    """Return `suspects` with `edge`, a reason not to judge the loss of a message, and the `fate` of being overdue."""
     return f"""
-        SELECT s.*, {NO_TEXT} AS fate,
-            CASE WHEN {"published IS NULL" if terms.has_publisher else "false"} THEN 'start'
-                WHEN {"false" if has_grace else "last_retry = last_seen"} THEN 'retry'
+        SELECT s.*, sure_from, sure_until, is_skewed,
+            CASE WHEN published IS NULL THEN opens_alone ELSE opens END AS judged_from,
+            CASE WHEN published IS NULL THEN closes_alone ELSE closes END AS judged_until,
+            CASE WHEN {"false" if has_grace else "last_retry = last_seen"} THEN 'retry'
                 WHEN born = 0 THEN NULL
-                WHEN closes IS NULL OR {"last_seen" if has_grace else "born"} > closes THEN 'end'
-                WHEN born < opens THEN 'start' END AS edge
+                WHEN judged_until IS NULL OR {"last_seen" if has_grace else "born"} > judged_until THEN 'end'
+                WHEN born < judged_from THEN 'start' END AS edge,
+            CASE WHEN {_is_late(terms)} AND is_skewed IS NOT true AND (NOT is_missing OR edge = 'end')
+                THEN 'overdue' END AS fate
         FROM suspects s LEFT JOIN limits USING (grp)
     """
 
 
-def _by_commits() -> str:
+def _by_commits(terms: CheckTerms) -> str:
     """Return `suspects` with `edge`, and with the `fate` that the broker shows: skipped, expired or overdue.
 
     `positions` has for each partition its `log_start`, the group's `committed` offset, the `last_handled` offset in the
     logs, and the time `due` before which a record that waits is overdue. The group may have gone on since its logs
     were collected, so a commit beyond the last handled offset proves a loss only where the grace has passed.
     """
-    return """
-        SELECT s.*,
-            CASE WHEN log_offset < log_start THEN 'expired' WHEN log_offset < committed THEN 'skipped'
+    return f"""
+        SELECT s.*, sure_from, sure_until, is_skewed,
+            CASE WHEN NOT is_missing THEN CASE WHEN {_is_late(terms)} THEN 'overdue' END
+                WHEN log_offset < log_start THEN 'expired' WHEN log_offset < committed THEN 'skipped'
                 WHEN born < due THEN 'overdue' END AS fate,
             CASE WHEN published IS NULL THEN 'start'
                 WHEN fate IS NULL THEN 'waiting'
@@ -328,14 +363,27 @@ def _loss_status(terms: CheckTerms, is_undecided: str) -> str:
     return f"CASE WHEN edge IS NOT NULL THEN 'not-judged' WHEN {is_undecided} THEN 'undecided' ELSE 'violated' END"
 
 
-def _is_duplicate(terms: CheckTerms) -> str:
-    """Return the condition under which a delivery was repeated more often than the promise allows."""
+def _is_duplicate(terms: CheckTerms, lines_of: Callable[[str], str] | None = None) -> str:
+    """Return the condition under which a delivery was repeated more often than the promise allows.
+
+    `lines_of` gives the expression that counts the lines of an event, in place of the delivery's own counts.
+    """
+    acknowledgements, attempts, retries = ["acknowledgements", "attempts", "retries"]
+    if lines_of is not None:
+        acknowledgements, receipts, failures, retries = map(lines_of, ("acknowledged", "received", "failed", "retried"))
+        attempts = f"greatest({receipts}, {acknowledgements} + greatest({failures}, {retries}))"
     return {
         "at-least-once": "false",
-        "exactly-once": "acknowledgements > 1",
+        "exactly-once": f"{acknowledgements} > 1",
         # A retry that the consumer asked for is no second delivery by the broker.
-        "at-most-once": "acknowledgements > 1 OR attempts - retries > 1",
+        "at-most-once": f"{acknowledgements} > 1 OR {attempts} - {retries} > 1",
     }[terms.promise.delivery]
+
+
+def _distinct_lines(event: str) -> str:
+    """Return the expression that counts an event in `trail`. Lines of one process and time may be one line, copied."""
+    identity = "CASE WHEN e.micros > 0 THEN e.process || ' ' || e.micros ELSE CAST(i AS VARCHAR) END"
+    return f"list_unique(list_transform(list_filter(trail, lambda e: e.event = '{event}'), lambda e, i: {identity}))"
 
 
 def _overlaps(terms: CheckTerms, suspects: str) -> str:
@@ -381,7 +429,7 @@ def _of(attempt: str, index: int, field: str) -> str:
 # ------------------------------------------------------------------------------------------ checks of neighbours
 
 
-def order_items(terms: CheckTerms) -> str:
+def order_items(terms: CheckTerms, among: str = "true") -> str:
     """Return the handled messages of `deliveries` as items, ordered by their publishing or else by their offset."""
     lane = "message_key" if terms.promise.order == "key" else "partition_id"
     if terms.orders_by_time:
@@ -394,7 +442,9 @@ def order_items(terms: CheckTerms) -> str:
         whole_lane = f"coalesce(partition_id, '') || '/' || {lane}"  # offsets of two partitions say nothing
     return f"""
         SELECT topic, grp, lane, ordinal, {ITEM} AS item FROM (
-            SELECT *, {whole_lane} AS lane, {ordinal} AS ordinal, {sent} AS sent, handled AS done FROM deliveries
+            SELECT *, {whole_lane} AS lane, {ordinal} AS ordinal, {sent} AS sent, handled AS done,
+                published IS NOT NULL AS is_published
+            FROM deliveries WHERE {among}
         ) d WHERE done IS NOT NULL AND lane IS NOT NULL AND ordinal IS NOT NULL
     """
 
@@ -412,6 +462,7 @@ def of_order(terms: CheckTerms, pairs: str) -> str:
         kind="'out-of-order'",
         status=f"CASE WHEN {_agreement(terms)} < 0 THEN 'violated' ELSE 'undecided' END",
         key="earlier.message_key" if terms.promise.order == "key" else "earlier.partition_id",
+        partition="earlier.partition_id",
         message="earlier.id",
         other="later.id",
         micros="earlier.done.micros",
@@ -455,12 +506,15 @@ def offset_items() -> str:
     return f"""
         SELECT topic, grp, lane, ordinal, {ITEM} AS item FROM (
             SELECT *, coalesce(partition_id, '') AS lane, log_offset AS ordinal, {MOMENT} AS sent, {LINE} AS done
-            FROM addressed WHERE step NOT IN ('published', 'ungrouped') AND log_offset IS NOT NULL
+            FROM addressed
+            JOIN (SELECT topic, grp, id, published IS NOT NULL AS is_published FROM deliveries) USING (topic, grp, id)
+            WHERE step NOT IN ('published', 'ungrouped') AND log_offset IS NOT NULL
         ) e
     """
 
 
-LEAVES_GAP: Final = "later.ordinal - earlier.ordinal > 1"
+LEAVES_GAP: Final = "later.ordinal - earlier.ordinal > 1 AND NOT (earlier.is_published AND later.is_published)"
+"""Where the publisher is logged, its lines tell which messages are missing, and what else the offsets held."""
 
 
 def of_gaps(terms: CheckTerms, pairs: str, *, has_grace: bool) -> str:
@@ -469,13 +523,14 @@ def of_gaps(terms: CheckTerms, pairs: str, *, has_grace: bool) -> str:
     # The missing offsets may have been handled just outside the logs.
     edge = f"""
         CASE WHEN later.done.micros = 0 THEN NULL
-            WHEN closes IS NULL OR earlier.done.micros > closes - {margin} THEN 'end'
-            WHEN later.done.micros < opens + {margin} THEN 'start' END"""
+            WHEN closes_alone IS NULL OR earlier.done.micros > closes_alone - {margin} THEN 'end'
+            WHEN later.done.micros < opens_alone + {margin} THEN 'start' END"""
     partition = "coalesce(earlier.partition_id || '/', '')"
     case = case_columns(
         kind="'lost'",
         status=_loss_status(terms, "false"),
         reason="edge",
+        partition="earlier.partition_id",
         message=f"{partition} || CAST(earlier.ordinal + 1 AS VARCHAR)",
         other=f"{partition} || CAST(later.ordinal - 1 AS VARCHAR)",
         number="later.ordinal - earlier.ordinal - 1",
@@ -496,13 +551,20 @@ class LaneCheck:
     """The condition that a pair is a case."""
     cases: str
     """The query of the cases among the table `pairs`, whose rows all meet the condition."""
+    by_time: bool = False
+    """Whether an item's `ordinal` is the time of its publishing, and not its offset."""
 
 
 def lane_checks(terms: CheckTerms, *, has_grace: bool) -> list[LaneCheck]:
     """Return the checks of neighbours that the terms allow."""
     found = []
     if terms.checks_order:
-        found.append(LaneCheck("disorder", order_items(terms), breaks_order(terms), of_order(terms, "pairs")))
+        cases = of_order(terms, "pairs")
+        found.append(LaneCheck("disorder", order_items(terms), breaks_order(terms), cases, terms.orders_by_time))
+    if terms.checks_order and terms.orders_by_time and terms.has_offsets:
+        alone = replace(terms, has_publisher=False)
+        items = order_items(alone, "published IS NULL")
+        found.append(LaneCheck("disorder_alone", items, breaks_order(alone), of_order(alone, "pairs")))
     if terms.checks_gaps:
         found.append(LaneCheck("gaps", offset_items(), LEAVES_GAP, of_gaps(terms, "pairs", has_grace=has_grace)))
     return found
@@ -519,9 +581,10 @@ def case_columns(  # noqa: PLR0913 - one for each column
     key: str = NO_TEXT,
     other: str = NO_TEXT,
     number: str = "1",
+    partition: str = NO_TEXT,
 ) -> str:
-    """Return the columns of a case, given the expression for each."""
+    """Return the columns of a case, and its `partition_id`, given the expression for each."""
     return f"""
         {kind} AS kind, {status} AS status, {reason} AS reason, grp AS "group", topic, {key} AS "key",
         {message} AS message, {other} AS other, CAST({number} AS BIGINT) AS "count", {micros} AS micros,
-        {evidence} AS evidence"""
+        {evidence} AS evidence, {partition} AS partition_id"""

@@ -28,6 +28,12 @@ def dated(column: str, shift: int) -> str:
     return f"{column} + CASE WHEN {column} > 0 AND {column} < {_UNDATED_UNTIL} THEN {shift} ELSE 0 END"
 
 
+def dated_nanoseconds(time: int, shift: int) -> int:
+    """Do what `dated` does, to one time in nanoseconds."""
+    is_undated = 0 < time < _UNDATED_UNTIL * _NANOSECONDS_IN_A_MICROSECOND
+    return time + is_undated * shift * _NANOSECONDS_IN_A_MICROSECOND
+
+
 def date_shift(tallies: Iterable[SpanTally], sources: str) -> int:
     """Return the microseconds that give the undated rows the date of the other rows, or 0 unless there are both kinds.
 

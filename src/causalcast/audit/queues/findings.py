@@ -132,11 +132,11 @@ def _detail(case: Mapping[str, Any], evidence: Sequence[LogLine], promise: Promi
         return f"{both} of {group} {'worked' if is_sure else 'may have worked'} on {message} at the same time"
     if case["kind"] == "duplicate":
         verb = "was given" if promise.delivery == "at-most-once" else "handled"
-        return f"{group} {verb} {message} more than once"
+        return f"{group} {verb} {message} more than once" + ("" if is_sure else ", unless the log repeats its lines")
     if case["kind"] == "aborted":
         return f"{group} handled {message}, whose transaction was aborted"
     if case["kind"] == "overdue":
-        return f"{group} has not got to {message}, which has waited for longer than the grace"
+        return f"{group} did not handle {message} within the grace"
     if case["reason"] == "skipped":
         return f"{group} committed an offset beyond {message} without having handled it"
     if case["reason"] == "expired":
@@ -145,7 +145,7 @@ def _detail(case: Mapping[str, Any], evidence: Sequence[LogLine], promise: Promi
         skipped = f"{plural(case['count'], 'offset')}{on_topic}: {_missing(case)}"
         return f"{group} {'skipped' if is_sure else 'may have skipped'} {skipped}"
     if not is_sure:
-        return f"{group} may never have handled {message}: a line about it names no group"
+        return f"{group} may never have handled {message}: a log may be incomplete, or a line names no group"
     last = evidence[-1]
     if last.event == "published":
         return f"{group} never handled {message}"

@@ -58,6 +58,10 @@ def to_json(result: AuditResult) -> dict[str, Any]:
     assert queue is not None
     return {
         "verdict": result.verdict,
+        "compared": queue.compared,
+        "doubts": list(queue.doubts),
+        "incidents": list(queue.incidents),
+        "logs": [asdict(each) for each in queue.logs],
         "promise": {"delivery": queue.delivery, "order": queue.order},
         "events": result.events,
         "processes": len(result.processes),

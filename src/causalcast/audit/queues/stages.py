@@ -33,6 +33,8 @@ BUCKET_ROWS: Final = 500_000
 SLICE_ROWS: Final = 250_000
 """The items of one lane that one task sorts. Slices by offset have at most so many, slices by time about so many."""
 LAG_SLICES: Final = 60
+PERIODS: Final = 480
+"""The slices of time in which missing messages are counted."""
 SAMPLE: Final = 50
 """The most findings of one kind and status in a result."""
 IN_ORDER: Final = 'micros, "group", topic, message, other'
@@ -84,11 +86,10 @@ class StagePlan:
         """The checks of neighbours."""
         return checks.lane_checks(self.terms, has_grace=self.has_grace)
 
-    @property
-    def slice_of_lane(self) -> str:
+    def slice_of(self, check: LaneCheck) -> str:
         """The expressions that name an item's slice of its lane."""
         width = self.slice_rows
-        if self.terms.orders_by_time:
+        if check.by_time:
             width = (self.extent.last - self.extent.first) // (self.extent.events // self.slice_rows + 1) + 1
         return f"topic, grp, lane, ordinal // {width}"
 
@@ -196,20 +197,51 @@ def deliver(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Keep
         checks.complete_events(database, terms)
         database.view("addressed", checks.addressed(every_topic=isinstance(terms.promise.groups, tuple)))
         database.keep("deliveries", checks.deliveries())
-        yield from _scattered(database, "suspects", checks.SUSPECTS, "id", plan.buckets)
-        yield from _scattered(database, "sums", _SUMS, "topic", plan.buckets)
+        yield from _scattered(database, "suspects", checks.suspects(terms), "id", plan.buckets)
+        yield from _scattered(database, "sums", _sums(terms), "topic", plan.buckets)
         for check in plan.lanes:
-            yield from _scattered(database, check.name, check.items, plan.slice_of_lane, plan.buckets)
+            yield from _scattered(database, check.name, check.items, plan.slice_of(check), plan.buckets)
         yield RowBlock("beginnings", database.table(_BEGINNINGS))
         yield RowBlock("lags", database.table(_lags(plan.extent)))
+        yield RowBlock("periods", database.table(_periods(plan.extent)))
+        yield RowBlock("lag_counts", database.table(_LAG_COUNTS))
+        yield RowBlock("servers", database.table(_SERVERS))
 
 
-_SUMS: Final = """
-    SELECT grp, topic, count(published) AS published, count(handled) AS handled,
-        count(CASE WHEN attempts > 1 THEN 1 END) AS redelivered,
-        count(CASE WHEN dead_letters > 0 AND acknowledgements = 0 THEN 1 END) AS dead_lettered,
-        count(*) - count(published) AS unpublished
-    FROM deliveries GROUP BY grp, topic
+def _sums(terms: CheckTerms) -> str:
+    """Return the deliveries of each group and topic by their fate. `matched` and `ordered` count what was compared."""
+    lane = "partition_id" if terms.promise.order == "partition" else "message_key"
+    return f"""
+        SELECT grp, topic, count(published) AS published, count(handled) AS handled,
+            count(CASE WHEN attempts > 1 THEN 1 END) AS redelivered,
+            count(CASE WHEN dead_letters > 0 AND acknowledgements = 0 THEN 1 END) AS dead_lettered,
+            count(*) - count(published) AS unpublished,
+            count(CASE WHEN attempts + dead_letters > 0 THEN d.published END) AS matched,
+            count(CASE WHEN {lane} IS NOT NULL AND (d.published IS NOT NULL OR log_offset IS NOT NULL)
+                THEN d.handled END) AS ordered
+        FROM deliveries d GROUP BY grp, topic
+    """
+
+
+def _periods(extent: LogExtent) -> str:
+    """Return how many published messages each group was owed, and left unfinished, in each slice of time."""
+    return f"""
+        SELECT grp, (born - {extent.first}) // {(extent.last - extent.first) // PERIODS + 1} AS nth,
+            min(born) AS earliest, max(born) AS latest, count(*) AS owed,
+            count(CASE WHEN is_missing AND last_retry IS DISTINCT FROM last_seen THEN 1 END) AS unfinished
+        FROM deliveries WHERE published.micros > 0 AND grp IS NOT NULL GROUP BY ALL
+    """
+
+
+_LAG_COUNTS: Final = """
+    SELECT grp, CAST(floor(4 * log2(greatest(handled.micros - born, 1))) AS INTEGER) AS nth,
+        max(handled.micros - born) AS lag, count(*) AS messages
+    FROM deliveries WHERE handled.micros > 0 AND published.micros > 0 GROUP BY ALL
+"""
+"""A histogram of the lags, with four bins for each doubling."""
+_SERVERS: Final = """
+    SELECT grp, topic, partition_id, handled.process AS process, min(born) AS earliest, max(born) AS latest
+    FROM deliveries WHERE handled IS NOT NULL AND partition_id IS NOT NULL GROUP BY ALL
 """
 _BEGINNINGS: Final = "SELECT grp, min(nullif(micros, 0)) AS began FROM events GROUP BY grp"
 
@@ -219,7 +251,8 @@ def _lags(extent: LogExtent) -> str:
     return f"""
         SELECT grp, handled.process AS process, published IS NOT NULL AS is_published,
             (born - {extent.first}) // {extent.lag_width} AS nth, count(*) AS messages,
-            min(born) AS earliest, max(born) AS latest, min(handled.micros - born) AS least_lag,
+            min(born) AS earliest, max(born) AS latest, min(handled.micros) AS first_handled,
+            min(handled.micros - born) AS least_lag,
             max(handled.micros - born) AS most_lag, CAST(sum(handled.micros - born) AS DOUBLE) AS all_lag
         FROM deliveries WHERE handled.micros > 0 AND born > 0 GROUP BY ALL
     """
@@ -240,7 +273,7 @@ def judge_slices(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock |
                 FROM (
                     SELECT topic, grp, lane, item AS later, lag(item) OVER in_slice AS earlier,
                         lead(ordinal) OVER in_slice IS NULL AS is_last
-                    FROM {check.name} WINDOW in_slice AS (PARTITION BY {plan.slice_of_lane} ORDER BY {LANE_ORDER})
+                    FROM {check.name} WINDOW in_slice AS (PARTITION BY {plan.slice_of(check)} ORDER BY {LANE_ORDER})
                 ) WHERE earlier IS NULL OR is_last OR {check.condition}
                 """,
             )
@@ -273,12 +306,34 @@ def conclude(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Kee
         database.keep("all_cases", f"SELECT c.* REPLACE ({evidence} AS evidence) FROM cases c, files")
         for name, query in _OF_CASES.items():
             yield RowBlock(name, database.table(query))
-        yield Keep(blocks[0].bucket, RowBlock("cases", database.table("FROM all_cases")))
+        yield RowBlock("clusters", database.table(_clusters(plan.extent)))
+        yield Keep(
+            blocks[0].bucket, RowBlock("cases", database.table("SELECT * EXCLUDE (partition_id) FROM all_cases"))
+        )
+
+
+def _clusters(extent: LogExtent) -> str:
+    """Return the findings by slices of time, with the least and the most of each thing that they may share."""
+    shared = {
+        "partition": "partition_id",
+        "key": '"key"',
+        "process": "CASE WHEN evidence[-1].event <> 'published' AND other IS NULL THEN evidence[-1].process END",
+    }
+    ranges = (
+        f"min(coalesce({value}, '')) AS least_{name}, max(coalesce({value}, '')) AS most_{name}"
+        for name, value in shared.items()
+    )
+    return f"""
+        SELECT kind, "group", topic, (micros - {extent.first}) // {extent.lag_width} AS nth,
+            CAST(sum("count") AS BIGINT) AS cases, min(micros) AS earliest, max(micros) AS latest, {", ".join(ranges)}
+        FROM all_cases WHERE status = 'violated' GROUP BY ALL
+    """
 
 
 _OF_CASES: Final = {
     "case_counts": """
-        SELECT kind, status, reason, "group", topic, CAST(sum("count") AS BIGINT) AS cases
+        SELECT kind, status, reason, "group", topic, other IS NULL AS is_message,
+            CAST(sum("count") AS BIGINT) AS cases
         FROM all_cases GROUP BY ALL""",
     "first_cases": f"""
         FROM all_cases WHERE {checks.IS_REPORTED}

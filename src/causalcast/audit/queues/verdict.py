@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
@@ -11,13 +11,16 @@ from causalcast.audit.broadcasts.findings.notes import file_and_line, listed, un
 from causalcast.audit.broadcasts.mapped.account import MappingAccount
 from causalcast.audit.broadcasts.mapped.ordering import order_in
 from causalcast.audit.errors import InputUnusable, NothingJudged
+from causalcast.audit.mapping.extraction import joined
 from causalcast.audit.queues import batch, findings, reading
 from causalcast.audit.queues.checks import MICROS, CheckTerms
-from causalcast.audit.queues.dates import date_shift
+from causalcast.audit.queues.dates import date_shift, dated_nanoseconds
+from causalcast.audit.queues.doubts import Doubts
+from causalcast.audit.queues.incidents import incidents
 from causalcast.audit.queues.quoting import quoted
 from causalcast.audit.reading.quarantine import bad_rows
 from causalcast.audit.report.words import count, plural
-from causalcast.audit.result import QUEUE_LOSS, AuditResult, ProcessSummary, QueueFinding, QueueReport
+from causalcast.audit.result import QUEUE_LOSS, AuditResult, LoggedPeriod, ProcessSummary, QueueFinding, QueueReport
 
 if TYPE_CHECKING:
     from collections import Counter
@@ -32,6 +35,7 @@ if TYPE_CHECKING:
     from causalcast.audit.reading.sources import Unread
 
 KINDS: Final = ("lost", "overdue", "aborted", "duplicate", "overlap", "out-of-order")
+MOST_LOGS: Final = 1000
 _TORN: Final = ("not JSON", "it seems to be an event")
 """The beginnings of the reasons for which a line is set aside when a part of the line is missing."""
 _EDGES: Final = {
@@ -81,10 +85,14 @@ def judge(
     if logs.topic is not None:
         promise = msgspec.structs.replace(terms.promise, groups={logs.topic.source.topic: (logs.topic.group,)})
         terms = replace(terms, promise=promise, has_publisher=True, has_record=True)
+    if grace:
+        terms = replace(terms, deadline=round(grace * MICROS))
     shift = 0
     if not mapping.options.time_unit:  # with a unit, small numbers count from some start and not from midnight
         shift = date_shift((receipt.tally for receipt in logs.receipts), listed(logs.names))
-    extent = batch.judge(database, buckets, batch.RowPlaces(pieces, logs.has_lines, shift), terms, grace, logs.topic)
+    extent, of_logs = batch.judge(
+        database, buckets, batch.RowPlaces(pieces, logs.has_lines, shift), terms, grace, logs.topic
+    )
     totals = findings.group_totals(database)
     if not totals:
         raise NothingJudged(
@@ -111,7 +119,13 @@ def judge(
     }
     not_judged = dict(_not_judged(database, terms, seen, edges))
     (overall,) = database.rows(_OVERALL)
+    logged = _logged_periods(pieces, shift)
+    doubts = Doubts(database, mapping, terms, {each.process: each.file for each in logged})
     report = QueueReport(
+        compared=doubts.compared(),
+        doubts=(*doubts.of_logs(of_logs), *doubts.of_checks(seen, undecided)),
+        incidents=incidents(database, extent.first, extent.last) if violated else (),
+        logs=logged[:MOST_LOGS],
         delivery=terms.promise.delivery,
         order=terms.promise.order,
         groups=findings.with_lag(database, totals, extent),
@@ -129,7 +143,7 @@ def judge(
         *unread_notes([replace(each, suspect=False) if _is_empty(each) else each for each in logs.unread]),
     ]
     return AuditResult(
-        verdict="fail" if counts else "pass",
+        verdict="fail" if counts else _without_findings(report),
         events=extent.events,
         processes=tuple(ProcessSummary(**row, stables=0, fate="member") for row in database.rows(_PROCESSES)),
         messages=overall["messages"],
@@ -163,6 +177,23 @@ _PROCESSES: Final = """
         sum(CASE WHEN event = 'acknowledged' THEN w.events ELSE 0 END) AS deliveries
     FROM writers w GROUP BY process ORDER BY process
 """
+
+
+def _without_findings(report: QueueReport) -> Literal["pass", "inconclusive"]:
+    return "inconclusive" if report.doubts else "pass"
+
+
+def _logged_periods(pieces: Sequence[LocatedPiece], date_shift: int) -> tuple[LoggedPeriod, ...]:
+    """Return the time that each file covers of each process, by process and time."""
+    periods: dict[tuple[str, str], tuple[int, int] | None] = {}
+    for (_, file, tally), _ in pieces:
+        for process, period in tally.periods.items():
+            periods[process, file] = joined(periods.get((process, file)), period)
+    found = (
+        LoggedPeriod(process, file, *(dated_nanoseconds(time, date_shift) for time in period or (0, 0)))
+        for (process, file), period in periods.items()
+    )
+    return tuple(sorted(found, key=lambda each: (each.process, each.first_ns, each.file)))
 
 
 def _account(mapping: LogMapping, pieces: Sequence[LocatedPiece], logs: Logs) -> MappingAccount:
@@ -224,7 +255,7 @@ def _not_judged(
         yield "edges", f"{plural(sum(edges.values()), 'unfinished message')} ({where})"
         blind = database.rows("""
             SELECT "group" FROM totals t LEFT JOIN limits l ON l.grp = t."group"
-            WHERE not_judged > 0 AND (closes IS NULL OR closes < opens) ORDER BY 1 LIMIT 1
+            WHERE not_judged > 0 AND coalesce(closes < opens, closes_alone < opens_alone, true) ORDER BY 1 LIMIT 1
         """)
         for row in blind:
             advice = "give longer logs, a shorter grace, or grace = 0 if the logs hold a whole run"

@@ -129,6 +129,8 @@ def _render_queue(result: AuditResult, queue: QueueReport, limits: _Limits) -> s
         version=__version__,
         verdict=verdict(result),
         sentence=queue_report.sentence(result, queue),
+        headlines=queue_report.headlines(result, queue),
+        logs=[queue_report.log_cells(each) for each in queue.logs[: limits.listed]],
         headings=queue_report.HEADINGS,
         rows=[queue_report.group_cells(group, queue) for group in queue.groups],
         meanings=queue_report.MEANINGS,

@@ -15,7 +15,7 @@ from causalcast.audit.result import QueueFinding
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from causalcast.audit.result import AuditResult, Finding, GroupTotals, LogLine, QueueReport
+    from causalcast.audit.result import AuditResult, Finding, GroupTotals, LoggedPeriod, LogLine, QueueReport
 
 GROUPS_SHOWN: Final = 20
 FINDINGS_SHOWN: Final = 2
@@ -23,7 +23,7 @@ FINDINGS_SHOWN: Final = 2
 LOST_SHOWN: Final = 20
 MEANINGS: Final = {
     "lost": "A group never handled a message that it was owed.",
-    "overdue": "A message has waited in its topic for longer than the grace.",
+    "overdue": "A message was not handled within the grace.",
     "aborted": "A group handled a message whose transaction was aborted.",
     "duplicate": "A group handled a message more often than the promise allows.",
     "overlap": "Two consumers of one group worked on one message at the same time.",
@@ -41,6 +41,25 @@ def sentence(result: AuditResult, queue: QueueReport) -> str:
     scope = f"{plural(result.messages, 'message')} and {plural(queue.group_count, 'group')}"
     said = f"{scope}, promised {queue.delivery.replace('-', ' ')}{order}. Findings: {_kinds(result.counts) or 'none'}."
     return f"{said} Undecided: {_kinds(queue.undecided_counts)}." if queue.undecided_counts else said
+
+
+def headlines(result: AuditResult, queue: QueueReport) -> list[str]:
+    """Return what a report begins with: the incidents, the doubts, or how much a pass covers."""
+    doubts = [
+        f"{'Inconclusive' if result.verdict == 'inconclusive' else 'Undecided'}: {each}." for each in queue.doubts
+    ]
+    if result.verdict != "pass":
+        return [*queue.incidents, *doubts]
+    compared = queue.compared
+    loss = 0 if result.loss_undecided else compared["loss"]
+    order = f", and {count(compared['order'])} for order" if "order" in compared else ""
+    return [f"Pass: {count(loss)} of {count(compared['deliveries'])} deliveries were judged for loss{order}."]
+
+
+def log_cells(period: LoggedPeriod) -> tuple[str, ...]:
+    """Return the process, the file and the first and last time of a log."""
+    times = (_EPOCH + timedelta(microseconds=each // 1000) for each in (period.first_ns, period.last_ns))
+    return period.process, period.file, *(f"{time:%Y-%m-%d %H:%M:%S}" if period.last_ns else "-" for time in times)
 
 
 def _kinds(counts: Mapping[str, int]) -> str:

@@ -44,6 +44,12 @@ def verdict(result: AuditResult) -> str:
     return "pass, loss not judged" if result.loss_undecided else result.verdict
 
 
+def clock_time(micros: int) -> str:
+    """Return the time of day, in UTC, of microseconds since 1970."""
+    minutes, seconds = divmod(micros // 10**6 % 86_400, 60)
+    return f"{minutes // 60:02d}:{minutes % 60:02d}:{seconds:02d}"
+
+
 def excuses(row: Entitlement) -> str:
     """Return how many messages were excused for which reason."""
     return ", ".join(f"{count(number)} {reason}" for reason, number in row.excused.items())

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from causalcast.audit.result import AuditResult
 
 EXIT_ENVIRONMENT: Final = 3
+EXIT_INCONCLUSIVE: Final = 4
 
 NEEDED: Final = ("pyarrow", "numpy", "jinja2")
 """The libraries that both engines need."""
@@ -122,7 +123,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     """Check the logs of a queue or a broadcast for lost, repeated and misordered messages, and measure them.
 
     Exit status: 0 pass, 1 at least one finding, 2 the input cannot be used or has nothing to judge,
-    3 the environment cannot run Spark (no Java, no PySpark).
+    3 the environment cannot run Spark (no Java, no PySpark), 4 the logs of a queue are inconclusive.
 
     Examples:
 
@@ -200,7 +201,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
 
 def exit_status(result: AuditResult) -> int:
     """Return the exit status for a verdict."""
-    return EXIT_PASS if result.verdict == "pass" else EXIT_VIOLATED
+    return {"pass": EXIT_PASS, "fail": EXIT_VIOLATED, "inconclusive": EXIT_INCONCLUSIVE}[result.verdict]
 
 
 def _as_json(result: AuditResult) -> str:
@@ -261,12 +262,14 @@ def showing_progress(console: Console) -> Iterator[Callable[[str], None]]:
 
 def print_result(result: AuditResult, out: str | None, console: Console) -> None:
     """Print the table of results, then the first findings, then where the rest is."""
-    from causalcast.audit.report import entitlement_table, queue, summary_table  # noqa: PLC0415 - see audit
+    from causalcast.audit.report import entitlement_table, queue, summary_table, words  # noqa: PLC0415 - see audit
 
     def line(text: str = "") -> None:
         console.print(text, markup=False, highlight=False, soft_wrap=True)
 
     if result.queue is not None:
+        for text in queue.headlines(result, result.queue):
+            line(words.clip(text))
         console.print(queue.group_table(result.queue))
         below = queue.terminal_lines(result, result.queue)
     else:

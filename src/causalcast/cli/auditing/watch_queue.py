@@ -122,7 +122,8 @@ def conclude_queue(watched: WatchedQueue, engine: EngineName, *, json: bool) -> 
         text = f"Watched {lines['read']:,} lines, of which {lines['waiting']:,} still wait. Findings: {found}."
         where = f" They are in {watcher.state / 'findings'}." if figures.findings else ""
         stdout_console().print(text + where, markup=False, highlight=False, soft_wrap=True)
-    if audit is not None and audit.events >= lines["read"] - lines["skipped"]:
+    has_all_logs = audit is not None and audit.events >= lines["read"] - lines["skipped"]
+    if audit is not None and has_all_logs:
         return exit_status(audit)
     if counts:
         return EXIT_VIOLATED

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.errors import InputUnusable
@@ -60,6 +60,7 @@ class MonitorTerms:
                 f"{mapping.name}: a stream cannot know which groups are owed a message: "
                 'add groups = ["GROUP"] to [promise], or groups = { TOPIC = ["GROUP"] }'
             )
+        checks = replace(checks, deadline=round(grace * MICROS))
         # Lanes and offsets join the lines of different ids, and Spark 3.5 allows a query only one stateful function.
         buckets = 1 if checks.checks_order or checks.has_offsets else BUCKETS
         return cls(checks, round(grace * MICROS), round(lateness * MICROS), round(silence * MICROS), buckets)

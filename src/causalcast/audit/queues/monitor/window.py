@@ -18,7 +18,7 @@ import msgspec
 import pyarrow as pa
 
 from causalcast.audit.queues import checks
-from causalcast.audit.queues.checks import IS_REPORTED, LANE_ORDER, MICROS, PLACE
+from causalcast.audit.queues.checks import IS_REPORTED, LANE_ORDER, MICROS, NEVER, PLACE
 from causalcast.audit.queues.database import duck_database
 from causalcast.audit.queues.monitor.arrivals import LINES, notice, packed, unpacked
 from causalcast.audit.queues.monitor.progress import LogProgress
@@ -39,7 +39,6 @@ MOST_REMEMBERED: Final = 100_000
 MOST_ITEMS: Final = 200_000
 """The most items of one check of neighbours that wait, and also the most lanes whose last item is kept."""
 MOST_TOPICS: Final = 1000
-_NEVER: Final = 2**62
 _HELD: Final = pa.schema([*LINES, ("owed_to", pa.string()), ("is_judged", pa.bool_()), ("was_judged", pa.bool_())])
 """A line without a group is held once for each group that has yet to judge it, which `owed_to` then names.
 
@@ -47,7 +46,8 @@ A remembered line `is_judged`, until a new line of its id wakes it. Then it stil
 """
 _REPORTED: Final = pa.schema([checks.CASES.field(name) for name in ("kind", "status", "group", "topic", "message")])
 _MEMBERSHIPS: Final = pa.schema([("process", pa.string()), ("grp", pa.string())])
-_LIMITS: Final = pa.schema([("grp", pa.string()), *((name, pa.int64()) for name in ("opens", "closes", "frontier"))])
+_AS_CASES: Final = "SELECT * EXCLUDE (partition_id)"
+_LIMITS: Final = checks.LIMITS.append(pa.field("frontier", pa.int64()))
 
 
 class BucketStatus(msgspec.Struct):
@@ -189,8 +189,9 @@ class _Step:
         window = self._window
         rows = []
         for group, frontier in self._frontiers.items():
-            opens = max(window.progress.began.get(group, _NEVER) + self._terms.grace, window.blind_until.get(group, 0))
-            rows.append({"grp": group, "opens": opens, "closes": _NEVER, "frontier": frontier})
+            opens = max(window.progress.began.get(group, NEVER) + self._terms.grace, window.blind_until.get(group, 0))
+            limits = {"opens": opens, "opens_alone": opens, "closes": NEVER, "closes_alone": NEVER}
+            rows.append({"grp": group, "frontier": frontier, **limits})
         self._database.put("limits", pa.Table.from_pylist(rows, _LIMITS))
 
     def _deliver(self, *, wants_all: bool) -> None:
@@ -249,7 +250,7 @@ class _Step:
             WHERE is_missing AND NOT is_due AND born + {self._terms.quiet} < {progress.now} GROUP BY grp
         """):
             if (group := row["grp"]) in quiet_groups:
-                self._window.stall_checks[group] = _NEVER
+                self._window.stall_checks[group] = NEVER
                 reason = (
                     f"messages wait for {group}, of which no line has come for {progress.unheard(group) // MICROS} s"
                 )
@@ -295,12 +296,12 @@ class _Step:
     def _of_messages(self) -> list[Case]:
         """Return the findings on the due deliveries that are new, and withdraw the losses that were none."""
         database = self._database
-        database.keep("suspects", checks.SUSPECTS)
+        database.keep("suspects", checks.suspects(self._terms.checks))
         if not database.value("SELECT (SELECT count(*) FROM suspects) + (SELECT count(*) FROM reported)"):
             return []
         database.keep("cases", f"FROM ({checks.of_messages(self._terms.checks, has_grace=True)}) WHERE {IS_REPORTED}")
         columns = ", ".join(f'"{name}"' for name in _REPORTED.names)
-        cases = database.rows(f"FROM cases ANTI JOIN reported USING ({columns}) ORDER BY micros, message")
+        cases = database.rows(f"{_AS_CASES} FROM cases ANTI JOIN reported USING ({columns}) ORDER BY micros, message")
         same = 'r."group" = d.grp AND r.topic = d.topic AND r.message = d.id'
         for row in database.rows(f"""
             SELECT "group", r.topic, message, born FROM reported r JOIN deliveries d ON {same}
@@ -355,12 +356,12 @@ class _Step:
         if check.name in self._window.tables:
             database.put("kept", unpacked(self._window.tables[check.name]))
             items += " UNION ALL FROM kept"
-        if check.name == "disorder":  # a message that is handled again keeps its first place
+        if check.name != "gaps":  # a message that is handled again keeps its first place
             items = (
                 f"FROM ({items}) QUALIFY row_number() OVER (PARTITION BY topic, grp, item.id ORDER BY item.done) = 1"
             )
         is_final = f"item.done.micros + {terms.quiet} < horizon"
-        if terms.checks.orders_by_time:
+        if check.by_time:
             is_final = f"ordinal < least(horizon, {self._published_until - terms.lateness})"
         database.keep(
             "neighbours",
@@ -388,4 +389,4 @@ class _Step:
             QUALIFY row_number() OVER (PARTITION BY is_final ORDER BY item.done.micros DESC) <= {MOST_ITEMS}
         """
         self._window.tables[check.name] = packed(database.table(kept))
-        return database.rows(f"FROM ({check.cases}) WHERE {IS_REPORTED} ORDER BY micros, message")
+        return database.rows(f"{_AS_CASES} FROM ({check.cases}) WHERE {IS_REPORTED} ORDER BY micros, message")

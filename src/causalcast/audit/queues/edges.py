@@ -1,0 +1,235 @@
+"""The edges of complete logs: between which times a missing message counts as lost, and what the logs cannot decide.
+
+The driver works this out from the sums of the buckets, which are the tables `lags`, `periods` and `lag_counts`. Times
+of messages are those of their publishing, so the offset between a publisher's and a consumer's clock cancels out.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import pyarrow as pa
+
+from causalcast.audit.queues.checks import LIMITS, MICROS, NEVER
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.audit.queues.checks import CheckTerms
+    from causalcast.audit.queues.database import SqlDatabase
+    from causalcast.audit.queues.stages import LogExtent
+
+RAGGED: Final = 0.02
+"""The share of a group's time by which logs that were cut together may begin or end apart."""
+SLOWDOWN: Final = 1.5
+"""The factor by which the messages at the end of the logs may be slower than those before."""
+_HOUR: Final = 3600 * MICROS
+_CLOCK_ERROR: Final = 60 * MICROS
+"""How near to whole hours a consumer's least lag must be to be taken for a difference between time zones."""
+
+
+class ConsumerSpan(NamedTuple):
+    """What one process of a group handled: the times of the first and last message, and their lags."""
+
+    process: str
+    earliest: int
+    latest: int
+    first_handled: int
+    least_lag: int
+    most_lag: int
+
+
+class Period(NamedTuple):
+    """The deliveries of a group whose times lie in one slice of the logs. `unfinished` are missing, and not retried."""
+
+    earliest: int
+    latest: int
+    owed: int
+    unfinished: int
+
+
+class LogDoubt(NamedTuple):
+    """Why the logs of a group cannot decide. `kind` is `late-start`, `early-end`, `backlog` or `clock`."""
+
+    kind: str
+    group: str
+    process: str | None
+    micros: int
+    """The time at which the log begins or ends, or at which the backlog begins; or the offset of the clock."""
+    messages: int = 0
+
+
+@dataclass(slots=True)
+class LogEdges:
+    """The rows of the table `limits`, and the doubts that came with them."""
+
+    rows: list[dict[str, Any]] = field(default_factory=list)
+    doubts: list[LogDoubt] = field(default_factory=list)
+
+    @property
+    def limits(self) -> pa.Table:
+        """The table `limits`."""
+        return pa.Table.from_pylist(self.rows, LIMITS)
+
+
+def find_edges(database: SqlDatabase, terms: CheckTerms, extent: LogExtent, grace: float | None) -> LogEdges:
+    """Return the edges of every group's logs."""
+    spans: dict[tuple[str, bool], list[ConsumerSpan]] = {}
+    for row in database.rows("""
+        SELECT grp, is_published, process, min(earliest) AS earliest, max(latest) AS latest,
+            min(first_handled) AS first_handled, min(least_lag) AS least_lag, max(most_lag) AS most_lag
+        FROM lags GROUP BY ALL ORDER BY process
+    """):
+        spans.setdefault((row.pop("grp"), row.pop("is_published")), []).append(ConsumerSpan(**row))
+    periods: dict[str, list[Period]] = {}
+    for row in database.rows("""
+        SELECT grp, min(earliest) AS earliest, max(latest) AS latest, sum(owed) AS owed, sum(unfinished) AS unfinished
+        FROM periods GROUP BY grp, nth ORDER BY nth
+    """):
+        periods.setdefault(row.pop("grp"), []).append(Period(**row))
+    lag_counts: dict[str, list[tuple[int, int]]] = {}
+    for row in database.rows("SELECT grp, max(lag) AS lag, sum(messages) AS n FROM lag_counts GROUP BY grp, nth"):
+        lag_counts.setdefault(row["grp"], []).append((row["lag"], row["n"]))
+
+    edges = LogEdges()
+    for row in database.rows("""
+        SELECT grp, min(began) AS began FROM (FROM beginnings UNION ALL SELECT grp, NULL FROM subscriptions)
+        WHERE grp IS NOT NULL GROUP BY grp ORDER BY grp
+    """):
+        name = row["grp"]
+        group = _GroupLogs(name, spans.get((name, True), []), periods.get(name, []), terms.tolerance)
+        doubts = [] if terms.has_record else group.clock_doubts()
+        if grace is not None or terms.has_record:
+            limits = _stated(terms, extent, row["began"], grace)
+            alone = limits
+        else:
+            limits = group.observed(is_published=True)
+            alone = replace(group, spans=spans.get((name, False), [])).observed(is_published=False) or limits
+            doubts = doubts or group.doubts(limits, lag_counts.get(name, []))
+        edges.doubts += doubts
+        edges.rows.append(
+            dict(
+                zip(
+                    ("opens", "closes", "opens_alone", "closes_alone"),
+                    (*(limits or (0, None)), *(alone or (0, None))),
+                    strict=True,
+                )
+            )
+            | {"grp": name, "is_skewed": any(each.kind == "clock" for each in doubts)}
+            | {"sure_from": max((each.micros for each in doubts if each.kind == "late-start"), default=None)}
+            | {"sure_until": min((each.micros for each in doubts if each.kind == "early-end"), default=None)}
+        )
+    return edges
+
+
+def _stated(terms: CheckTerms, extent: LogExtent, began: int | None, grace: float | None) -> tuple[int, int] | None:
+    """Return the limits for a grace. Not judged are the grace after a group's first line, and the last grace.
+
+    With a topic and no grace the commits decide, but for an attempt that is under way when the logs end.
+    """
+    margin = terms.tolerance if grace is None else round(grace * MICROS)
+    if not margin:  # a whole run, after which the records of a topic may go on
+        return 0, NEVER if terms.has_record else extent.last
+    return (began or extent.first) + margin, extent.last - margin
+
+
+@dataclass(frozen=True, slots=True)
+class _GroupLogs:
+    """The sums of one group."""
+
+    name: str
+    spans: Sequence[ConsumerSpan]
+    periods: Sequence[Period]
+    tolerance: int
+
+    @property
+    def _near(self) -> int:
+        """How far apart the logs of two consumers may begin or end, and still have been cut together."""
+        length = max(each.latest for each in self.spans) - min(each.earliest for each in self.spans)
+        return max(2 * self.tolerance, round(RAGGED * length))
+
+    def observed(self, *, is_published: bool) -> tuple[int, int] | None:
+        """Return the limits without a grace, or `None` if no handled message has a time.
+
+        A message can have been handled before a log begins only if its least lag lets it. So a slow message does not
+        move the start. At the end, a message may still be under way for twice as long as a consumer's lag has varied.
+        """
+        if not self.spans:
+            return None
+        began = min(each.first_handled - each.least_lag for each in self.spans)
+        starts = (each.first_handled - each.least_lag for each in self.spans)
+        opens = max(start for start in starts if start <= began + self._near)
+        ended = max(each.latest for each in self.spans)
+        ends = min(each.latest for each in self.spans if each.latest >= ended - self._near)
+        # Without a publisher, the lag is the time that handling takes, by one clock.
+        spread = max(each.most_lag - each.least_lag * is_published for each in self.spans)
+        return opens, ends - 2 * spread
+
+    def clock_doubts(self) -> list[LogDoubt]:
+        """Return a doubt for each consumer whose quickest message took whole hours, as between two time zones."""
+        offsets = ((each, round(each.least_lag / _HOUR) * _HOUR) for each in self.spans)
+        return [
+            LogDoubt("clock", self.name, each.process, offset)
+            for each, offset in offsets
+            if offset and abs(each.least_lag - offset) <= _CLOCK_ERROR
+        ]
+
+    def doubts(self, limits: tuple[int, int] | None, lag_counts: Sequence[tuple[int, int]]) -> list[LogDoubt]:
+        """Return the logs whose absence would explain the missing messages, and a backlog that the lags do not."""
+        if limits is None:
+            return []
+        opens, closes = limits
+        judged = [each for each in self.periods if each.latest >= opens and each.earliest <= closes]
+        found = []
+        for span in self.spans if any(each.unfinished for each in judged) else ():
+            begins = span.first_handled - span.least_lag
+            before = [each for each in judged if each.earliest < begins]
+            after = [each for each in judged if each.latest > span.latest]
+            if begins > opens and _is_a_share(before, judged[len(before) :]):
+                found.append(LogDoubt("late-start", self.name, span.process, begins, _unfinished(before)))
+            if span.latest < closes and _is_a_share(after, judged[: len(judged) - len(after)]):
+                last_sure = span.latest - (span.most_lag - span.least_lag)
+                last_sure = max(last_sure, span.latest - self._near)
+                found.append(LogDoubt("early-end", self.name, span.process, last_sure, _unfinished(after)))
+        # Of pods that begin or end at various times, only the one that fits best is named.
+        best = {each.kind: each for each in sorted(found, key=_fit)}
+        return [*best.values(), *self._backlog(closes, lag_counts)]
+
+    def _backlog(self, closes: int, lag_counts: Sequence[tuple[int, int]]) -> list[LogDoubt]:
+        """Compare the open messages at the end, from the oldest on, with how many the observed lags predict."""
+        end = self.periods[-1].latest
+        handled = sum(number for _, number in lag_counts)
+        behind = min(0, *(each.least_lag for each in self.spans))
+        at_the_end = [each for each in self.periods if each.earliest > closes]
+        expected = 0.0
+        seen = 0
+        for period in at_the_end:
+            age = (end - period.latest - self._near) / SLOWDOWN
+            expected += period.owed * sum(number for lag, number in lag_counts if lag - behind >= age) / handled
+            seen += period.unfinished
+            if seen > expected + 5 * math.sqrt(expected) + 3:
+                since = next(each.earliest for each in at_the_end if each.unfinished)
+                return [LogDoubt("backlog", self.name, None, since, _unfinished(at_the_end))]
+        return []
+
+
+def _fit(doubt: LogDoubt) -> tuple[int, int]:
+    """Return a key that is highest for the log that explains most messages with the shortest absence."""
+    return doubt.messages, -doubt.micros if doubt.kind == "late-start" else doubt.micros
+
+
+def _unfinished(periods: Sequence[Period]) -> int:
+    return sum(each.unfinished for each in periods)
+
+
+def _is_a_share(absent: Sequence[Period], present: Sequence[Period]) -> bool:
+    """Return whether messages are missing as one pod's share would be: all the time in `absent`, and hardly else."""
+    if len(absent) < 3 or not present:
+        return False
+    cuts = [len(absent) * part // 3 for part in range(4)]
+    thirds = [absent[first:end] for first, end in itertools.pairwise(cuts)]
+    rates = [_unfinished(some) / sum(each.owed for each in some) for some in (*thirds, present)]
+    return min(rates[:3]) > max(4 * rates[3], max(rates[:3]) / 4)
