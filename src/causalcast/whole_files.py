@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import os
 import re
 import time
@@ -49,7 +48,7 @@ def replacing(path: Path, mode: int = 0o666, before_rename: Callable[[], object]
 
 def put_in_place(draft: Path, path: Path) -> None:
     """Have a closed file take the place of `path`. It is for drafts that a library writes, given their name."""
-    descriptor = os.open(draft, os.O_RDONLY)
+    descriptor = os.open(draft, os.O_RDONLY if os.name == "posix" else os.O_RDWR)
     try:
         sync_data(descriptor)
     finally:
@@ -69,6 +68,10 @@ def sync_data(file: int) -> None:
         os.fdatasync(file)
         return
     os.fsync(file)
+    if os.name != "posix":
+        return
+    import fcntl  # noqa: PLC0415 - only POSIX has it
+
     # On macOS `fsync` stops at the drive's cache.
     full = getattr(fcntl, "F_FULLFSYNC", None)
     if full is not None:
@@ -76,7 +79,9 @@ def sync_data(file: int) -> None:
 
 
 def sync_folder(path: Path) -> None:
-    """Bring the directory entry of `path` to the disk."""
+    """Bring the directory entry of `path` to the disk, where the system can open a folder."""
+    if os.name != "posix":
+        return
     folder = os.open(path.parent, os.O_RDONLY)
     try:
         _if_supported(lambda: os.fsync(folder))

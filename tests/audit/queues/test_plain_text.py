@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -180,3 +183,19 @@ def test_messaging_spans_of_old_and_new_conventions_are_read(tmp_path: Path) -> 
         ("lost", "billing", "0/2"),
         ("duplicate", "billing", "0/4"),
     ]
+
+
+def test_the_first_command_works_without_spark_and_posix_on_an_ascii_terminal(tmp_path: Path) -> None:
+    (tmp_path / "w.log").write_text("".join(f"2026-03-02 09:00:0{n} Done 7 for a café\n" for n in range(2)), "utf-8")
+    (tmp_path / "m.toml").write_text('[patterns]\nacknowledged = "Done {id} for"')
+    absent = "import sys; sys.modules.update(dict.fromkeys(['pyspark', 'fcntl', 'resource', 'termios']))"
+    line = [sys.executable, "-c", f"{absent}; from causalcast.cli import main; main()", "audit", "w.log"]
+    ascii_only = os.environ | {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+
+    done = subprocess.run(
+        [*line, "--mapping", "m.toml", "--out", "out"], cwd=tmp_path, env=ascii_only, capture_output=True, check=False
+    )
+
+    assert done.returncode == 1, done.stderr
+    assert b"Spark is not installed" in done.stderr
+    assert b"caf\\xe9" in done.stdout

@@ -9,7 +9,8 @@ state that is damaged, or was written by other code, is discarded.
 from __future__ import annotations
 
 import contextlib
-import fcntl
+import importlib
+import importlib.util
 import shutil
 import time
 import uuid
@@ -81,8 +82,13 @@ def locked(folder: Path, busy: str) -> Iterator[None]:
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "lock").open("a") as lock:
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
+            if importlib.util.find_spec("fcntl") is not None:
+                fcntl = importlib.import_module("fcntl")
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            elif importlib.util.find_spec("msvcrt") is not None:
+                msvcrt = importlib.import_module("msvcrt")
+                msvcrt.locking(lock.fileno(), msvcrt.LK_NBLCK, 1)
+        except (BlockingIOError, PermissionError) as error:
             raise InputUnusable(busy) from error
         yield
 

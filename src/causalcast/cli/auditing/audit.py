@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import importlib.util
 import os
 import re
 import time
@@ -35,8 +36,11 @@ ROOTS_SHOWN: Final = 3
 QUARANTINED_SHOWN: Final = 5
 
 EngineOption = Annotated[
-    Literal["spark", "local"],
-    typer.Option(help="local judges in this process, without Java: quicker for traces that fit this machine's memory."),
+    Literal["spark", "local"] | None,
+    typer.Option(
+        help="local judges in this process, without Java: quicker for traces that fit this machine's memory. "
+        "Default: spark if it is installed."
+    ),
 ]
 ProcessesOption = Annotated[
     list[str] | None,
@@ -98,7 +102,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     gaps: Annotated[
         bool, typer.Option("--gaps", help="Imported logs with clocks hold only some events: judge the order of these.")
     ] = False,
-    engine: EngineOption = "spark",
+    engine: EngineOption = None,
     stack_name: Annotated[
         str | None, typer.Option("--stack", help="Judge what this stack promises; your own is module:NAME.")
     ] = None,
@@ -146,6 +150,7 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
         raise CommandError(
             f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT, sc://HOST or yarn", 2
         )
+    engine = engine or ("spark" if master else default_engine())
     if engine == "local":
         from causalcast.audit.engine.imports import spare_pandas  # noqa: PLC0415 - needs pyarrow
 
@@ -197,6 +202,14 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     except BrokenPipeError:
         forget_stdout()
     raise typer.Exit(exit_status(result))
+
+
+def default_engine() -> Literal["spark", "local"]:
+    """Return Spark if it is installed. Otherwise say that the audit runs in this process."""
+    if importlib.util.find_spec("pyspark") is not None:
+        return "spark"
+    stderr_console().print("Spark is not installed, so the audit runs in this process.", highlight=False)
+    return "local"
 
 
 def exit_status(result: AuditResult) -> int:

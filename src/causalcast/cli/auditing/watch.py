@@ -25,6 +25,7 @@ from causalcast.cli.auditing.audit import (
     ProcessesOption,
     ThroughoutOption,
     WildcardsOption,
+    default_engine,
     expected,
     kafka_options,
     showing_progress,
@@ -63,7 +64,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="At the end print one JSON object and nothing else.")] = False,
     processes: ProcessesOption = None,
-    engine: EngineOption = "spark",
+    engine: EngineOption = None,
     members_throughout: ThroughoutOption = False,
     grace: GraceOption = None,
     across_topics: AcrossOption = None,
@@ -104,6 +105,7 @@ def watch(  # noqa: PLR0913, PLR0917 - the options of the command
     - `causalcast watch kafka://localhost:9092/logs --mapping mapping.toml --grace 60 --state state --metrics 9464`
     """
     require("watch", "audit", *NEEDED)
+    engine = engine or default_engine()
     from causalcast.audit.broadcasts.live.watcher import FolderWatcher  # noqa: PLC0415
     from causalcast.audit.engine.session import spark_session  # noqa: PLC0415
     from causalcast.audit.errors import AuditError  # noqa: PLC0415 - the other commands work without Spark

@@ -60,7 +60,10 @@ def open_standard_streams() -> None:
         plain.flush()
         results = io.BufferedWriter(_Results(plain.fileno(), "w", closefd=False))
         at_once = plain.line_buffering or plain.write_through
-        sys.stdout = io.TextIOWrapper(results, plain.encoding, plain.errors, line_buffering=at_once)
+        # Quoted logs may have characters that an ASCII terminal lacks.
+        is_unicode = plain.encoding.lower().startswith("utf")
+        errors = plain.errors if is_unicode else "backslashreplace"
+        sys.stdout = io.TextIOWrapper(results, plain.encoding, errors, line_buffering=at_once)
 
 
 def forget_stdout() -> None:
