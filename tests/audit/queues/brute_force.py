@@ -59,13 +59,24 @@ def _of_message(story: list[Record], setting: Setting) -> Iterator[tuple[str, st
         for (begin, end), (other_begin, other_end) in itertools.combinations(attempts, 2)
         if begin["process"] != other_begin["process"] and (end is not begin or other_end is not other_begin)
     ]
-    if depths and max(depths) >= -setting.tolerance_ms:
+    if any(_is_twice_at_once(story, each["process"]) for each in story):
+        yield "overlap", "violated"
+    elif depths and max(depths) >= -setting.tolerance_ms:
         yield "overlap", "violated" if max(depths) > setting.tolerance_ms else "undecided"
 
 
 def _is_repeated(count, setting: Setting) -> bool:
     handled_twice = count("acknowledged") > 1 and setting.delivery != "at-least-once"
     return handled_twice or (setting.delivery == "at-most-once" and count("received") > 1 + count("retried"))
+
+
+def _is_twice_at_once(story: list[Record], process: str) -> bool:
+    own = [each for each in story if each["process"] == process]
+    return any(
+        [each["event"] for each in four] == ["received", "received", "acknowledged", "acknowledged"]
+        and len({each["time"] for each in four}) == 4
+        for four in (own[first : first + 4] for first in range(len(own)))
+    )
 
 
 def _end_of(receipt: Record, story: list[Record]) -> Record:

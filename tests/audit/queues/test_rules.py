@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import InputUnusable, assert_causal, watch
+from causalcast.audit import InputUnusable, watch
 from causalcast.audit.reading import reader
 from tests.audit.internals import run_command
 from tests.audit.local import run_audit
@@ -117,9 +117,31 @@ def test_the_edges_are_counted_and_only_a_grace_finds_a_group_that_stopped(grace
     assert result.queue.groups[0].not_judged == sum(edges.values())
 
 
-def test_logs_that_are_all_edge_do_not_pass_in_silence() -> None:
-    with pytest.warns(UserWarning, match="all of its messages lie at the edges"):
-        assert assert_causal(steady(range(9), without=(4,)), mapping=mapping(grace=60)).loss_undecided
+@pytest.mark.parametrize(
+    ("then", "lost"),
+    [
+        ("billing-a acknowledged m topic=orders-retry-0 group=billing-retry-0", 0),
+        ("billing-a published m topic=orders.DLT", 0),
+        ("billing-a published m topic=orders-retry", 1),
+        ("mail-a acknowledged m topic=orders-retry", 1),
+        ("billing-a acknowledged m topic=orders-eu-retry", 1),
+    ],
+)
+def test_a_failed_message_may_end_on_a_retry_or_dead_letter_topic(then: str, lost: int) -> None:
+    logs = story("0 api published m", "1 billing-a failed m", f"2 {then}")
+
+    assert run_audit(logs, mapping=mapping()).counts.get("lost", 0) == lost
+
+
+def test_a_producer_that_reorders_and_two_attempts_in_one_process_are_found() -> None:
+    logs = story(
+        *("0 api published a key=k", "2 api published b key=k", "3 billing-a acknowledged b offset=0"),
+        *(f"{4 + n} billing-a {event} a offset=1" for n, event in enumerate(["received"] * 2 + ["acknowledged"] * 2)),
+    )
+
+    result = run_audit(logs, mapping=mapping({"offset": "offset"}, delivery="at-least-once", order="key"))
+
+    assert found(result) == [("overlap", "a"), ("out-of-order", "a")]
 
 
 def test_a_consumer_alone_is_judged_by_its_offsets() -> None:

@@ -227,6 +227,16 @@ def addressed(*, every_topic: bool, owner: str = "e.grp") -> str:
     """
 
 
+_ENDED_ELSEWHERE: Final = r"""
+    FROM (FROM addressed WHERE regexp_matches(topic, '(?i)[-._](retry|dlt|dlq)')) r
+    WHERE r.id = d.id AND starts_with(r.topic, d.topic)
+        AND regexp_full_match(r.topic[len(d.topic) + 1:], '(?i)[-._](retry([-._]?[0-9]+[a-z]*)?|dlt|dlq)')
+        AND (step IN ('acknowledged', 'dead_lettered') AND starts_with(r.grp, d.grp)
+            OR step = 'published' AND NOT contains(lower(r.topic[len(d.topic) + 1:]), 'retry'))
+"""
+"""The lines that end the delivery `d` on a retry or dead-letter topic, whose names are guessed from that of its own."""
+
+
 def deliveries() -> str:
     """Return the query of `deliveries`: a row for each message and group.
 
@@ -236,7 +246,8 @@ def deliveries() -> str:
     return f"""
         SELECT *, greatest(receipts, acknowledgements + greatest(failures, retries)) AS attempts,
             coalesce(published.micros, first_seen) AS born,
-            acknowledgements = 0 AND dead_letters = 0 AS is_missing
+            acknowledgements = 0 AND dead_letters = 0 AND NOT (attempts > 0 AND EXISTS ({_ENDED_ELSEWHERE}))
+                AS is_missing
         FROM (
             SELECT topic, grp, id,
                 min(message_key) AS message_key, min(partition_id) AS partition_id, min(log_offset) AS log_offset,
@@ -410,8 +421,15 @@ def _overlaps(terms: CheckTerms, suspects: str) -> str:
         rivals = f"list_filter(tries, lambda b: {are_rivals} AND {condition})"
         return f"flatten(list_transform(tries, lambda a: list_transform({rivals}, lambda b: a || b)))"
 
+    # Within one process, two receipts followed by two acknowledgements are two attempts at once.
+    own = "list_filter(trail, lambda e: e.process = r.process AND e >= r AND e.event <> 'published')"
+    is_twice_at_once = """
+        list_transform(q, lambda e: e.event) = ['received', 'received', 'acknowledged', 'acknowledged']
+        AND (q[1]).micros < (q[2]).micros AND (q[2]).micros < (q[3]).micros AND (q[3]).micros < (q[4]).micros"""
+    within = f"list_filter(list_transform({receipts}, lambda r: ({own})[1:4]), lambda q: {is_twice_at_once})"
     return f"""
-        SELECT *, {pairs(f"{depth} > {terms.tolerance}")} AS sure, {pairs(f"{depth} >= -{terms.tolerance}")} AS possible
+        SELECT *, {pairs(f"{depth} > {terms.tolerance}")} || {within} AS sure,
+            {pairs(f"{depth} >= -{terms.tolerance}")} AS possible
         FROM (SELECT *, {attempts} AS tries FROM ({suspects})) t
     """
 
@@ -481,8 +499,14 @@ def line_with(source: str, **given: str) -> str:
 def _agreement(terms: CheckTerms) -> str:
     """Return an expression that is 1 if a pair was handled in the order of sending, -1 if reversed, else 0."""
     by_publisher = _precedes(terms, "earlier.sent", "later.sent") if terms.orders_by_time else "0"
+    is_reordered_by_producer = "false"
+    if terms.orders_by_time and terms.promise.order == "key":  # offsets tell only what reached the broker first
+        is_reordered_by_producer = f"""
+            earlier.sent.process = later.sent.process AND earlier.sent.micros > 0
+            AND later.sent.micros - earlier.sent.micros > {terms.tolerance}"""
     sent = f"""
-        CASE WHEN coalesce(earlier.partition_id, '') = coalesce(later.partition_id, '')
+        CASE WHEN {is_reordered_by_producer} THEN {by_publisher}
+        WHEN coalesce(earlier.partition_id, '') = coalesce(later.partition_id, '')
             AND earlier.log_offset <> later.log_offset THEN sign(later.log_offset - earlier.log_offset)
         ELSE {by_publisher} END"""
     return f"({sent}) * ({_precedes(terms, 'earlier.done', 'later.done')})"

@@ -128,7 +128,8 @@ def _detail(case: Mapping[str, Any], evidence: Sequence[LogLine], promise: Promi
             return f"{group} handled {message} after {case['other']}, which follows it in {lane}"
         return f"the logs do not tell whether {group} handled {message} and {case['other']} in the order of {lane}"
     if case["kind"] == "overlap":
-        both = " and ".join(dict.fromkeys(line.process for line in evidence))
+        processes = list(dict.fromkeys(line.process for line in evidence))
+        both = " and ".join(processes) if processes[1:] else f"two attempts in {processes[0]}"
         return f"{both} of {group} {'worked' if is_sure else 'may have worked'} on {message} at the same time"
     if case["kind"] == "duplicate":
         verb = "was given" if promise.delivery == "at-most-once" else "handled"
