@@ -19,6 +19,7 @@ from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 from causalcast.audit import InputUnusable, audit_in_session, monitor_queue, run_audit, watch
 from causalcast.audit.engine.session import spark_session
+from causalcast.audit.queues import on_spark
 from conformance.java_servers import class_path, hdfs, java_program, kafka_broker
 from harness.ports import free_address
 from harness.processes import running
@@ -330,7 +331,8 @@ def test_without_a_clock_skipped_is_told_from_waiting_and_mistakes_are_named(bro
 # ---------------------------------------------------------------------------------------------------------- HDFS
 
 
-def test_a_file_that_is_still_open_on_hdfs_is_read_to_its_visible_end(spark, tmp_path):
+def test_a_file_that_is_still_open_on_hdfs_is_read_to_its_visible_end(spark, tmp_path, monkeypatch):
+    monkeypatch.setattr(on_spark, "BY_DRIVER", 0)  # as if the file were large enough for Spark's own reader
     lines = [line(n, pod, event, n) for n in range(500) for pod, event in (("shop", "published"), ("billing", "done"))]
     lines.append(line(500, "billing", "done", 499))
     with hdfs(tmp_path) as root:

@@ -97,8 +97,9 @@ def test_spark_finds_it_in_rows_of_any_order(spark: SparkSession, limits, seed: 
 
 
 @pytest.mark.thorough
-def test_both_engines_write_the_same_on_files_in_pieces(spark: SparkSession, tmp_path: Path, limits) -> None:
+def test_both_engines_write_the_same_on_files_in_pieces(afar: SparkSession, tmp_path: Path, limits) -> None:
     limits(reader, SPAN_BYTES=20_000)
+    limits(stages, BUCKET_ROWS=300)
     _, logged = faulty_run(random.Random(0), Setting())
     logs = write(tmp_path / "logs" / "all.log", json_lines(logged[:99]) + '{"torn\n' + json_lines(logged[99:]))
     mapped = Setting().mapping(grace=None)

@@ -86,6 +86,11 @@ class Connector:
         with os_errors():
             self._system.delete(self._path(path), False)
 
+    def is_open(self, path: str) -> bool:
+        """Return whether a writer still has a file open."""
+        with os_errors():
+            return self._is_hdfs and not self._system.isFileClosed(self._path(path))
+
     def _info(self, path: str, status: Any) -> fs.FileInfo:
         if status.isDirectory():
             return fs.FileInfo(path, fs.FileType.Directory)

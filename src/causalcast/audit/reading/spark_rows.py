@@ -72,7 +72,7 @@ def tasks(session: SparkSession, files: Sequence[File]) -> Numbered:
 def is_fetchable(file: File, columns: pa.Schema | None) -> bool:
     """Return whether Spark would read a file as the audit does. `columns` are those of Parquet; lines have none."""
     name = posixpath.basename(file.path)
-    if not storage.is_remote(file.path):
+    if not storage.is_remote(file.path) or storage.is_being_written(file.path):
         return False
     if _HIDDEN.fullmatch(name) or _CODECS.get(posixpath.splitext(name)[1], "") != file.compression:
         return False

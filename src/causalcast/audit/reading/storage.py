@@ -95,6 +95,14 @@ def by_connector(path: str) -> bool:
         return True
 
 
+def is_being_written(path: str) -> bool:
+    """Return whether a file is still open on HDFS. Spark's own readers would stop at its listed length."""
+    if not (is_remote(path) and by_connector(path)):
+        return False
+    system, inner = _locate(path)
+    return bool(getattr(system, "is_open", lambda _: False)(inner))
+
+
 def local_path(source: str | Path) -> Path:
     """Return a path or a `file://` URI as a path."""
     found = _URI.match(str(source))
