@@ -57,7 +57,7 @@ def simulate(seed: int, fault: str | None) -> PlantedRun:
     until = since + 80 / rate if fault in ("burst", "partition") else seconds + _BEFORE
     partition = chance.randrange(PARTITIONS) if fault in ("partition", "stuck") else None
     quirks: dict[str, tuple[float, float, float]] = {}
-    rows = []
+    rows: list[dict[str, Any]] = []
     lost = []
 
     def log(process: str, event: str, time: float, message: dict[str, Any]) -> None:
@@ -66,9 +66,9 @@ def simulate(seed: int, fault: str | None) -> PlantedRun:
         if opens <= time <= closes:
             rows.append(message | {"process": process, "event": event, "time": round((_START + time + skew) * 1000)})
 
-    now = -_BEFORE
+    now = float(-_BEFORE)
     while (now := now + chance.expovariate(rate)) < seconds:
-        message = {"id": f"m{now:.6f}", "topic": "orders", "partition": chance.randrange(PARTITIONS)}
+        message: dict[str, Any] = {"id": f"m{now:.6f}", "topic": "orders", "partition": chance.randrange(PARTITIONS)}
         log("shop", "published", now, message)
         if fault and since <= now < until and partition in (None, message["partition"]):
             lost.append(now)
