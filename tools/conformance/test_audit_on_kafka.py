@@ -286,7 +286,7 @@ def incidents(broker, tmp_path_factory):
     until(has_skipped)
     running_topics = [topic for topic in PLAIN + ATOMIC if topic != "stopped"]
     with pod(2):
-        until(lambda: has_caught_up(running_topics))
+        until(lambda: has_caught_up(["rebalance"]))
         with pod(3):
             publish("c")
             until(lambda: has_caught_up(running_topics) and {"c-46", "c-47"} <= billed(logs, "killed"))
