@@ -163,3 +163,20 @@ def test_a_place_is_read_at_its_nearest_holder_and_a_full_link_shows_in_info():
         assert [each["site"] for each in links if each["queued_bytes"] > 10**5 and each["round_trip_ms"] > 200] == [
             "tokyo"
         ]
+
+
+def test_an_exact_check_and_set_takes_three_round_trips():
+    async def scenario():
+        loop = asyncio.get_running_loop()
+        async with client_of("tokyo") as client, client.pipeline() as transaction:
+            await client.set("k", 1)
+            began = loop.time()
+            await transaction.watch("k")
+            value = await transaction.get("k")
+            transaction.multi()
+            transaction.set("k", value + b"0")
+            assert await transaction.execute() == [True]
+            return loop.time() - began
+
+    with far_tokyo("--exact", ALL, mbit=100) as cluster:
+        assert round(cluster.run(scenario()) / 0.22) == 3

@@ -119,11 +119,16 @@ class HomeForwarding:
         # A closed socket looks like a half-closed one, so the end of the input ends a pop.
         return Wait(partial(self._send_with_pipeline, client, request, sources), finite=not is_pop)
 
+    def checks_versions(self, home: str) -> bool:
+        """Return whether a home's leader checks a WATCH by versions, and so sees the writes that this site lacks."""
+        terms = self._directory.current.get(home)
+        return terms is not None and not terms.single and self.takes_versions.get(terms.log.promised.site, False)
+
     def _watched_versions(self, client: Client, home: str) -> dict[Name, bytes]:
         """Return a `KeyVersion` of each watched key of a home with several sites, if its leader takes these."""
-        terms = self._directory.current.get(home)
-        if terms is None or terms.single or not self.takes_versions.get(terms.log.promised.site):
+        if not self.checks_versions(home):
             return {}
+        terms = self._directory.current[home]
         return {
             name: KeyVersion(terms.log.id, terms.log.applied, phase).dump()
             for name, phase in client.watched.items()

@@ -75,7 +75,7 @@ class Homes:
         self.asking = HomeAsking(core, runner, self.directory, self._direct, self._pending, self.serving, self.pacing)
         self.forwarding = HomeForwarding(core, runner, places, self.directory, remote, self.asking)
         self.router = HomeRouter(core.name, self.directory, self.serving, self.forwarding)
-        self.exact_reads = ExactReads(core, runner, self.directory, remote.scripts)
+        self.exact_reads = ExactReads(core, runner, self.directory, remote.scripts, self.forwarding.checks_versions)
         self.handover = HomeHandover(core, self.witnesses, self.directory, partial(self.advance, forced=True))
         self.contention = Contention(core, places, self.directory)
         self.key_uses = KeyUses(places)

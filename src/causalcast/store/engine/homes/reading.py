@@ -36,6 +36,8 @@ from causalcast.store.table import find
 from causalcast.waiting import POLL_S
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.store.engine.client import Block, Client
     from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.homes.directory import HomeDirectory
@@ -69,7 +71,14 @@ def _sorts_by_other_keys(entry: Command, args: Arguments) -> bool:
 class ExactReads:
     """The barriers of one site, and its answers to those of other sites."""
 
-    def __init__(self, core: SiteCore, runner: CommandRunner, directory: HomeDirectory, scripts: Scripts) -> None:
+    def __init__(
+        self,
+        core: SiteCore,
+        runner: CommandRunner,
+        directory: HomeDirectory,
+        scripts: Scripts,
+        checks_versions: Callable[[str], bool],
+    ) -> None:
         self._runner = runner
         self._sites = core.sites
         self._config = core.config
@@ -78,6 +87,7 @@ class ExactReads:
         self._statistics = core.statistics
         self._directory = directory
         self._scripts = scripts
+        self._checks_versions = checks_versions
         self.barriers: set[asyncio.Task[str]] = set()
         """The tasks of the barriers. Each gives the reason why it has failed, or an empty text."""
         self._next: asyncio.Task[str] | None = None
@@ -113,7 +123,9 @@ class ExactReads:
         directory = self._directory
         home = directory.exact_home
         if entry.name == "exec" and any(directory.of(key_of(name)) == home for name in client.watched):
-            return True
+            is_checked_by_leader = home and home in directory.written_homes(steps) and self._checks_versions(home)
+            if not is_checked_by_leader:
+                return True
         is_read = False
         for each, args in steps:
             if each.name.startswith("evalsha") and not self._scripts.is_cached(args[1].lower()):
