@@ -107,7 +107,7 @@ def test_clients_of_sentinel_move_on_when_their_site_is_killed(tmp_path):
     with Cluster(tmp_path, direct=True) as cluster, contextlib.ExitStack() as stack:
         ports = [cluster.add(name).port for name in ("paris", "london", "tokyo")]
         programs = [stack.enter_context(Program(tmp_path, "sentinel", each, *ports)) for each in ("ioredis", "redis")]
-        client = Sentinel([("127.0.0.1", port) for port in ports]).master_for("mymaster")
+        client = Sentinel([("127.0.0.1", port) for port in ports]).master_for("this-site")
         living = {site.name: site for site in cluster.sites}
         for count in (1, 2, 3):
             assert client.incr("redis-py") == count

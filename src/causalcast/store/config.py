@@ -170,7 +170,7 @@ class Config:
     min_replicas_to_write: int = _setting(0, _number(0))
     """Writes get `-NOREPLICAS` while fewer other sites than this are connected."""
     notify_keyspace_events: str = _setting("", _events)
-    """Which keyspace notifications are published, in Redis's letters. Give all sites the same value."""
+    """Which keyspace notifications are published, in Redis's letters. One site's value holds for all sites' writes."""
     tracking_table_max_keys: int = _setting(1_000_000, _number(0, INT_MAX))
     """The most keys that are tracked for client-side caches."""
     slowlog_log_slower_than: int = _setting(10_000, _number(-1, INT_MAX))

@@ -263,6 +263,8 @@ class Announcement(msgspec.Struct, array_like=True, gc=False):
     is_ending: bool = False
     """The run is being stopped, and will not hear what others say from now on."""
     sentinel: SentinelState | None = None
+    events: str | None = None
+    """The site's `notify-keyspace-events`; `None` if this announcement does not say."""
 
 
 class Echo(_Operation, tag=5):

@@ -63,9 +63,10 @@ def test_a_client_of_sentinel_moves_on_when_its_site_ends(tmp_path, protocol):
         await clock.until(sites.engine("tokyo").core.neighbours.reachable)
         assert (await tokyo("sentinel sentinels shop"))[0][2:6] == ["ip", "127.0.0.1", "port", str(addresses[0][1])]
         await sites.stop("paris")
+        await clock.until(lambda: not sites.engine("tokyo").sites.connected())
         assert (await master.incr("n"), (await master.info("causal"))["site"]) == (2, "tokyo")
         await tokyo("config set sentinel-announce [2001:db8::1]:6380")
-        assert await tokyo("sentinel get-master-addr-by-name any") == ["2001:db8::1", "6380"]
+        assert await tokyo("sentinel get-master-addr-by-name this-site") == ["2001:db8::1", "6380"]
         for each in (master, replica, *sentinel.sentinels):
             await each.aclose()
 
@@ -120,6 +121,19 @@ def test_a_site_closes_the_connections_that_a_pool_of_jedis_has_left_behind(tmp_
     run(tmp_path, scenario)
 
 
+@pytest.mark.parametrize("library", ["", "jedis", "redisson"])
+def test_all_sites_give_every_library_one_answer_but_for_their_own_name(tmp_path, library):
+    async def scenario(sites):
+        await asyncio.sleep(1)
+        for name, port in sites.ports.items():
+            line = await sites.dial(name)
+            await line(f"client setinfo lib-name '{library}'")
+            assert (await line("sentinel get-master-addr-by-name mymaster"))[1] == str(sites.ports["paris"])
+            assert (await line("sentinel get-master-addr-by-name this-site"))[1] == str(port)
+
+    run(tmp_path, scenario, THREE)
+
+
 def test_one_cut_link_moves_no_follower(tmp_path):
     async def scenario(sites):
         await asyncio.sleep(1)
@@ -167,7 +181,7 @@ def test_a_subscriber_of_a_pattern_hears_of_a_loss_and_no_order_to_move(tmp_path
         while (message := await lettuce.read())[0] != "pong":
             heard.append(message[2:])
         losses = [text for channel, text in heard if channel == "+sdown"]
-        assert any(text.endswith(f"@ mymaster 127.0.0.1 {sites.ports['london']}") for text in losses)
+        assert any(text.endswith(f"@ mymaster 127.0.0.1 {sites.ports['paris']}") for text in losses)
         switches = [text for channel, text in heard if channel == "+switch-master"]
         assert switches == [f"tokyo 127.0.0.1 {sites.ports['tokyo']} 127.0.0.1 {sites.ports['paris']}"]
 

@@ -37,6 +37,18 @@ def test_a_pipeline_for_one_home_takes_one_round_trip(tmp_path):
         assert time.monotonic() - began < 3 * ROUND_TRIP_S
 
 
+def test_a_pipeline_without_replies_takes_one_round_trip_too(tmp_path):
+    @at_two_sites(tmp_path)
+    async def _(sites):
+        tokyo = await sites.dial("tokyo")
+        await tokyo("del q")
+        began = time.monotonic()
+        for line in ("client reply off", *["incr q"] * 100):
+            tokyo.send(line)
+        assert await tokyo.pipeline("client reply on", "get q") == ["OK", "100"]
+        assert time.monotonic() - began < 3 * ROUND_TRIP_S
+
+
 @pytest.mark.parametrize("home", ["whole runs", "short runs", "first release"])
 def test_any_pipeline_gives_the_replies_that_it_gives_at_the_home(tmp_path, monkeypatch, limits, home):
     if home == "short runs":

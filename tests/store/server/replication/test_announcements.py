@@ -12,6 +12,7 @@ from causalcast.store.engine.homes import contention
 from causalcast.store.engine.homes.library_homes import PATTERNS, advice
 from causalcast.store.patterns import matcher
 from harness.processes import ROOT
+from tests import clock
 from tests.store.server.nearby import run
 from tests.store.world import World
 
@@ -123,3 +124,19 @@ def test_no_two_libraries_claim_a_key():
         own = set(patterns) - {"lock:*"}  # many programs name their locks so
         assert {advice(each.replace("*", "x").encode()) for each in own} == {f"--home-for {library}"}
     assert advice(b"lock:17") == "--home 'lock:*'"
+
+
+def test_one_sites_setting_and_subscribers_count_at_all_sites(tmp_path):
+    async def scenario(sites):
+        paris, tokyo, listener = await sites.dial("paris"), await sites.dial("tokyo"), await sites.dial("tokyo")
+        await tokyo("config set notify-keyspace-events Eg")
+        await listener("subscribe __keyevent@0__:del")
+        await paris.until("publish __keyevent@0__:del sent", 1)
+        await paris.pipeline("set session 1", "del session")
+        while (heard := (await listener.read())[2]) == "sent":
+            pass
+        assert heard == "session"
+        await tokyo("config set notify-keyspace-events ''")
+        await clock.until(lambda: not sites.engine("paris").pubsub.events)
+
+    run(tmp_path, scenario)

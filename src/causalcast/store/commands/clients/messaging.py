@@ -59,8 +59,7 @@ def _unsubscribe(client: Client, args: Arguments, kind: int) -> Reply:
 def _publish(client: Client, args: Arguments, sharded: bool) -> Reply:
     pubsub = client.engine.pubsub
     publish = Publish(args[1], args[2], sharded)
-    here = pubsub.publish(publish)
-    return here + pubsub.receivers_elsewhere(publish) if client.engine.homes.directory.exact_home else here
+    return pubsub.publish(publish) + pubsub.receivers_elsewhere(publish)
 
 
 @command("pubsub|channels", -2, "pubsub", NO_KEYS, kind=CHANNEL)

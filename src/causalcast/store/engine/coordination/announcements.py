@@ -1,10 +1,10 @@
 """This module sends and takes what sites tell each other beside their data.
 
-An announcement has a site's subscribers, the keys that it uses or contends for, and its address for clients. None of it
-is stored. An announcement carries only changes, and names the run of its author, which is one process. A site that
-hears of a new run forgets what that author has said before, and says all of its own again, since a new process knows
-nothing. Delivery is reliable and in order, so nothing else needs repeating. Sites of the first release ignore
-announcements.
+An announcement has a site's subscribers, the keys that it uses or contends for, its address for clients, and the
+keyspace events that it wants. None of it is stored. An announcement carries only changes, and names the run of its
+author, which is one process. A site that hears of a new run forgets what that author has said before, and says all of
+its own again, since a new process knows nothing. Delivery is reliable and in order, so nothing else needs repeating.
+Sites of the first release ignore announcements.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from causalcast.store.data.operations import Announcement, Echo, SentinelState
 from causalcast.store.engine.group.neighbours import NeighbourSite, split_address
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.store.engine.coordination.sentinel import Sentinel
     from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.homes.contention import Contention
@@ -44,6 +46,7 @@ class Announcements:
         eviction: KeyEviction,
         contention: Contention,
         sentinel: Sentinel,
+        configure: Callable[[], None],
     ) -> None:
         self._replica = core.replica
         self._sites = core.sites
@@ -55,6 +58,9 @@ class Announcements:
         self._eviction = eviction
         self._contention = contention
         self._sentinel = sentinel
+        self._configure = configure
+        self._events = ""
+        """The `notify-keyspace-events` in the last announcement."""
         self._reached: list[str] = []
         """The sites that were connected at the last tick."""
         self._sentinel_state: SentinelState | None = None
@@ -77,6 +83,7 @@ class Announcements:
     def hear(self, origin: str, announcement: Announcement) -> None:
         """Take another site's announcement."""
         neighbour = self._neighbours.by_identity.get(origin)
+        events_before = neighbour.events if neighbour else ""
         if neighbour is None or neighbour.run != announcement.run:
             neighbour = NeighbourSite(announcement.run)
             self._neighbours.by_identity[origin] = neighbour
@@ -85,6 +92,10 @@ class Announcements:
         neighbour.address = announcement.address
         neighbour.is_ending |= announcement.is_ending
         neighbour.may_have_ended = False
+        if announcement.events is not None:
+            neighbour.events = announcement.events
+        if neighbour.events != events_before:
+            self._configure()
         if announcement.sentinel and announcement.sentinel != neighbour.sentinel:
             neighbour.sentinel = announcement.sentinel
             if self._run_id not in neighbour.sentinel.reached_runs:  # it may wait for a sign of life
@@ -106,6 +117,7 @@ class Announcements:
             self._follow_links(connected)
         for former in self._neighbours.by_identity.keys() - others:
             del self._neighbours.by_identity[former]
+            self._configure()
         if not (connected and self._sites.has_room()):
             return
         address = self._own_address(site_address)
@@ -114,11 +126,15 @@ class Announcements:
         used = self._eviction.report()
         state = self._sentinel.state(connected)
         has_news = subscribers or contended or used or address != self._address or state != self._sentinel_state
-        if has_news:
+        events = self._config.notify_keyspace_events
+        if has_news or events != self._events:
+            self._events = events
             self._address = address
             self._sentinel_state = state
             self._writer.make_way()
-            announcement = Announcement(self._run_id, address, subscribers, contended, used, sentinel=state)
+            announcement = Announcement(
+                self._run_id, address, subscribers, contended, used, sentinel=state, events=events
+            )
             self._replica.emit(Echo("", 0, announcement))
 
     def _follow_links(self, connected: list[str]) -> None:

@@ -1,16 +1,16 @@
 """A site as its own Sentinel. Every site takes writes, so any site that serves can be named as the master.
 
-Which site is named depends on the name that a client asks for, and on the client:
+Which site is named depends only on the name that a client asks for:
 
-| name | client | the master |
-|---|---|---|
-| that of a site | any | that site, or the *senior* site while it is away |
-| any other | Jedis, or one at Sentinel's port | the senior site |
-| any other | any other | the site that is asked |
+| name | the master |
+|---|---|
+| that of a site | that site, or the *senior* site while it is away |
+| `this-site` | the site that is asked |
+| any other | the senior site |
 
-The last row serves clients that ask their sentinels in turn, and so find the first that lives. The other rows serve
-clients that follow whichever sentinel has spoken last, so all sites must give the same answer. The senior site is the
-one that has served for longest. It changes only when it is lost, not when another site stops or comes back.
+Many clients follow whichever sentinel has spoken last, and not all say which library they are. So all sites give the
+same answer, but for the one name that serves clients which ask their sentinels in turn. The senior site is the one
+that has served for longest. It changes only when it is lost, not when another site stops or comes back.
 
 A Sentinel closes the connections of a master that it demotes, and `JedisSentinelPool` relies on that: the pool keeps a
 connection that is in use while it moves. So a site that is no longer named closes those connections too. Otherwise one
@@ -42,6 +42,8 @@ INTRODUCTION_MS: Final = 5000
 """For so long after its start, a site waits for the announcements of the connected sites before it names another."""
 MOVING_MS: Final = 1000
 """For so long after a site has named another, Jedis may finish its commands there and close its idle connections."""
+ASKED_SITE: Final = b"this-site"
+"""The name under which each site names itself."""
 _SWITCH: Final = b"+switch-master"
 _DOWN: Final = b"+sdown"
 
@@ -97,17 +99,17 @@ class Sentinel:
     def names(self) -> list[bytes]:
         """Return the names that SENTINEL MASTERS lists."""
         configured = self._config.sentinel_masters.encode("latin-1", "replace").split()
-        return list(dict.fromkeys([*configured, *self._site_names()]))
+        return list(dict.fromkeys([*configured, *self._site_names(), ASKED_SITE]))
 
     def address(self, client: Client, name: bytes) -> list[bytes]:
         """Return the host and port of a master. Raises `ReplyError` while this site cannot tell."""
-        master = self._present_master(client, name)
+        master = self._present_master(name)
         self._asked[client.id] = name
         return self._address_of(master, client)
 
     def master(self, client: Client, name: bytes) -> dict[bytes, bytes]:
         """Return the state of a master. Raises `ReplyError` while this site cannot tell."""
-        master = self._present_master(client, name)
+        master = self._present_master(name)
         return _instance(name, self._address_of(master, client), master.run, b"master") | {
             b"role-reported": b"master",
             b"config-epoch": b"0",
@@ -118,7 +120,7 @@ class Sentinel:
 
     def masters(self, client: Client) -> list[dict[bytes, bytes]]:
         """Return the states of the masters that this site can tell."""
-        return [self.master(client, name) for name in self.names() if self._can_tell(client, name)]
+        return [self.master(client, name) for name in self.names() if self._can_tell(name)]
 
     def others(self, client: Client) -> list[dict[bytes, bytes]]:
         """Return the states of the other sentinels: the sites that can be reached, at the same kind of port."""
@@ -158,7 +160,7 @@ class Sentinel:
             for client, _ in self._subscribers(_SWITCH)
             if _is_jedis(client)
             and client.id in self._asked
-            and self._master_among(others, client, self._asked[client.id]) == self._own
+            and self._master_among(others, self._asked[client.id]) == self._own
         }
 
     def _close_left_connections(self, clients: dict[int, Client]) -> None:
@@ -198,28 +200,25 @@ class Sentinel:
     def _site_names(self) -> list[bytes]:
         return sorted({self._own.name, *(member_name(each).encode() for each in self._sites.others())})
 
-    def _follows_all_sentinels(self, client: Client) -> bool:
-        return self.is_at_own_port(client) or _is_jedis(client)
+    def _is_agreed(self, name: bytes) -> bool:
+        """Return whether all sites must name the same master for this name."""
+        return name != ASKED_SITE or name in self._site_names()
 
-    def _is_agreed(self, client: Client, name: bytes) -> bool:
-        """Return whether all sites must name the same master to this client."""
-        return name in self._site_names() or self._follows_all_sentinels(client)
-
-    def _can_tell(self, client: Client, name: bytes) -> bool:
+    def _can_tell(self, name: bytes) -> bool:
         is_new = self._replica.now - self._own.serving_since_ms < INTRODUCTION_MS
         # What a site has announced before it heard of this run may be as old as this site's absence.
         current = [site for site in self._neighbours.reachable() if self._own.run in site.sentinel.reached_runs]
         knows_all = len(current) == len(self._sites.connected())
-        return knows_all or not is_new or not self._is_agreed(client, name)
+        return knows_all or not is_new or not self._is_agreed(name)
 
-    def _present_master(self, client: Client, name: bytes) -> _Nominee:
-        if not self._can_tell(client, name):
+    def _present_master(self, name: bytes) -> _Nominee:
+        if not self._can_tell(name):
             raise ReplyError("IDONTKNOW this site has not heard from all others yet; ask another, or again")
-        return self._master_among(self._serving_sites(self._sites.connected()), client, name)
+        return self._master_among(self._serving_sites(self._sites.connected()), name)
 
-    def _master_among(self, others: list[_Nominee], client: Client, name: bytes) -> _Nominee:
+    def _master_among(self, others: list[_Nominee], name: bytes) -> _Nominee:
         """Return the master by the table above, if these other sites serve."""
-        if not self._is_agreed(client, name):
+        if not self._is_agreed(name):
             return self._own
         sites = [self._own, *others]
         return min([site for site in sites if site.name == name] or sites)
@@ -245,20 +244,15 @@ class Sentinel:
         """Yield the texts of `+sdown`, upon which Lettuce and node-redis ask their sentinels again."""
         for site in lost:
             for name in self.names():
-                master = self._address_of(self._master_among(after, client, name), client)
+                master = self._address_of(self._master_among(after, name), client)
                 yield b" ".join([b"sentinel", site.run.encode(), *_parts(site.address), b"@", name, *master])
 
     def _switches(self, client: Client, before: list[_Nominee], after: list[_Nominee]) -> Iterator[bytes]:
         """Yield the texts of `+switch-master`, upon which Jedis moves without asking."""
         asked = self._asked.get(client.id)
-        lost = [site for site in before if site not in after]
         for name in dict.fromkeys([*self.names(), *filter(None, [asked])]):
-            old = self._master_among(before, client, name)
-            new = self._master_among(after, client, name)
-            # Jedis before 4.4 does not name itself. It asks and subscribes on one connection, and may be at any site.
-            if lost and name == asked and not self._is_agreed(client, name):
-                old = lost[0]
-                new = min([self._own, *after])
+            old = self._master_among(before, name)
+            new = self._master_among(after, name)
             if old.name != new.name or old.address != new.address:
                 yield b" ".join([name, *self._address_of(old, client), *self._address_of(new, client)])
 

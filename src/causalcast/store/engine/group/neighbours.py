@@ -26,6 +26,8 @@ class NeighbourSite:
         """Where clients reach the site; empty if the clients of other sites cannot."""
         self.subscribers: tuple[dict[bytes, int], ...] = ({}, {}, {})
         """The numbers of subscribers by channel, by pattern and by shard channel."""
+        self.events = ""
+        """The site's `notify-keyspace-events`."""
         self.is_ending = False
         """The site has said that it is being stopped."""
         self.sentinel = SentinelState()

@@ -151,6 +151,16 @@ class PubSub:
         self.due: list[tuple[Client, Push]] = []
         """The messages that the `SiteWriter` hands to their subscribers at the end of the step."""
         self.outbox = Outbox(replica)
+        self.events = ""
+        """The letters of the keyspace events that this site publishes."""
+
+    def update_events(self) -> None:
+        """Compute `events` from the settings of all sites, since any site may run a write that a subscriber awaits.
+
+        A miss is no write, and stays at its own site.
+        """
+        elsewhere = "".join(site.events for site in self._neighbours.by_identity.values()).replace("m", "")
+        self.events = "".join(dict.fromkeys(self._config.notify_keyspace_events + elsewhere))
 
     def stats_fields(self) -> dict[str, int]:
         """Return for INFO how many channels and patterns have subscribers at this site."""
@@ -192,6 +202,8 @@ class PubSub:
     def receivers_elsewhere(self, publish: Publish) -> int:
         """Return how many receivers a message has at the other sites that can be reached, as these have announced."""
         count = 0
+        if not any(any(site.subscribers) for site in self._neighbours.by_identity.values()):
+            return count  # it costs more to find out which sites can be reached
         for site in self._neighbours.reachable():
             count += site.subscribers[SHARD if publish.sharded else CHANNEL].get(publish.channel, 0)
             for pattern, subscribers in () if publish.sharded else site.subscribers[PATTERN].items():
@@ -226,8 +238,8 @@ class PubSub:
         return len(self.due) - before
 
     def notify(self, database: int, category: str, event: str, key: bytes) -> None:
-        """Publish a keyspace event, if this site's `notify-keyspace-events` asks for it."""
-        wanted = self._config.notify_keyspace_events
+        """Publish a keyspace event, if some site's `notify-keyspace-events` asks for it."""
+        wanted = self.events
         send = self.deliver if category == "m" else self.publish  # a read sends nothing to other sites
         # The write is done; a notification that no longer fits its message must not make it look refused.
         with contextlib.suppress(TooLargeError):

@@ -9,6 +9,7 @@ suits the homes of the first release, which answer only the first command.
 from __future__ import annotations
 
 import itertools
+import math
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from causalcast.store.data.operations import Forward
@@ -94,7 +95,7 @@ class Requests:
         `belongs` gets a command or transaction. If it returns `None`, that goes along only if a later one does.
         """
         request.more = []
-        if client.muted:
+        if 0 < client.muted < math.inf:  # CLIENT REPLY SKIP leaves out one reply, and these would be joined
             return
         room = min(MAX_REQUEST_BYTES, self._replica.value_limit) - size_of([*request.commands, list(sources.values())])
         pipeline = itertools.islice(client.pipeline(MAX_REQUEST_BYTES), MAX_REQUEST_COMMANDS)

@@ -16,6 +16,7 @@ from causalcast.store.engine.client import Client, Wait
 from causalcast.store.engine.remote.pops import undoing
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError, shown
 from causalcast.store.resp import encode
+from causalcast.waiting import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -110,10 +111,9 @@ class Taking:
         client = Client(self._runner, User(b"returning", _EVERY_RIGHT), database)
         client.id = next(self._runner.client_ids)
         client.awaits_every_answer = True
-        pause_s = FIRST_RETRY_S
+        backoff = Backoff(FIRST_RETRY_S, MAX_RETRY_S)
         while (reply := await self._execute(client, args)).startswith(_PASSING) and b"may have run" not in reply:
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, MAX_RETRY_S)
+            await backoff.pause()
         if reply.startswith(b":"):
             self._statistics.events["returned_pops"] += 1
         else:
