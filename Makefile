@@ -55,6 +55,7 @@ chaos: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java compile ## Members 
 	@$(BIN)/python -m chaos.upgrade --seconds $$(( ($(SECONDS) + 9) / 10 ))
 	@$(BIN)/python -m chaos.rollbacks --seconds $(SECONDS)
 	@$(BIN)/python -m chaos.damage
+	@$(BIN)/python -m chaos.full_links
 
 fuzz: $(VENV)/.has-dev ## Coverage-guided fuzzing of what members read from the network and of RDB files, SECONDS=60 for each of five targets
 	@$(BIN)/python -m fuzz --seconds $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
