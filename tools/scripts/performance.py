@@ -15,6 +15,12 @@ PAGE = "reference/performance.md"
 RESULTS = DOCS.parent / "tools" / "benchmarks" / "results"
 
 HEADINGS = {
+    # Long links
+    "redis_seconds": "Redis (s)",
+    "times_redis": "Times Redis",
+    "bytes_over_needed": "Bytes over those needed",
+    "round_trips": "Round trips",
+    "usual_ms": "Usually (ms)",
     # Delivery and groups
     "us_per_delivery": "CPU for a delivery (µs)",
     "cpu_us_a_delivery": "CPU for a delivery (µs)",

@@ -1,0 +1,212 @@
+"""Three sites on long links, beside a Redis primary with two replicas on the same links.
+
+Paris and London are 10 ms apart, and Tokyo is 220 ms from both. Every link has 100 Mbit/s. The processes are real, and
+so is TCP, see `harness.wide_area`. Values do not compress, and both servers sync every write. The figures are wall
+times, since the links are what is measured. Without root, the benchmark says so and measures nothing.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import random
+import statistics
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from benchmarks.report import Case, write
+from causalcast.waiting import block_until
+from harness.processes import RunError, SyncChild
+from harness.wide_area import WideArea, isolate
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+ROUND_TRIP_S: Final = 0.22
+ROUND_TRIPS_S: Final = {("paris", "london"): 0.01, ("paris", "tokyo"): ROUND_TRIP_S, ("london", "tokyo"): ROUND_TRIP_S}
+MBIT: Final = 100
+VALUE_BYTES: Final = 10_000
+PIPELINE: Final = 20
+LARGE_WRITE_BYTES: Final = 3_000_000
+PATIENCE_S: Final = 180
+_noise: Final = random.Random(1).randbytes
+
+
+class FarServers:
+    """The servers of one kind, one on each machine."""
+
+    def __init__(self, network: WideArea, folder: Path, options: tuple[str, ...] | None) -> None:
+        """`options` are those of the sites; `None` stands for Redis."""
+        self.network = network
+        self._folder = folder
+        self._options = options
+        self._processes: dict[str, SyncChild] = {}
+
+    def start(self, name: str) -> None:
+        """Start the server of a machine. All but the one in Paris join there."""
+        paris = self.network.address("paris")
+        (self._folder / name).mkdir(exist_ok=True)
+        socket = str(self._folder / f"{name}.socket")
+        if self._options is None:
+            line = ["redis-server", "--unixsocket", socket, "--dir", name, "--protected-mode", "no"]
+            line += ["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]
+            line += [] if name == "paris" else ["--replicaof", paris, "6379"]
+        else:
+            line = [sys.executable, "-m", "causalcast", "store", name, f"--unixsocket={socket}", *self._options]
+            line += [f"--listen={self.network.address(name)}:7400", f"--journal={name}/journal"]
+            line += [] if name == "paris" else [f"--join={paris}:7400"]
+        self._processes[name] = self.network.start(name, line, self._folder)
+
+    def kill(self, name: str) -> None:
+        """End a server as `kill -9` does."""
+        self._processes[name].kill()
+        self._processes[name].wait()
+
+    def client(self, name: str) -> redis.Redis:
+        """Return a client that repeats nothing."""
+        return redis.Redis(
+            unix_socket_path=str(self._folder / f"{name}.socket"),
+            socket_timeout=PATIENCE_S,
+            retry=Retry(NoBackoff(), 0),
+        )
+
+    def await_mark(self, name: str, mark: str) -> None:
+        """Wait until a server has the `mark` that Paris wrote last. Raises `RunError`."""
+        client = self.client(name)
+
+        def has_mark() -> bool:
+            with contextlib.suppress(redis.RedisError):
+                return client.get("mark") == mark.encode()
+            return False
+
+        if not block_until(has_mark, deadline=time.monotonic() + PATIENCE_S):
+            raise RunError(f"{name} lacks {mark!r}: {(self._folder / f'{name}.log').read_text()[-2000:]}")
+
+    def carried_to(self, receiver: str) -> int:
+        """Return the bytes that have come to a machine so far."""
+        return sum(self.network.carried(each, receiver) for each in {"paris", "london", "tokyo"} - {receiver})
+
+
+@contextlib.contextmanager
+def _servers(options: tuple[str, ...] | None, *others: str) -> Iterator[FarServers]:
+    with tempfile.TemporaryDirectory() as folder, WideArea(ROUND_TRIPS_S, MBIT) as network:
+        servers = FarServers(network, Path(folder), options)
+        servers.start("paris")
+
+        def has_written() -> bool:
+            with contextlib.suppress(redis.RedisError):
+                return bool(servers.client("paris").set("mark", "start"))
+            return False
+
+        block_until(has_written, deadline=time.monotonic() + PATIENCE_S)
+        for name in others:
+            servers.start(name)
+            servers.await_mark(name, "start")
+        yield servers
+
+
+def _bulk(options: tuple[str, ...] | None, megabytes: float) -> dict[str, tuple[float, float]]:
+    """Return, for each way in which Tokyo gets a load, the seconds and the bytes that it took over those needed."""
+    figures = {}
+    with _servers(options, "london") as servers:
+        paris = servers.client("paris")
+        for way in ("join", "live", "catch-up"):
+            if way == "catch-up":
+                servers.kill("tokyo")
+            before = servers.carried_to("tokyo")
+            began = time.monotonic()
+            for first in range(0, int(megabytes * 1e6 / VALUE_BYTES), PIPELINE):
+                pipeline = paris.pipeline(transaction=False)
+                for number in range(first, first + PIPELINE):
+                    pipeline.set(f"key:{number}", _noise(VALUE_BYTES))
+                pipeline.execute()
+            paris.set("mark", way)
+            if way != "live":
+                servers.await_mark("london", way)
+                began = time.monotonic()
+                servers.start("tokyo")
+            servers.await_mark("tokyo", way)
+            seconds = time.monotonic() - began
+            time.sleep(4)  # for what still travels a second time
+            figures[way] = seconds, (servers.carried_to("tokyo") - before) / (megabytes * 1e6)
+    return figures
+
+
+def _median_s(step: Callable[[], object], times: int) -> float:
+    seconds = []
+    for _ in range(times):
+        began = time.monotonic()
+        step()
+        seconds.append(time.monotonic() - began)
+    return statistics.median(seconds)
+
+
+def _exact() -> list[Case]:
+    """Measure the requests to an exact store whose leader is Paris."""
+    with _servers(
+        ("--exact", "paris,london,tokyo", "--free", "visits", "--free", "mark"), "london", "tokyo"
+    ) as servers:
+        tokyo = servers.client("tokyo")
+        london = servers.client("london")
+        block_until(lambda: tokyo.info("causal")["homes_settled"], deadline=time.monotonic() + PATIENCE_S)
+
+        def watched_write() -> None:
+            with tokyo.pipeline() as pipeline:
+                pipeline.watch("exact:watched")  # type: ignore[no-untyped-call]
+                pipeline.get("exact:watched")
+                pipeline.multi()
+                pipeline.set("exact:watched", 1)
+                pipeline.execute()
+
+        def exact_write_s() -> float:
+            """Return the median time of London's exact write, each of which follows a write of Tokyo."""
+            seconds = []
+            for _ in range(30):
+                tokyo.incr("visits")
+                time.sleep(0.1)
+                seconds.append(_median_s(lambda: london.incr("exact:count"), 1))
+            return statistics.median(seconds)
+
+        cases = [Case("exact WATCH, GET, MULTI", {"round_trips": _median_s(watched_write, 5) / ROUND_TRIP_S})]
+        before = servers.network.carried("tokyo", "paris") + servers.network.carried("tokyo", "london")
+        with contextlib.suppress(redis.RedisError):
+            tokyo.set("exact:large", _noise(LARGE_WRITE_BYTES))
+        time.sleep(4)
+        sent = servers.network.carried("tokyo", "paris") + servers.network.carried("tokyo", "london") - before
+        cases.append(Case("an exact write of 3 MB, out of Tokyo", {"bytes_over_needed": sent / LARGE_WRITE_BYTES}))
+        usual_s = exact_write_s()
+        servers.network.set_down("tokyo", "london", down=True)
+        time.sleep(5)
+        beside_s = exact_write_s()
+        figures = {"median_ms": 1000 * beside_s, "usual_ms": 1000 * usual_s}
+        return [*cases, Case("an exact write while another link is down", figures)]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--megabytes", type=float, default=50)
+    megabytes = parser.parse_args().megabytes
+    try:
+        isolate()
+    except RunError as error:
+        print(f"not measured: {error}")
+        return
+    ours = _bulk((), megabytes)
+    theirs = _bulk(None, megabytes)
+    cases = []
+    for way, (seconds, bytes_over_needed) in ours.items():
+        redis_s = theirs[way][0]
+        figures = {"wall_s": seconds, "redis_seconds": redis_s, "times_redis": seconds / redis_s}
+        cases.append(Case(f"{megabytes:g} MB, {way}", figures | {"bytes_over_needed": bytes_over_needed}))
+    write("wide_area", [*cases, *_exact()])
+
+
+if __name__ == "__main__":
+    main()
