@@ -7,11 +7,14 @@ from __future__ import annotations
 
 from causalcast.daemon import control
 from causalcast.datatypes.comparing import comparison
+from causalcast.datatypes.core import copies
 from causalcast.datatypes.crdts import pieces
 from causalcast.datatypes.crdts.cell import Cell
 from causalcast.datatypes.crdts.sequence import Sequence
 from causalcast.datatypes.hosting import termination
 
+self_test_of_copies = copies._understands_this_python.__wrapped__
+forget_examined_code = copies._next_use.cache_clear
 answer_request = control._answer
 STEPS_OF_A_MERGE = (Cell, "_edited"), (Sequence, "_later_sibling")
 """Owner and name of the methods whose calls a test counts, to bound the work of a merge."""

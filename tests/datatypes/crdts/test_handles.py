@@ -17,6 +17,7 @@ import pytest
 from causalcast.datatypes import CopyError, InvalidValueError, WrongTypeError
 from causalcast.datatypes.core.batch import VERSION_AT
 from causalcast.testing import Cluster
+from tests.datatypes import internals
 from tests.datatypes.agreement import agreed
 from tests.datatypes.network import Network
 from tests.datatypes.replicas import on_a_loop, replica
@@ -354,3 +355,12 @@ def test_a_sorted_sequence_keeps_concurrent_writes_to_its_items():
     b.sequence("cards").map(2)["done"] = True
     network.exchange()
     assert a["cards"] == b["cards"] == [{"rank": 3}, {"rank": 2}, {"done": True, "rank": 1}]
+
+
+def test_the_check_of_copies_tests_itself_and_says_when_it_is_off(monkeypatch):
+    assert internals.self_test_of_copies()
+    internals.forget_examined_code()
+    monkeypatch.setattr("dis.stack_effect", lambda *_: 1)  # as if instructions had other meanings
+    with pytest.warns(RuntimeWarning, match="cannot notice a write to a copy"):
+        assert not internals.self_test_of_copies()
+    internals.forget_examined_code()

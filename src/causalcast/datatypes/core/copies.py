@@ -3,15 +3,18 @@
 Reads give plain dicts, lists and sets, which programs may keep and change. So the copy cannot object; the read does,
 when its caller's next instructions do nothing with the copy but change it. Instructions that are not known here mean
 an ordinary read. Each place in a program is examined once.
+
+Any version of Python may give an instruction another meaning, so the check first tries itself on `_SAMPLES`.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dis
 import sys
 import warnings
-from functools import lru_cache
-from typing import TYPE_CHECKING, Literal
+from functools import cache, lru_cache
+from typing import TYPE_CHECKING, Any, Literal
 
 from causalcast.datatypes.core.errors import CopyError
 
@@ -20,8 +23,20 @@ if TYPE_CHECKING:
 
 REMEMBERED_PLACES = 4096
 
-_IS_KNOWN_PYTHON = sys.implementation.name == "cpython" and sys.version_info < (3, 15)
-"""Any version may give an instruction another meaning. Add one once `test_handles.py` passes there."""
+_SAMPLES: dict[str, str | None] = {
+    "probe[key][key] = 1": "write",
+    "probe[key][key] += 1": "write",
+    "del probe[key][key]": "write",
+    "probe.value.clear()": "write",
+    "probe.get(key).update(a=1)": "write",
+    "probe[key].pop(key)": "both",
+    "kept = probe[key]": None,
+    "kept = probe[key][key]": None,
+    "other[probe[key][key]] = 1": None,
+    "other[key] = probe.value": None,
+    "other.update(probe.get(key))": None,
+}
+"""Statements that read a copy, each with what the statement does to the copy."""
 _ATTRIBUTE = ("LOAD_METHOD", "LOAD_ATTR")
 _CHANGING = frozenset(
     {"add", "append", "clear", "discard", "extend", "insert", "remove", "reverse", "sort", "update"}
@@ -38,7 +53,7 @@ def check_use(value: object, advice: str, reader: str = "value") -> None:
     `reader` is the name of the property or method that calls this. A method such as `pop`, whose result may be what the
     program wants, gets a warning instead.
     """
-    if type(value) in (dict, list, set) and _IS_KNOWN_PYTHON:
+    if type(value) in (dict, list, set) and _understands_this_python():
         try:
             frame = sys._getframe(2)
             use = _next_use(frame.f_code, frame.f_lasti, reader)
@@ -49,6 +64,44 @@ def check_use(value: object, advice: str, reader: str = "value") -> None:
             if use == "write":
                 raise CopyError(message)
             warnings.warn(message, RuntimeWarning, stacklevel=3)
+
+
+class _Probe:
+    """Stands for a replicated value in `_SAMPLES`, and records what the check makes of each read."""
+
+    def __init__(self) -> None:
+        self.uses: list[str | None] = []
+
+    def _read(self, reader: str) -> dict[str, int]:
+        frame = sys._getframe(2)
+        self.uses.append(_next_use(frame.f_code, frame.f_lasti, reader))
+        return {"key": 0}
+
+    def __getitem__(self, _key: str) -> dict[str, int]:
+        return self._read("__getitem__")
+
+    def get(self, _key: str) -> dict[str, int]:
+        return self._read("get")
+
+    @property
+    def value(self) -> dict[str, int]:
+        return self._read("value")
+
+
+@cache
+def _understands_this_python() -> bool:
+    """Return whether the check judges all `_SAMPLES` rightly. If it does not, warn once that it is off."""
+    probe = _Probe()
+    source = "def samples(probe, key, other):" + "".join(f"\n    {statement}" for statement in _SAMPLES)
+    names: dict[str, Any] = {}
+    with contextlib.suppress(Exception):  # this Python has no frames or instructions of the known kind
+        exec(source, names)
+        names["samples"](probe, "key", {})
+    if probe.uses == list(_SAMPLES.values()):
+        return True
+    message = "on this Python, causalcast cannot notice a write to a copy, as in replica[name][key] = value"
+    warnings.warn(f"{message}; write through a handle, and upgrade causalcast", RuntimeWarning, stacklevel=4)
+    return False
 
 
 @lru_cache(REMEMBERED_PLACES)

@@ -47,6 +47,8 @@ ENDS: Final = 1024
 FIRST_RUN: Final = 1
 """The run of a member until it starts again."""
 
+CRC_MASK: Final = 2**32 - 1
+"""A sum of digests can exceed the 32 bits of a CRC's seed. Python deprecates leaving the excess to `crc32`."""
 UNKNOWN: Final = 1 << 64
 """Stands in a sum of digests for one that is not known."""
 
@@ -65,7 +67,9 @@ class Fate(Enum):
 def digest_of(content: bytes, base: int, run: int = 0, topic: str = "") -> int:
     """The digest of a dot or phantom whose context's digests add up to `base`."""
     # Added to the seed, a run could cancel a difference in the first bytes of the content.
-    seed = crc32(f"{run}/{topic}".encode(), base) if run or topic else base
+    seed = base & CRC_MASK
+    if run or topic:
+        seed = crc32(f"{run}/{topic}".encode(), seed)
     if base < UNKNOWN:
         return crc32(content, seed) | 1
     # Even, so that nobody checks it, and never 0.
