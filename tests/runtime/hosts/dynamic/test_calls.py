@@ -11,6 +11,7 @@ import pytest
 
 import causalcast
 from causalcast import CallError
+from causalcast.testing import Cluster
 from tests import clock
 
 
@@ -101,3 +102,36 @@ def test_only_an_early_call_passes_a_disk_that_lacks_its_members_last_message(tm
             assert await asyncio.gather(late, behind) == [b"late", b"behind"]
 
     clock.run(main())
+
+
+@pytest.mark.parametrize("stall_s", [3, 10.5, 11.5, 12.5, 40])
+@pytest.mark.parametrize("caller", "ab")
+def test_a_patient_call_gets_the_reply_that_a_stall_has_held_up_and_runs_once(caller, stall_s):
+    requests = []
+
+    async def stall_and_reply(_caller, request):
+        requests.append(request)
+        cluster.stall("a", "b", stall_s)
+        return b"the only copy"
+
+    with Cluster(1) as cluster:
+        for name in "ab":
+            cluster.group(name, send_only=True).answer_calls(stall_and_reply)
+        callee = {"a": "b", "b": "a"}[caller]
+        assert cluster.run(cluster[caller].call(callee, b"take", patient=True)) == b"the only copy"
+        assert requests == [b"take"]
+
+
+@pytest.mark.parametrize(("fault", "within_s"), [("kill", 2), ("stall", 25), ("cut", 80)])
+def test_a_patient_call_without_a_reply_fails(fault, within_s):
+    async def fail_and_hang(_caller, _request):
+        strike = {"kill": lambda: cluster.kill("b"), "stall": lambda: cluster.stall("a", "b", 20)}
+        strike.get(fault, lambda: cluster.cut("b", "a"))()
+        await asyncio.Event().wait()
+
+    with Cluster(1) as cluster:
+        caller = cluster.group("a", send_only=True)
+        cluster.group("b", send_only=True).answer_calls(fail_and_hang)
+        with pytest.raises(CallError) as lost:
+            cluster.run(caller.call("b", b"take", patient=True), within_s)
+        assert lost.value.delivered

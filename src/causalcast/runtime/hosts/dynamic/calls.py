@@ -10,6 +10,9 @@ small call waits neither behind messages nor behind a large call. The price is a
 Either end of a line may call. A member that needs a line dials. If its peer has dialled their link, it also *rings*,
 which asks the peer to dial, since the peer may be behind NAT. The first line that opens is used.
 
+A *patient* call outlasts its line. The callee keeps the reply until that is acknowledged, and the caller asks for it on
+the next line. The request itself is never sent again, so the handler runs at most once.
+
 Like all output, a request and its reply wait until their member's journal is on the disk. Those of an *early* call do
 not, unless they are behind others on the line that do.
 """
@@ -19,15 +22,18 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+import time
+from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import msgspec
 
 from causalcast.model import CallError
-from causalcast.runtime.limits import CALL_WINDOW_BYTES
+from causalcast.runtime.limits import ABSENT_S, CALL_WINDOW_BYTES, KEPT_REPLIES, PATIENT_CALL_S
 from causalcast.runtime.links.rpc import OpenCallLine
 from causalcast.runtime.transport.frames import LinkError
+from causalcast.waiting import SLOW_POLL_S, poll_until
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -53,6 +59,8 @@ class _CallPart(msgspec.Struct, array_like=True, gc=False):
     """Whether the handler has raised."""
     early: bool = False
     """Whether the reply to this request may leave before the journal is on the disk. Earlier releases ignore this."""
+    patient: bool = False
+    """Whether the reply is to be kept. Without a body, the caller asks for the kept reply of a line that broke."""
 
 
 _PART: Final = msgspec.msgpack.Decoder(_CallPart)
@@ -73,6 +81,8 @@ class _CallLine:
         """The calls that wait for their reply, by number."""
         self.handlers: dict[int, asyncio.Task[None]] = {}
         """The calls of the other end that are being answered, by number."""
+        self.kept: deque[tuple[int, int]] = deque()
+        """For each kept reply that was sent here, the number of its frame and of its call."""
 
 
 class _Opening:
@@ -95,9 +105,15 @@ class CallLines:
         self._openings: dict[Lane, _Opening] = {}
         """The lanes for which this member dials, or has dialled a line that is still open."""
         self._numbers = itertools.count(1)
+        self._kept: dict[tuple[ProcessId, int], bytes | None] = {}
+        """By caller and number, the replies to patient calls that may not have arrived; the oldest first.
+
+        `None` marks a call whose caller was told that it has no reply, so that it must not run any more.
+        """
+        self._patient_handlers: dict[tuple[ProcessId, int], asyncio.Task[None]] = {}
         mesh.on_ring = self._dial_back
 
-    async def call(self, member: ProcessId, request: bytes, *, early: bool = False, bulk: bool = False) -> bytes:
+    async def call(self, member: ProcessId, request: bytes, *, early: bool, bulk: bool, patient: bool) -> bytes:
         """Send `request` to `member`, and return the reply.
 
         A request waits here while `CALL_WINDOW_BYTES` are unacknowledged, so that it is never sent if its caller gives
@@ -112,22 +128,58 @@ class CallLines:
                 raise rpc.error
         except LinkError as error:
             raise CallError(f"{member} cannot be called: {error.reason}", delivered=False) from None
-        number = line.sign * next(self._numbers)
-        reply: asyncio.Future[_CallPart] = asyncio.get_running_loop().create_future()
-        line.replies[number] = reply
-        rpc.send(_CallPart(number, request, early=early), early=early)
+        number = next(self._numbers)
         try:
-            part = await reply
-        finally:
-            if line.replies.pop(number, None) is not None and rpc.error is None:
-                rpc.send(_CallPart(number), early=early)
+            part = await self._exchange(line, _CallPart(line.sign * number, request, early=early, patient=patient))
+        except CallError:
+            kept = await self._ask_again((member, bulk), number) if patient and rpc.peer_echoes else None
+            if kept is None:
+                raise
+            return kept
         if part.body is None:
             why = "has failed to reply; see its log" if part.failed else "takes no calls now"
             raise CallError(f"{member} {why}", delivered=part.failed)
         return part.body
 
+    @staticmethod
+    async def _exchange(line: _CallLine, request: _CallPart) -> _CallPart:
+        """Send `request`, and return its reply. Raises `CallError` if the line breaks."""
+        rpc = line.rpc
+        if rpc.error is not None:
+            raise CallError(f"{rpc.peer} has not replied: {rpc.error.reason}", delivered=True)
+        reply: asyncio.Future[_CallPart] = asyncio.get_running_loop().create_future()
+        line.replies[request.number] = reply
+        rpc.send(request, early=request.early)
+        try:
+            return await reply
+        finally:
+            if line.replies.pop(request.number, None) is not None and rpc.error is None:
+                rpc.send(_CallPart(request.number), early=request.early)
+
+    async def _ask_again(self, lane: Lane, number: int) -> bytes | None:
+        """Return the kept reply of a patient call whose line has broken, or `None` if there is none to be had.
+
+        After a silence the link may take long to return. A line that broke otherwise has mostly lost its process.
+        """
+        member, _ = lane
+        mesh = self._mesh
+        health = mesh.health(member)
+        deadline = time.monotonic() + (PATIENT_CALL_S if health.quiet_s > ABSENT_S else health.patience_s)
+
+        def is_decided() -> bool:
+            return member not in mesh.links or not mesh.health(member).is_silent
+
+        while await poll_until(is_decided, every_s=SLOW_POLL_S, deadline=deadline) and member in mesh.links:
+            with suppress(CallError):
+                line = await self._line_for(lane)
+                return (await self._exchange(line, _CallPart(line.sign * number, patient=True))).body
+            if time.monotonic() > deadline:
+                break
+        return None
+
     def restarted(self, member: ProcessId) -> None:
         """End the lines to the earlier run of `member`. If its address has changed, nothing else would for a while."""
+        self._kept = {call: reply for call, reply in self._kept.items() if call[0] != member}
         for bulk in (False, True):
             for line in list(self._lines.get((member, bulk), ())):
                 self._mesh.end_rpc(line.rpc, f"{member} was started again")
@@ -214,22 +266,45 @@ class CallLines:
             self._fail_calls(line)
 
     def _take(self, line: _CallLine, part: _CallPart) -> None:
+        call = line.rpc.peer, abs(part.number)
+        while line.kept and line.kept[0][0] < line.rpc.next_number - line.rpc.unacknowledged:
+            self._kept.pop((line.rpc.peer, line.kept.popleft()[1]), None)
         if part.number * line.sign > 0:
             if (reply := line.replies.pop(part.number, None)) is not None and not reply.done():
                 reply.set_result(part)
+        elif part.body is None and part.patient:
+            if call in self._patient_handlers:  # this end has yet to notice that the first line broke
+                self._patient_handlers[call].cancel()
+            self._reply_and_keep(line, part, self._kept.get(call))
         elif part.body is None:
             if part.number in line.handlers:
                 line.handlers.pop(part.number).cancel()
-        elif self.handler is None or not self._mesh.is_linked(line.rpc):
+        elif self.handler is None or call in self._kept or not self._mesh.is_linked(line.rpc):
             line.rpc.send(_CallPart(part.number))
         else:
-            line.handlers[part.number] = self._mesh.spawn(self._answer(line, self.handler, part))
+            task = self._mesh.spawn(self._answer(line, self.handler, part))
+            line.handlers[part.number] = task
+            if part.patient:
+                self._patient_handlers[call] = task
+                task.add_done_callback(lambda _: self._patient_handlers.pop(call, None))
+
+    def _reply_and_keep(self, line: _CallLine, request: _CallPart, body: bytes | None) -> None:
+        self._kept[line.rpc.peer, abs(request.number)] = body
+        if len(self._kept) > KEPT_REPLIES:
+            del self._kept[next(iter(self._kept))]
+        if body is not None:
+            line.kept.append((line.rpc.next_number, abs(request.number)))
+        line.rpc.send(_CallPart(request.number, body), early=request.early)
 
     async def _answer(self, line: _CallLine, handler: Handler, request: _CallPart) -> None:
         assert request.body is not None
         rpc = line.rpc
         try:
-            rpc.send(_CallPart(request.number, await handler(rpc.peer, request.body)), early=request.early)
+            body = await handler(rpc.peer, request.body)
+            if request.patient:
+                self._reply_and_keep(line, request, body)
+            else:
+                rpc.send(_CallPart(request.number, body), early=request.early)
         except Exception as error:
             logger.error("%s: the handler of a call of %s has raised %r", self._mesh.me.name, rpc.peer, error)
             rpc.send(_CallPart(request.number, failed=True))
