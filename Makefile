@@ -7,7 +7,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=4 PARALLEL=1
-.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos simulate simulate-planted simulate-unreached fuzz test test-all test-thorough test-quick test-beside test-outside test-oldest test-spark pins lint bench bench-audit docs dist java browser clean
+.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos simulate simulate-planted simulate-mutants simulate-unreached fuzz test test-all test-thorough test-quick test-beside test-outside test-oldest test-spark pins lint bench bench-audit docs dist java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -39,13 +39,16 @@ conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node
 	$(BIN)/python -m conformance.libraries
 
 SECONDS := 600
-simulate: $(VENV)/.has-store compile ## Whole sites on fresh seeds under faults, on all cores, for SECONDS=600
+simulate: $(VENV)/.has-dev $(VENV)/.has-redis compile ## Whole sites on fresh seeds under faults, on all cores, for SECONDS=600
 	@$(BIN)/python -m chaos.sites --seconds $(SECONDS)
 
-simulate-planted: $(VENV)/.has-store compile ## Plant faults in a copy of the product, and see that the simulator finds each
+simulate-planted: $(VENV)/.has-dev $(VENV)/.has-redis compile ## Plant faults in a copy of the product, and see that the simulator finds each
 	@$(BIN)/python -m chaos.sites.planted
 
-simulate-unreached: $(VENV)/.has-dev ## The lines of the store and its host that SEEDS=1-40 do not reach
+simulate-mutants: $(VENV)/.has-dev $(VENV)/.has-redis compile ## Count how many of 60 random mutants the simulator and the tests find; SEED=2 draws others
+	@$(BIN)/python -m chaos.sites.mutants --seed $(or $(SEED),1)
+
+simulate-unreached: $(VENV)/.has-dev $(VENV)/.has-redis ## The lines of the store and its host that SEEDS=1-40 do not reach
 	@$(BIN)/python -m chaos.sites.unreached $(SEEDS)
 
 chaos: $(VENV)/.has-dev $(VENV)/.has-redis $(VENV)/.has-java compile ## Members killed, stopped, cut off, joining, leaving, evicted for SECONDS=600, and the audit on Spark

@@ -3,11 +3,13 @@
 `python -m chaos.sites SEED` prints the timeline of a failure.
 """
 
+from collections import Counter
 from pathlib import Path
 
 import pytest
 
 from causalcast.store import compiled
+from chaos.sites.plan import draw
 from chaos.sites.rare_paths import RARE_PATHS
 from tests.sites.simulator import simulate
 
@@ -18,6 +20,23 @@ PLANS = sorted(Path(__file__).with_name("plans").glob("*.json"))
 
 KNOWN_FAULTS = {}
 """By seed or plan, the kinds of failure that the compiled build shows until the store is mended. Each must show."""
+
+
+LEAST_JUDGED = {"replies judged": 25, "keys compared": 10, "writes that must survive": 10, "emptied stores judged": 1}
+"""What every seed must have judged, whatever its faults excuse."""
+LEAST_JUDGED_BY_FEATURE = {
+    "homes": {"histories judged": 4, "calls judged": 10},
+    "exact": {"watched transactions": 1},
+    "strict place": {"sites searched for a strict place": 1},
+}
+LEAST_JUDGED_BY_SEED = {2: {"groups judged": 1, "outages judged": 1}, 7: {"backups restored": 1}}
+"""Only some plans have these checks."""
+LEAST_JUDGED_AT_ONCE = {"acknowledged writes": 400, "judged reads": 400, "merges judged": 14, "messages judged": 9}
+"""For some seeds together, since a single one may be mostly an outage, or have no memory left."""
+
+
+def check_counts(counts, least):
+    assert {name: counts.get(name, 0) for name in least if counts.get(name, 0) < least[name]} == {}
 
 
 def check(name, outcome):
@@ -34,8 +53,11 @@ def test_the_store_keeps_its_promises_on_fixed_seeds(first):
     assert len(outcomes) == SEEDS_AT_ONCE
     for outcome in outcomes:
         check(outcome["seed"], outcome)
-    for kind in ("acknowledged writes", "judged reads"):  # a single seed may be mostly an outage
-        assert sum(outcome["counts"][kind] for outcome in outcomes) > 100 * SEEDS_AT_ONCE
+        least = LEAST_JUDGED | LEAST_JUDGED_BY_SEED.get(outcome["seed"], {})
+        for feature in draw(outcome["seed"]).features:
+            least |= LEAST_JUDGED_BY_FEATURE.get(feature, {})
+        check_counts(outcome["counts"], least)
+    check_counts(sum((Counter(outcome["counts"]) for outcome in outcomes), Counter()), LEAST_JUDGED_AT_ONCE)
 
 
 @pytest.mark.long

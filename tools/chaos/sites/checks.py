@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
+import math
 import re
 import sqlite3
 import tempfile
@@ -82,9 +84,16 @@ class Checks:
         if not await self._require(self._unserved) or not await self._require(self._inequality):
             return False
         await self._require(self._loss)  # a list of lost writes may come late
+        ledger = self._ledger
+        ledger.counts["keys compared"] = len(self._contents)
+        ledger.counts["writes that must survive"] = sum(map(ledger.must_survive, ledger.writes.values()))
         self._check_contents()
         self._check_sessions()
         return True
+
+    async def read_again(self) -> bool:
+        """Take note of what the holders agree on now. Returns whether they do."""
+        return await self._require(self._unserved) and await self._require(self._inequality)
 
     async def _unserved(self) -> Failure | None:
         """Every site takes a write to each kind of key, and gets those of all others."""
@@ -180,14 +189,38 @@ class Checks:
 
     # ------------------------------------------------------------------ homes and streams
 
-    def check_homes(self) -> None:
-        """The calls on each lock, queue and counter are linearizable, with a last look at what is left."""
+    def note_evictions(self) -> None:
+        """Note when a full backlog has first made a site evict another. Only the logs say that."""
+        for site in self._sites:
+            for at, text in self._world.log(site):
+                if "evicts it and goes on alone" in text:
+                    self._ledger.note_possible_loss(at)
+
+    def check_answers(self) -> None:
+        """Replies equal Redis's, except between the first possible loss and the recovery."""
         ledger = self._ledger
-        calls = [call for call in ledger.calls if ledger.is_exact(call.key[0])]
-        if ledger.has_clock_jumps or "maxmemory" in ledger.plan.features:  # both may end a lock early
-            calls = [call for call in calls if keys.kind_of(call.key) != "lock"]
+        for at, is_healed in ledger.answers_at:
+            ledger.counts["replies judged" if is_healed or at < ledger.first_loss_at else "replies excused"] += 1
+        for wrong in ledger.wrong_answers:
+            is_after_loss = wrong.at >= ledger.first_loss_at and not wrong.is_healed
+            if not (is_after_loss or (wrong.rests_on_clocks and wrong.at >= ledger.first_clock_jump_at)):
+                ledger.fail("unlike Redis", wrong.story)
+
+    def check_homes(self) -> None:
+        """The calls on each lock, queue and counter are linearizable, for as long as the manual promises that.
+
+        A history that is promised to its end gets a last look at what is left.
+        """
+        ledger = self._ledger
+        calls = []
+        for call in ledger.calls:
+            until = ledger.linearizable_until(call.key)
+            is_answered = call.ended < until
+            if call.began < until:
+                calls.append(call if is_answered else dataclasses.replace(call, ended=math.inf, reply=None))
+            ledger.counts["calls judged" if is_answered else "calls unanswered or excused"] += 1
         now = ledger.now()
-        for key in dict.fromkeys(call.key for call in calls):
+        for key in dict.fromkeys(call.key for call in calls if ledger.linearizable_until(call.key) == math.inf):
             value = self._contents.get(key)
             if keys.kind_of(key) == "counter":
                 calls.append(Call("incr", key, 0, now, ended=now, reply=int(value.content if value else 0) + 1))
@@ -218,6 +251,7 @@ class Checks:
             )
             if isinstance(reply, Error):
                 continue  # the memory may be full
+            ledger.counts["groups judged"] += 1
             fresh = {identifier for identifier, _ in reply[0][1]} if reply else set()
             if skipped := {identifier for identifier, _ in value.content} - {*delivered, *pending, *fresh}:
                 ledger.fail("entry skipped", f"{min(skipped)} of {key}")
@@ -244,6 +278,7 @@ class Checks:
 
         if not self._ledger.has_clock_jumps:  # a message that seems a minute old is dropped
             await self._require(unheard)
+            self._ledger.counts["messages judged"] += len(self._sites) ** 2
 
     # ------------------------------------------------------------------ afterwards
 
@@ -259,7 +294,7 @@ class Checks:
         for site in sites * 2:
             await ask(self._world, site, "causal", "lost", "list")
             await ask(self._world, site, "causal", "lost", "replay", seconds=CONVERGE_S)
-        if await self._require(self._unserved) and await self._require(self._inequality):
+        if await self.read_again():
             for marker, count in self._present().items():
                 if count > 1:
                     self._ledger.fail("write repeated by a replay", str(self._ledger.writes[marker]))
@@ -288,6 +323,7 @@ class Checks:
         """A site that was never listed for the strict place has no byte of it."""
         holders = self._ledger.plan.places.get(STRICT)
         for site in self._sites if holders else ():
+            self._ledger.counts["sites searched for a strict place"] += site not in (holders or ())
             if site not in (holders or ()) and self._world.has_received(site, _STRICT_MARKER):
                 self._ledger.fail("strict place leaks", f"{site} has received a value of {STRICT}:*")
 
@@ -308,6 +344,7 @@ class Checks:
         await ask(self._world, self._sites[0], "function", "flush")
         if await self._require(leftovers):
             await self._check_journals()
+            self._ledger.counts["emptied stores judged"] += 1
 
     async def _delete_all(self, site: str) -> None:
         if self._ledger.plan.seed % 2:

@@ -2,64 +2,25 @@
 
 from __future__ import annotations
 
+import random
 from typing import TYPE_CHECKING, Final
 
+from chaos.sites.commands import FORMS, GENERIC, Commands
 from chaos.sites.keys import DAY_S, LARGE_ELEMENTS
 
 if TYPE_CHECKING:
-    import random
-
     from chaos.sites.connection import Command
     from chaos.sites.plan import Plan
 
-KEYS: Final = 4
+KEYS: Final = 3
+TABLE_WEIGHT: Final = 40
+"""A command of the table is drawn as often as so many lines of a feature."""
 BALLAST_BYTES: Final = 60_000
 ENDLESS_SCRIPT: Final = "redis.call('incr', KEYS[1]) while true do end"
 LIBRARY: Final = (
     "#!lua name=churn\nredis.register_function('bump', function(keys) return redis.call('incr', keys[1]) end)"
 )
 
-_ALWAYS: Final = (
-    "set {key} {number}",
-    "set {key} {number} nx",
-    "getset {key} {number}",
-    "incr {key}",
-    "incrbyfloat {key} 0.5",
-    "append {key} {number}",
-    "setbit {key} {number} 1",
-    "setrange {key} {number} x",
-    "del {key}",
-    "del {key} {other}",
-    "hset {key} {field} {number}",
-    "hincrby {key} {field} {number}",
-    "hdel {key} {field}",
-    "sadd {key} {field}",
-    "srem {key} {field}",
-    "spop {key}",
-    "rpush {key} {number} {field}",
-    "lpush {key} {field}",
-    "lpop {key}",
-    "blpop {key} 0.2",
-    "ltrim {key} 0 2",
-    "lset {key} 0 {number}",
-    "linsert {key} before {field} {number}",
-    "lmove {key} {other} left right",
-    "zadd {key} {number} {field}",
-    "zincrby {key} {number} {field}",
-    "zpopmin {key}",
-    "zremrangebyrank {key} 0 -2",
-    "rename {key} {other}",
-    "copy {key} {other} replace",
-    "pfadd {key} {field}",
-    "sunionstore {key} {key} {other}",
-    "mset {key} {number} {other} {number}",
-    "move {key} 1",
-    "get {key}",
-    "watch {key}",
-    "scan 0 count 5",
-    "randomkey",
-    "publish news {number}",
-)
 _BY_FEATURE: Final = {
     "expiry": (
         "set {key} {number} px {ms}",
@@ -126,34 +87,44 @@ def _overfull_transaction(prefix: str, commands: list[Command]) -> list[Command]
 
 
 class Churn:
-    """The commands of one plan."""
+    """The commands of one client. All clients of a plan use the same few families of types, on the same keys."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: Plan, chance: random.Random) -> None:
+        self._chance = chance
+        of_plan = random.Random(f"families {plan.seed}")
+        families = of_plan.sample([each for each in FORMS if each != GENERIC], of_plan.choice((2, 3, 5)))
+        is_small = "maxmemory" in plan.features or "large keys" not in plan.features
+        self._commands = Commands(chance, families, judged=False, small=is_small)
         self._prefixes = plan.prefixes
-        self._lines = [*_ALWAYS, *(line for feature in plan.features for line in _BY_FEATURE.get(feature, ()))]
+        self._lines = [line for feature in plan.features for line in _BY_FEATURE.get(feature, ())]
         self._has_scripts = "scripts" in plan.features
         self._has_large_keys = "large keys" in plan.features
         if self._has_large_keys and "maxmemory" not in plan.features:
             self._lines += _PAGED
 
-    def draw(self, prefix: str, chance: random.Random) -> list[Command]:
+    def draw(self, prefix: str) -> list[Command]:
         """Draw a pipeline or a transaction. Now and then a second key has another prefix, which may be refused."""
+        chance = self._chance
         if self._has_scripts and chance.random() < 0.02:
             endless = "eval", ENDLESS_SCRIPT, 1, f"{prefix}:churn:endless"
             return [endless if chance.random() < 0.2 else ("function", "load", "replace", LIBRARY)]
-        commands = [self._command(prefix, chance) for _ in range(chance.choice((1, 1, 3)))]
+        commands = [self._command(prefix) for _ in range(chance.choice((1, 1, 3)))]
         if self._has_large_keys and chance.random() < 0.03:
             return _overfull_transaction(prefix, commands)
         if chance.random() < 0.2:
             return [("multi",), *commands, ("exec",)]
         return commands
 
-    def _command(self, prefix: str, chance: random.Random) -> Command:
-        other_prefix = chance.choice(self._prefixes) if chance.random() < 0.1 else prefix
+    def _command(self, prefix: str) -> Command:
+        chance = self._chance
+        if chance.randrange(TABLE_WEIGHT + len(self._lines)) < TABLE_WEIGHT:
+            prefixes = [prefix, chance.choice(self._prefixes) if chance.random() < 0.1 else prefix]
+            return self._commands.draw(
+                lambda _: f"{prefixes.pop(0) if prefixes else prefix}:churn:{chance.randrange(KEYS)}"
+            )
         line = chance.choice(self._lines)
         words = line.format(
             key=f"{prefix}:churn:{chance.randrange(KEYS)}",
-            other=f"{other_prefix}:churn:{chance.randrange(KEYS)}",
             field=f"f{chance.randrange(4)}",
             number=chance.randrange(9),
             ms=chance.choice((50, 500, 2000, 1000 * DAY_S)),

@@ -61,7 +61,7 @@ class Connection:
     def write(self, *commands: Command) -> None:
         """Send commands over the open connection, without reading."""
         assert self._streams is not None
-        self._streams[1].write("".join(map(_encoded, commands)).encode("latin-1"))
+        self._streams[1].write("".join(map(encoded, commands)).encode("latin-1"))
 
     async def call(self, *words: object, seconds: float = REPLY_S) -> Any:
         """Send one command, and return its reply. Raises `NoReplyError`."""
@@ -91,7 +91,7 @@ class Connection:
 
     async def _reply(self) -> Any:
         assert self._streams is not None
-        while (parsed := _parse(self._buffer, self._position)) is None:
+        while (parsed := parse(self._buffer, self._position)) is None:
             data = await self._streams[0].read(READ_BYTES)
             if not data:
                 raise EOFError
@@ -117,11 +117,12 @@ def as_dict(flat: Sequence[Any]) -> dict[str, Any]:
     return dict(zip(flat[::2], flat[1::2], strict=True))
 
 
-def _encoded(command: Command) -> str:
+def encoded(command: Command) -> str:
+    """Return a command in RESP."""
     return f"*{len(command)}\r\n" + "".join([f"${len(word)}\r\n{word}\r\n" for word in map(str, command)])
 
 
-def _parse(text: str, position: int) -> tuple[Any, int] | None:
+def parse(text: str, position: int) -> tuple[Any, int] | None:
     """Return the reply at `position` and the position after it; `None` if the reply is not whole."""
     open_lists: list[tuple[list[Any], int]] = [([], 1)]
     while (end := text.find("\r\n", position)) >= 0:

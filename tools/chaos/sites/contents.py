@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 DATABASES: Final = 0, 1
 READ_S: Final = 20.0
 
-_READS: Final[dict[str, Command]] = {
+READS: Final[dict[str, Command]] = {
     "string": ("get",),
     "hash": ("hgetall",),
     "set": ("smembers",),
@@ -54,7 +54,7 @@ async def read_all(world: World, site: str) -> Contents:
             types = await _replies(connection, *(("type", name) for name in names))
             typed = [(name, kind) for name, kind in zip(names, types, strict=True) if kind != "none"]
             deadlines = await _replies(connection, *(("pexpiretime", name) for name, _ in typed))
-            values = await _replies(connection, *((_READS[kind][0], name, *_READS[kind][1:]) for name, kind in typed))
+            values = await _replies(connection, *((READS[kind][0], name, *READS[kind][1:]) for name, kind in typed))
             for (name, kind), deadline, content in zip(typed, deadlines, values, strict=True):
                 value = await _completed(connection, name, Value(kind, deadline, content))
                 contents[f"{name}@{database}" if database else name] = value

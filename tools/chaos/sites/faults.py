@@ -293,7 +293,7 @@ class Faults:
 
     async def _clock_jump(self, strike: Strike) -> None:
         seconds = strike.chance.choice((-3600, -70, -5, 5, 70, 3600))
-        self._ledger.has_clock_jumps = True
+        self._ledger.first_clock_jump_at = min(self._ledger.first_clock_jump_at, self._world.now())
         self._move_clock(strike.site, seconds)
         await asyncio.sleep(2 + strike.seconds)
         self._move_clock(strike.site, -seconds)
@@ -364,7 +364,7 @@ class Faults:
         """Restore a disk. Often the partner misses what the victim will forget, and then meets the victim first."""
         site = strike.site
         chance = strike.chance
-        self._ledger.identity_losses.append("restore disk")
+        self._ledger.note_identity_loss("restore disk")
         is_aimed = chance.random() < 0.7
         with self._isolated([strike.partner], chance) if is_aimed else contextlib.nullcontext():
             moment = self._world.now()
@@ -388,7 +388,7 @@ class Faults:
         )
 
     async def _lose_disk(self, strike: Strike) -> None:
-        self._ledger.identity_losses.append("lose disk")
+        self._ledger.note_identity_loss("lose disk")
         with self._killed(strike.site):
             self._replace_files(strike.site, {}, None)
             await asyncio.sleep(strike.seconds)
@@ -405,7 +405,7 @@ class Faults:
         earlier_rollbacks = len(ledger.rollbacks)
         views = [await read_markers(self._world, ledger, site) for site in self._sites]
         everywhere = [ledger.writes[marker] for marker in ledger.writes if all(marker in view for view in views)]
-        ledger.identity_losses.append("replace disks")
+        ledger.note_identity_loss("replace disks")
         for turn, site in enumerate([strike.site, strike.partner, *self._others(strike.site, strike.partner)[:1]]):
             with self._operator.kept_down(site):
                 await self._end_in_order(site)
@@ -422,7 +422,7 @@ class Faults:
     async def _evict(self, strike: Strike) -> None:
         """Evict a site, which need not be dead. Follows runbook.md#replace-a-dead-site."""
         site = strike.site
-        self._ledger.identity_losses.append("evict")
+        self._ledger.note_identity_loss("evict")
         absence = strike.chance.choice(("cut", "cut", "kill", "stop", "none"))
         with contextlib.ExitStack() as away:
             if absence == "cut":
@@ -466,12 +466,12 @@ class Faults:
         return len(self._ledger.identity_losses) == 1 and not self._ledger.rollbacks
 
     async def _resync(self, strike: Strike) -> None:
-        self._ledger.identity_losses.append("resync")
+        self._ledger.note_identity_loss("resync")
         await self._operator.command(strike.site, "causal", "resync", strike.partner)
 
     async def _leave(self, strike: Strike) -> None:
         """A site leaves for good, and the supervisor starts it again as a new member."""
-        self._ledger.identity_losses.append("leave")
+        self._ledger.note_identity_loss("leave")
         reply = await self._operator.command(strike.site, "causal", "leave")
         if isinstance(reply, Error) and not reply.startswith("NOREPLY"):
             self._ledger.identity_losses.remove("leave")

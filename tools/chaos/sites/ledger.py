@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
+from chaos.sites import keys
 from chaos.sites.plan import CHANGING, SINGLE, VOTED
 
 if TYPE_CHECKING:
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from harness.linearizability import Call
 
 MARKER: Final = re.compile(r"<\w+\.\d+>")
+LAST_ROUND: Final = "last"
+"""The end of the names of keys that are first used when all is healed. No fault excuses what happens to these."""
 SYNCED_AFTER_S: Final = 3.0
 """A site that is well has synced what it showed or acknowledged so long ago. The manual says about a second."""
 
@@ -73,6 +76,15 @@ class Write:
         return f"{self.marker} in {self.key} ({self.outcome} at {self.site}, {self.began:.2f} s)"
 
 
+class WrongAnswer(NamedTuple):
+    """A reply that differs from Redis's."""
+
+    at: float
+    is_healed: bool
+    rests_on_clocks: bool
+    story: str
+
+
 class Backup(NamedTuple):
     """A backup, with what its maker had seen before."""
 
@@ -110,7 +122,12 @@ class Ledger:
         self.holder_lists: defaultdict[str, list[tuple[str, ...]]] = defaultdict(list)
         """By prefix, every list of holders that was ever asked for."""
         self.has_changed_tables = False
-        self.has_clock_jumps = False
+        self.first_loss_at = math.inf
+        """When the first fault began that may cost a site its identity, or a disk what it had acknowledged."""
+        self.first_clock_jump_at = math.inf
+        self.wrong_answers: list[WrongAnswer] = []
+        self.answers_at: list[tuple[float, bool]] = []
+        """When each reply was compared with Redis's, and whether all was healed by then."""
         self.given_up_at = -math.inf
         """When the operator last chose to give data up."""
         self.has_given_keys_back = False
@@ -154,11 +171,22 @@ class Ledger:
     def note_rollback(self, site: str, back_to: float, cause: Literal["power", "restore", "new disk"]) -> None:
         """Note that a disk has gone back in time, and forget the sightings that went with it."""
         self.rollbacks.append(Rollback(site, self.now(), back_to, cause))
+        if self._takes_acknowledged(self.rollbacks[-1]):
+            self.note_possible_loss(self.now())
         self.ready[site] = False
         for write in self.writes.values():
             sighting = write.sightings.get(site)
             if sighting is not None and sighting.at >= back_to and not (cause == "power" and sighting.is_synced):
                 del write.sightings[site]
+
+    def note_identity_loss(self, kind: str) -> None:
+        """Note that a fault begins which costs a site its identity."""
+        self.identity_losses.append(kind)
+        self.note_possible_loss(self.now())
+
+    def note_possible_loss(self, at: float) -> None:
+        """Note a time from which on acknowledged writes may be lost."""
+        self.first_loss_at = min(self.first_loss_at, at)
 
     def note_holders(self, prefix: str, sites: tuple[str, ...]) -> None:
         """Note that a place is given these sites, so that the others may delete its keys."""
@@ -179,6 +207,11 @@ class Ledger:
     # ------------------------------------------------------------------ promises
 
     @property
+    def has_clock_jumps(self) -> bool:
+        """Whether some clock has jumped."""
+        return self.first_clock_jump_at < math.inf
+
+    @property
     def identities_are_kept(self) -> bool:
         """Whether every site is still the member that it was at the start."""
         return not self.identity_losses and "backlog evicts" not in self.plan.features
@@ -194,6 +227,15 @@ class Ledger:
             return self.nothing_may_be_lost
         may_lose_votes = any(each.cause != "new disk" and self._takes_acknowledged(each) for each in self.rollbacks)
         return prefix == VOTED and not may_lose_votes and len(self.identity_losses) <= 1
+
+    def linearizable_until(self, key: str) -> float:
+        """Return the time before which the manual promises that a lock, a queue or a counter was linearizable."""
+        until = math.inf if self.is_exact(key[0]) or key.endswith(LAST_ROUND) else self.first_loss_at
+        if keys.kind_of(key) != "lock":
+            return until
+        if "maxmemory" in self.plan.features:  # which may evict a lock
+            return -math.inf
+        return min(until, self.first_clock_jump_at)
 
     def must_survive(self, write: Write) -> bool:
         """Whether a write has to be in the store, or in a list of lost writes, since some disk still had it."""

@@ -227,6 +227,38 @@ PLANTED: Final = (
         ("streams", "homes"),
         ("kill",),
     ),
+    # Wrong answers on which all sites agree
+    Planted(
+        "answer-hincrby-stores-another-sum",
+        "store/commands/types/hashes.py",
+        "client.db.add(args[1], Hash, args[2], amount)",
+        "client.db.add(args[1], Hash, args[2], amount + 1)",
+        faults=("slow link",),
+    ),
+    Planted(
+        "answer-watch-misses-writes",
+        "store/engine/homes/versions.py",
+        "return max(last, self._floor) > since",
+        "return False",
+        ("exact",),
+        ("slow link",),
+    ),
+    Planted(
+        "answer-time-out-needs-no-barrier",
+        "store/engine/homes/reading.py",
+        "if home is None or client.is_last_attempt or",
+        "if home or client.is_last_attempt or",
+        ("exact",),
+        ("slow link",),
+    ),
+    Planted(
+        "answer-read-needs-no-barrier",
+        "store/engine/homes/reading.py",
+        "if terms.log.applied >= highest:",
+        "if True:",
+        ("exact",),
+        ("slow link",),
+    ),
     # Sessions and backups
     Planted(
         "session-token-is-ignored",

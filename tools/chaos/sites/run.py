@@ -6,34 +6,42 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
-from chaos.sites import backups, keys
+from chaos.sites import backups, keys, merges
 from chaos.sites.checks import Checks
 from chaos.sites.connection import ask
 from chaos.sites.faults import Faults
 from chaos.sites.liveness import Liveness
 from chaos.sites.operator import Operator
+from chaos.sites.oracle import JudgedClient
 from chaos.sites.plan import FAULT_SECONDS
 from chaos.sites.workload import Client
 
 if TYPE_CHECKING:
     from chaos.sites.ledger import Ledger
+    from chaos.sites.oracle import Redis
     from chaos.sites.world import World
 
 
-async def run(world: World, ledger: Ledger) -> None:
+async def run(world: World, ledger: Ledger, redis: tuple[Redis, Redis]) -> None:
     """Carry out the ledger's plan. All that goes wrong with the store is noted in the ledger."""
     operator = Operator(world, ledger)
     faults = Faults(world, ledger, operator)
     checks = Checks(world, ledger, operator)
+    judged = JudgedClient(world, ledger, redis)
+    clients = [Client(world, ledger, planned, number) for number, planned in enumerate(ledger.plan.clients)]
     faults.prepare()
     async with asyncio.TaskGroup() as tasks:
         supervisors = [tasks.create_task(operator.supervise(site)) for site in ledger.plan.sites]
         if await operator.recover():
             await _create_groups(world, ledger)
-            await _work_under_faults(world, ledger, operator, faults)
+            await _work_under_faults(world, ledger, operator, faults, [*clients, judged])
             ledger.say("all is healed")
             if await operator.recover() and await checks.check_data():
                 await checks.check_identities()
+                checks.note_evictions()
+                await _work_when_healed(ledger, clients, judged)
+                await merges.check(world, ledger, checks.read_again)
+                checks.check_answers()
                 checks.check_homes()
                 await checks.check_groups()
                 await checks.check_messages()
@@ -52,12 +60,19 @@ async def _create_groups(world: World, ledger: Ledger) -> None:
         await ask(world, plan.sites[-1], "xgroup", "create", f"{prefix}:stream", keys.GROUP, 0, "mkstream")
 
 
-async def _work_under_faults(world: World, ledger: Ledger, operator: Operator, faults: Faults) -> None:
+async def _work_when_healed(ledger: Ledger, clients: list[Client], judged: JudgedClient) -> None:
+    """Use new keys, so that something is judged whatever the faults have excused."""
+    callers = clients[-len(ledger.plan.sites) :] if ledger.plan.homes else []
+    await asyncio.gather(judged.run_when_healed(), *(client.use_homes_briefly() for client in callers))
+
+
+async def _work_under_faults(
+    world: World, ledger: Ledger, operator: Operator, faults: Faults, clients: list[Client | JudgedClient]
+) -> None:
     """Let clients work while faults come and go. The outage begins among these, and is judged after them."""
     plan = ledger.plan
     ledger.say("the clients begin")
     until = world.now() + FAULT_SECONDS
-    clients = [Client(world, ledger, planned, number) for number, planned in enumerate(plan.clients)]
     work = asyncio.gather(*(client.run(until) for client in clients), *map(faults.strike, plan.faults))
     if plan.outage is None:
         await work

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 from causalcast.testing import Cluster
 from causalcast.testing.site import import_store
 from chaos.sites.ledger import Failure, Ledger
+from chaos.sites.oracle import real_redis
 from chaos.sites.plan import FIXED_LIMITS, LIMITS
 from chaos.sites.rare_paths import count_rare_paths
 from chaos.sites.real import RealWorld
@@ -85,12 +86,12 @@ def simulate(plan: Plan) -> Result:
     logger.setLevel(logging.INFO)
     logger.handlers = [logging.NullHandler()]
     logger.propagate = False
-    with Cluster(plan.seed, time_of_day=TIME_OF_DAY) as cluster:
+    with real_redis() as redis, Cluster(plan.seed, time_of_day=TIME_OF_DAY) as cluster:
         world = VirtualWorld(cluster, plan)
         ledger = Ledger(plan, world.now)
         count_rare_paths(ledger.counts)
         with _noting_exceptions(ledger):
-            cluster.run(run(world, ledger), RUN_S)
+            cluster.run(run(world, ledger, redis), RUN_S)
         for _ in range(UNCAUGHT_EXCEPTIONS):
             with _noting_exceptions(ledger):  # each call raises one that a site has left
                 cluster.run(asyncio.sleep(0))
@@ -104,10 +105,11 @@ def run_for_real(plan: Plan) -> Result:
         async with RealWorld(plan) as world:
             ledger = Ledger(plan, world.now)
             with _noting_exceptions(ledger):
-                await asyncio.wait_for(run(world, ledger), RUN_S)
+                await asyncio.wait_for(run(world, ledger, redis), RUN_S)
             return _result(world, ledger, "", time.process_time())
 
-    return asyncio.run(main())
+    with real_redis() as redis:
+        return asyncio.run(main())
 
 
 def run_each(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 import re
 from collections import defaultdict, deque
@@ -11,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from chaos.sites import keys
 from chaos.sites.churn import Churn
 from chaos.sites.connection import Connection, Error, NoReplyError
-from chaos.sites.ledger import Write
+from chaos.sites.ledger import LAST_ROUND, Write
 from chaos.sites.plan import FAULT_SECONDS, ORDINARY, PLACED, SINGLE, STRICT, VOTED
 from harness.linearizability import Call
 
@@ -31,6 +32,7 @@ CAUSES: Final = 3
 """So many of a session's latest writes are noted as the causes of its next."""
 ROUND_S: Final = 6.0
 """Locks, queues and counters get new keys so often, which keeps each history short enough to be judged."""
+LAST_CALLS: Final = 6
 LOCK_MS: Final = 4000
 EXPIRY_MS: Final = 300
 PAUSE_S: Final = 0.3
@@ -51,7 +53,7 @@ class Client:
         self._number = number
         self._chance = random.Random(planned.seed)
         self._connection = Connection(world, planned.site)
-        self._churn = Churn(ledger.plan)
+        self._churn = Churn(ledger.plan, self._chance)
         self._kinds = keys.kinds(ledger.plan)
         self._serial = 0
         self._lock: Call | None = None
@@ -92,6 +94,13 @@ class Client:
         prefix = self._chance.choice(self._planned.prefixes)
         is_foreign = prefix == STRICT and self._connection.site not in self._ledger.plan.places.get(STRICT, ())
         return ORDINARY if is_foreign or prefix not in self._ledger.plan.prefixes else prefix
+
+    async def use_homes_briefly(self) -> None:
+        """Make a few calls on the locks, queues and counters of the last round, when all is healed."""
+        with contextlib.suppress(NoReplyError), contextlib.closing(self._connection):
+            self._lock = None
+            for _ in range(LAST_CALLS):
+                await self._use_home(self._chance.choice((VOTED, VOTED, SINGLE)), LAST_ROUND)
 
     async def _open_session(self) -> None:
         if not self._connection.is_open:
@@ -191,7 +200,7 @@ class Client:
             self._connection.close()
 
     async def _collide(self, prefix: str) -> None:
-        await self._send(*self._churn.draw(prefix, self._chance), ("unwatch",))
+        await self._send(*self._churn.draw(prefix), ("unwatch",))
 
     async def _consume(self, prefix: str) -> None:
         key = f"{prefix}:stream"
@@ -222,7 +231,7 @@ class Client:
             if await self._send(("get", key)) == ["1"] and not self._ledger.has_clock_jumps:
                 self._ledger.fail("expiry", f"{self._connection.site} shows {key} after its deadline")
 
-    async def _use_home(self, prefix: str) -> None:
+    async def _use_home(self, prefix: str, round_name: str = "") -> None:
         """Use a lock, a queue or a counter."""
         ledger = self._ledger
         if prefix not in (VOTED, SINGLE):
@@ -234,7 +243,7 @@ class Client:
         else:
             reads_exactly = prefix == VOTED and "exact" in ledger.plan.features
             kind, name = self._chance.choice(_HOME_CALLS + _EXACT_READS * reads_exactly)
-            key = f"{prefix}:{name}:{int(ledger.now() / ROUND_S)}"
+            key = f"{prefix}:{name}:{round_name or int(ledger.now() / ROUND_S)}"
             call = Call(kind, key, self._number * 100_000 + self._serial, ledger.now(), LOCK_MS)
         ledger.calls.append(call)
         (reply,) = await self._send(call.command())

@@ -178,6 +178,23 @@ def test_watch_sees_all_writes_to_its_key_even_undone_ones_and_no_others(cluster
     assert not commits(session, (paris, "flushall"), (paris, "set k 1"))
 
 
+@pytest.mark.parametrize(("written", "reply"), [("k", None), ("other", [1])])
+def test_the_leader_sees_a_change_that_is_undone_while_exec_is_on_its_way(cluster, written, reply):
+    paris = client(cluster, "paris")
+    ask(paris, "mset k 1 other 1")
+    connection = client(cluster, "tokyo").connection_pool.get_connection()
+    for line in ("watch k", "multi", "incr result"):
+        connection.send_command(*line.split())
+        connection.read_response()
+    let_tokyo_lag(cluster)
+    connection.send_command("exec")
+    cluster.advance(0.1)  # the voters have answered tokyo's barrier
+    for value in (2, 1):
+        ask(paris, f"set {written} {value}")
+
+    assert connection.read_response() == reply
+
+
 def test_of_transactions_in_one_entry_only_the_first_commits(cluster):
     sessions = [client(cluster, "tokyo") for _ in range(3)]
     connections = [each.connection_pool.get_connection() for each in sessions]
