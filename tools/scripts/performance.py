@@ -16,6 +16,7 @@ RESULTS = DOCS.parent / "tools" / "benchmarks" / "results"
 
 HEADINGS = {
     # Long links
+    "wall_s": "Time (s)",
     "redis_seconds": "Redis (s)",
     "times_redis": "Times Redis",
     "bytes_over_needed": "Bytes over those needed",

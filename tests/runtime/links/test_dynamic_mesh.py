@@ -17,7 +17,7 @@ from causalcast.runtime.transport.identity import Identity
 from tests import clock
 from tests.clock import TURN_S, until
 from tests.runtime.cluster import run
-from tests.runtime.internals import connections_of, unsent_frames
+from tests.runtime.internals import connections_of, transport_of, unsent_frames
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
@@ -184,3 +184,22 @@ def test_a_name_is_one_life_and_what_makes_no_sense_is_not_believed(caplog: pyte
     run(main())
     assert "a: nobody has told where d is" in caplog.text
     assert "a: cannot use what was told of b: the name 'b' is or was another member's" in caplog.text
+
+
+def test_a_write_to_a_transport_that_a_reset_has_closed_raises_nothing_and_is_repeated() -> None:
+    def refuse(_data: bytes) -> None:
+        raise RuntimeError("the handler is closed")  # as uvloop does
+
+    async def main() -> None:
+        async with nodes("ab") as (a, b):
+            a.knows(b)
+            a.send("b", b"first")
+            await until(lambda: b.got)
+            (connection,) = connections_of(a.mesh).values()
+            transport_of(connection).write = refuse
+            a.send("b", b"second")
+            a.mesh.flush()
+            a.break_all()
+            await until(lambda: b.got == [b"first", b"second"])
+
+    run(main())
