@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from causalcast.audit.mapping.file import LogMapping
 
 BUCKETS: Final = 4
-"""The tasks that share the messages of a stream. Each costs a tenth of a CPU second in every micro-batch."""
+"""The tasks that share the messages of a stream. Each has a fixed cost in every micro-batch."""
 LEAST_SILENCE: Final = 300.0
 """The default `silence` is five graces, and at least so many seconds."""
 
