@@ -163,7 +163,7 @@ class Site:
     async def arrival(self):
         await asyncio.sleep(0.005)
 
-    async def call(self, identity, request, early=False, bulk=False):
+    async def call(self, identity, request, early=False, bulk=False, patient=False):
         """A call may be lost on either way."""
         callee, luck = self.world.sites.get(member_name(identity)), self.world.rng.random()
         if not (callee and callee.identity == identity and self.world.linked(self, callee)) or luck < 0.05:

@@ -91,10 +91,13 @@ class SiteGroup(Protocol):
     async def begin_multicast(self) -> None:
         """Wait until batches can be sent to some sites only. Raises `UnsupportedByStackError`."""
 
-    async def call(self, site: str, request: bytes, *, early: bool = False, bulk: bool = False) -> bytes:
+    async def call(
+        self, site: str, request: bytes, *, early: bool = False, bulk: bool = False, patient: bool = False
+    ) -> bytes:
         """Return what `IncomingCalls.answer` replies at the site of that identity. Raises `CallError`.
 
         With `early`, neither the request nor the reply waits for its site's disk. With `bulk`, either may be large.
+        With `patient`, the reply is not lost with its connection.
         """
 
     async def replicas(self, client: Client, wanted: int, timeout: float, *, on_disk: bool = False) -> int:

@@ -168,7 +168,8 @@ class SiteCalls:
     async def send(self, site: str, subject: Subject) -> bytes:
         """Call the site of that identity, and return its reply as it comes. Raises `CallError`."""
         is_bulk = isinstance(subject, Execute | ReceiveKeys)
-        return await self._sites.call(site, encode(Call(self.cut(), subject)), bulk=is_bulk)
+        is_pop = isinstance(subject, Execute) and takes(subject.forward)
+        return await self._sites.call(site, encode(Call(self.cut(), subject)), bulk=is_bulk, patient=is_pop)
 
     async def ask_home(self, site: str, request: Forward, *, is_bulk: bool) -> None:
         """Hand a request to the site of that identity. Raises `CallError`.
