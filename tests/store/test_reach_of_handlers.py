@@ -11,7 +11,8 @@ import pytest
 from causalcast.store import commands
 
 HANDLERS = Path(commands.__file__).parent
-THROUGH_A_PART = re.compile(r"(client\.)?engine(\.\w+){3,}")
+THROUGH_A_PART = re.compile(r"(client\.)?engine(\.(core|homes|places|remote)(?=\.))?+(\.\w+){3,}")
+"""The four named objects consist of parts, so a part is one step further there."""
 
 
 def reaches(source: str) -> list[str]:
@@ -32,6 +33,8 @@ def reaches(source: str) -> list[str]:
         ("client.engine.users.by_name.get(name)", True),
         ("engine.statistics.commands[entry]", True),
         ("client.engine.users.named(name).line()", False),
+        ("engine.homes.directory.current[home]", True),
+        ("engine.homes.directory.of(key)", False),
         ("engine.config.maxmemory", False),
         ("engine.databases[0]", False),
     ],

@@ -67,7 +67,9 @@ def _of_message(story: list[Record], setting: Setting) -> Iterator[tuple[str, st
 
 def _is_repeated(count, setting: Setting) -> bool:
     handled_twice = count("acknowledged") > 1 and setting.delivery != "at-least-once"
-    return handled_twice or (setting.delivery == "at-most-once" and count("received") > 1 + count("retried"))
+    # An attempt that has ended has also begun, whether or not a line says so.
+    attempts = max(count("received"), count("acknowledged") + max(count("failed"), count("retried")))
+    return handled_twice or (setting.delivery == "at-most-once" and attempts > 1 + count("retried"))
 
 
 def _is_twice_at_once(story: list[Record], process: str) -> bool:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from causalcast.audit import audit_in_session
@@ -39,6 +39,7 @@ ON_SPARK = list(enumerate(SETTINGS))[: examples(gate=1, full=len(SETTINGS))]
 
 @settings(max_examples=examples(gate=8, full=300))
 @given(seed=st.integers(0, 2**32))
+@example(seed=56585)  # two receipts at one moment, of which one fails
 def test_duckdb_finds_what_brute_force_finds(tmp_path_factory: pytest.TempPathFactory, seed: int) -> None:
     chance = random.Random(seed)
     setting = Setting.draw(chance)

@@ -27,7 +27,12 @@ PIECES_OF_A_STEP = {  # each with the modules, beside the writer, that may use i
     "sites.soon": set(),
     "sites.flush": set(),
     "writer.follow_up": {"server/clients/connection.py", "engine/homes/serving.py"},
-    "writer.begin": {"engine/engine.py", "engine/homes/asking.py", "engine/places/forwarding.py"},
+    "writer.begin": {
+        "engine/engine.py",
+        "engine/homes/asking.py",
+        "engine/homes/reading.py",
+        "engine/places/forwarding.py",
+    },
     "writer.end": {"engine/places/serving.py", "engine/remote/taking.py", "server/recovery/lost_replay.py"},
 }
 

@@ -18,7 +18,7 @@ local DEFAULTS = {__index = {
   converts_sparse = false, sparse_ratio = 2, sparse_safe = 10,
 }}
 -- The state of the library that was called last, and its settings. Each result of `cjson.new` has a state of its own.
-local state, settings
+local state, settings = {}, DEFAULTS.__index
 
 local function set(key, value)
   if settings == DEFAULTS.__index then settings = setmetatable({}, DEFAULTS) end

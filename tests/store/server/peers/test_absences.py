@@ -156,6 +156,7 @@ def test_the_last_site_with_a_write_cannot_leave_it_to_a_joiner(simulated):
     with pytest.raises(redis.ResponseError, match="joining or ending"):
         tokyo.client().execute_command("CAUSAL", "LEAVE")
     london.resume()
+    simulated.advance(1)  # the join waits for paris a little longer than LEAVE waits for an heir
     assert tokyo.client().execute_command("CAUSAL", "LEAVE")
     simulated.advance(10)
     assert tokyo.exit_status == 0
