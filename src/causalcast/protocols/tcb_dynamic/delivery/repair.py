@@ -185,7 +185,7 @@ class DotRepair:
         else:
             still_needed = supply.parked or (supply.more and name in self._waiting_origins())
             again = members.listens_to(name) and still_needed
-        awaits_other_links = self.is_paced and name in self._ledger.graph.pending
+        awaits_other_links = self.is_paced and name in self._ledger.graph.pending and self._leaves_out_a_gap(name)
         if again and (awaits_other_links or not has_helped) and name not in self._sources:
             # Asking at once could bring the same dots for ever, if they wait for one whose payload the supplier lacks.
             # It would also bring those again that wait for another link. The timer asks.
@@ -258,6 +258,11 @@ class DotRepair:
             return delivered
         sending = (name for name in members.present() if members.others[name].open and not self.fetches_from(name))
         return delivered | {name: _ALL for name in sending if name not in self._stalled}
+
+    def _leaves_out_a_gap(self, supplier: ProcessId) -> bool:
+        """Whether a missing cause is in a column that `supplier` would not be asked for, since a link brings it."""
+        counts = self._counts_for(supplier)
+        return any(gap != supplier and counts.get(gap) == _ALL for gap in self._ledger.gaps())
 
     def _waiting_origins(self) -> set[ProcessId]:
         """The origins of the dots and phantoms that wait for a cause."""
