@@ -26,6 +26,8 @@ _SAMPLES: Final = 8
 """The round trip is the least of so many measurements, because the others have waited in some queue."""
 _ECHO_SLACK_S: Final = 0.1
 """An echo may take so much more than two round trips before it counts as queued."""
+_DATA_BYTES: Final = 4 * 1024
+"""So many bytes count as data. Probes and acknowledgements need far longer than `patience_s` for as many."""
 _MARKS: Final = 256
 """Reports of a peer's queue that are kept. Further ones are dropped, so `behind_s` errs only towards less."""
 
@@ -51,6 +53,8 @@ class LinkHealth(msgspec.Struct, frozen=True):
     """For how long a message has been on its way from the peer, at least. It is 0 if none is known to be."""
     relayed_by: ProcessId = ""
     """The member that hears the peer and passes its messages on, while this link is down or far behind."""
+    is_receiving: bool = False
+    """Whether data, and not only probes, has come within `patience_s`. A peer whose disk hangs sends only probes."""
 
 
 class PeerMonitor:
@@ -69,6 +73,8 @@ class PeerMonitor:
         self._last_probe = -math.inf
         self._bytes_at_probe = 0
         self._received_at_probe = 0
+        self._data_heard = -math.inf
+        self._received_at_data = 0
         self._deadline: asyncio.TimerHandle | None = None
         self._silent_at: float | None = None
         """The value of `heard` when a deadline last passed without a byte."""
@@ -93,6 +99,13 @@ class PeerMonitor:
     def is_silent(self, now: float) -> bool:
         """Return whether a connected peer has missed a deadline or its heartbeats."""
         return self._silent_at == self.heard or now - self.heard > ABSENT_S + self.patience_s
+
+    def is_receiving(self, now: float) -> bool:
+        """See `LinkHealth`. The first question after a pause may count older data."""
+        if self.received - self._received_at_data >= _DATA_BYTES:
+            self._received_at_data = self.received
+            self._data_heard = self.heard
+        return now - self._data_heard < self.patience_s
 
     def watch(self, now: float) -> bool:
         """Expect a byte within `patience_s` of a probe. Returns whether the caller must send a probe."""

@@ -180,3 +180,24 @@ def test_an_exact_check_and_set_takes_three_round_trips():
 
     with far_tokyo("--exact", ALL, mbit=100) as cluster:
         assert round(cluster.run(scenario()) / 0.22) == 3
+
+
+@pytest.mark.parametrize("backlog_bytes", [0, 300_000])
+@pytest.mark.parametrize(
+    ("rule", "command"), [("voted", ("incr", "q")), ("placed", ("exists", "q"))], ids=["home", "place"]
+)
+def test_a_site_whose_disk_hangs_is_not_taken_for_one_behind_a_full_link(rule, command, backlog_bytes):
+    with Cluster(seed=1) as cluster:
+        paris, _, tokyo = (cluster.site(name, "--durability", "every-message", *RULES[rule]) for name in NAMES)
+        cluster.settle()
+        client = tokyo.client()
+        client.incr("q")
+        cluster.settle()
+        paris.disk.mean_sync_s = 10_000
+        for name in NAMES[1:]:
+            cluster[name].client().set(f"cache:{name}", noise(backlog_bytes))
+        began, _ = client.time()
+        assert client.execute_command(*command) == 1 + (rule == "voted")
+        assert client.time()[0] - began <= 4
+        paris.kill()
+        paris.disk.mean_sync_s = 0.001

@@ -28,7 +28,11 @@ _TIMER_SLACK_S: Final = 0.001
 
 def is_congested(link: LinkHealth) -> bool:
     """Return whether a link is alive, and messages wait for their turn on it."""
-    return not link.is_silent and (link.behind_s > 0 or link.queued_bytes > BULK_BYTES)
+    if link.is_silent:
+        return False
+    if link.behind_s > 0:
+        return link.is_receiving  # messages that are due and do not come wait for the other site's disk
+    return link.queued_bytes > BULK_BYTES
 
 
 def congestion_s(sites: SiteGroup) -> float:

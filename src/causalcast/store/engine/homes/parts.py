@@ -194,11 +194,10 @@ class Homes:
 
     def _is_only_slow(self, leader: str) -> bool:
         """Return whether a leader can be heard, and its entries or the votes for these may be waiting in a queue."""
-        if leader != self._name:
-            identity = self._peers.identity_of(leader)
-            if identity is None or self._sites.link(identity).is_silent:
-                return False
-        return bool(patience.congestion_s(self._sites))
+        if leader == self._name:
+            return bool(patience.congestion_s(self._sites))
+        identity = self._peers.identity_of(leader)
+        return identity is not None and patience.is_congested(self._sites.link(identity))
 
     def advance(self, *, forced: bool = False) -> None:
         """Vote, apply the entries that are decided, begin the terms that are won, and send the next entries.

@@ -100,7 +100,7 @@ class Readiness:
         reachable = [link.peer for link in links if link.peer in others and link.peer not in self._membership.silent]
         for site in reachable:
             health = self._group.link_health(site)
-            if health.behind_s > 0 and not health.is_silent:
+            if health.behind_s > 0 and health.is_receiving:
                 catch_up.receiving(site, time.monotonic())
         limit_ms = self._config.catch_up_timeout
         is_over = catch_up.is_over(reachable, math.inf if limit_ms < 0 else limit_ms / 1000, time.monotonic())
