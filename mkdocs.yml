@@ -126,6 +126,9 @@ markdown_extensions:
           class: mermaid
           format: !!python/name:pymdownx.superfences.fence_code_format
 
+hooks:
+  - tools/scripts/api_reference.py
+
 plugins:
   - search
 

@@ -77,10 +77,13 @@ def test_stacks_take_a_line_each_and_a_name_gives_the_rest() -> None:
 
 
 @pytest.mark.parametrize("package", ["", ".audit", ".datatypes", ".protocols", ".simulation", ".trace"])
-def test_the_api_reference_has_every_exported_name(package: str) -> None:
+def test_the_api_reference_has_every_exported_name(package: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(ROOT / "tools/scripts")
+    hook = importlib.import_module("api_reference").on_page_markdown
     text = page("reference/api.md") + page("reference/datatypes-api.md") + page("reference/simulation-api.md")
-    shown = set(re.findall(r"(?m)^### `\S+\.(\w+)`$", text))
-    assert set(importlib.import_module(f"causalcast{package}").__all__) <= shown
+    exported = set(importlib.import_module(f"causalcast{package}").__all__)
+    assert exported <= set(re.findall(r"(?m)^- \[`(?:\S+\.)?(\w+)`\]", text))
+    assert exported <= set(re.findall(r"(?m)^### `\S+\.(\w+)`$", hook(text)))
 
 
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: path.name)

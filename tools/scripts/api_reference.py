@@ -1,8 +1,10 @@
-"""Write the API reference from signatures and docstrings; `--check` only says whether the pages are current.
+"""Write the index of the API from the docstrings; `--check` only says whether the pages are current.
 
 A page lists names below `causalcast` in a comment, `<!-- api: open Group trace.TraceEvent -->`. This script writes
-their entries between that comment and `<!-- end of api -->`. It parses the source and imports nothing, so it needs
-no extra, and it sees the docstrings of attributes.
+a line for each name between that comment and `<!-- end of api -->`. The script is also a hook of MkDocs: in the site
+that `make docs` builds, full entries with signatures and docstrings take the place of those lines.
+
+The script parses the source and imports nothing, so it needs no extra, and it sees the docstrings of attributes.
 """
 
 from __future__ import annotations
@@ -18,7 +20,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from marked import DOCS, store
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
 
 SOURCE = DOCS.parent / "src"
 PAGES = sorted((DOCS / "reference").glob("*api.md"))
@@ -53,12 +56,16 @@ def definitions(module: str, body: list[ast.stmt]) -> Iterator[Definition]:
                 yield Definition(module, name, node, ast.get_docstring(ast.Module([following], [])) or "")
 
 
+def source_file(module: str) -> Path:
+    """Return the file of a module or a package."""
+    path = SOURCE.joinpath(*module.split("."))
+    return path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
+
+
 @functools.cache
 def statements(module: str) -> list[ast.stmt]:
     """Return the top-level statements of a module, with those under `if TYPE_CHECKING`."""
-    path = SOURCE.joinpath(*module.split("."))
-    file = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
-    body = ast.parse(file.read_text(encoding="utf-8")).body
+    body = ast.parse(source_file(module).read_text(encoding="utf-8")).body
     return [each for node in body for each in (node.body if isinstance(node, ast.If) else [node])]
 
 
@@ -229,18 +236,31 @@ def entry(path: str, listed: set[ast.stmt]) -> str:
     return "".join(f"{paragraph}\n\n" for paragraph in paragraphs if paragraph)
 
 
-def main() -> int:
-    """Write or check all pages, and return the exit status."""
-    pages = {page: page.read_text(encoding="utf-8") for page in PAGES}
-    blocks = [block for text in pages.values() for block in LISTED.finditer(text)]
-    listed = {public(path).node for block in blocks for path in block[2].split()}
+def index_line(path: str) -> str:
+    """Return the line of the index for one listed name: a link to its source, and its docstring's first sentence."""
+    found = public(path)
+    file = source_file(found.module).relative_to(DOCS.parent).as_posix()
+    summary = re.split(r"(?<=\.) (?=[A-Z`])", found.docstring.partition("\n")[0])[0]
+    return f"- [`{path}`](../../{file})" + (summary and f": {summary}") + "\n"
 
-    def filled(block: re.Match[str]) -> str:
-        entries = "".join(entry(path, listed) for path in block[2].split())
-        return f"{block[1]}\n{entries}{block[3]}"
 
-    return max(store(page, LISTED.sub(filled, text), "api_reference.py") for page, text in pages.items())
+@functools.cache
+def listed_statements() -> set[ast.stmt]:
+    """Return the definitions of all names that some page lists."""
+    blocks = [block for page in PAGES for block in LISTED.finditer(page.read_text(encoding="utf-8"))]
+    return {public(path).node for block in blocks for path in block[2].split()}
+
+
+def filled(page: str, describe: Callable[[str], str]) -> str:
+    """Return the text of a page with what `describe` says about each name that the page lists."""
+    return LISTED.sub(lambda block: f"{block[1]}\n{''.join(map(describe, block[2].split()))}\n{block[3]}", page)
+
+
+def on_page_markdown(markdown: str, **_: object) -> str:
+    """Return a page with full entries in place of its index. MkDocs calls this function for each page."""
+    return filled(markdown, lambda path: entry(path, listed_statements()))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    indexes = {page: filled(page.read_text(encoding="utf-8"), index_line) for page in PAGES}
+    sys.exit(max(store(page, text, "api_reference.py") for page, text in indexes.items()))

@@ -51,6 +51,19 @@ def fields(meanings: Mapping[str, str]) -> str:
     return table(("Field", "Meaning"), ((f"`{name}`", with_code_names(text)) for name, text in meanings.items()))
 
 
+def fields_with_metrics(meanings: Mapping[str, str], prefix: str, families: dict[str, Metric]) -> str:
+    """Each field of INFO with its meaning and the type of its metric, whose name is `prefix` and the field's name.
+
+    The metrics that get a row here are taken out of `families`.
+    """
+    rows = []
+    for name, text in meanings.items():
+        family = families.get(prefix + name)
+        is_shared = family is not None and family.documentation == text
+        rows.append((f"`{name}`", families.pop(prefix + name).type if is_shared else "", with_code_names(text)))
+    return table(("Field", "Metric", "Meaning"), rows)
+
+
 def metrics(families: Iterable[Metric], common_labels: set[str]) -> str:
     """Each metric with its help text, and the labels of its first sample beyond those that all metrics have."""
     rows = []
@@ -93,10 +106,11 @@ class SampleMember:
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each generated part."""
     yield "store/reference.md", "the settings", settings()
-    yield "store/reference.md", "the fields of INFO causal", fields(CAUSAL_FIELDS)
-    yield "store/reference.md", "the fields of a link", fields(LINK_FIELDS)
+    families = {family.name.removeprefix("causalcast_store_"): family for family in site_metrics()}
+    yield "store/reference.md", "the fields of INFO causal", fields_with_metrics(CAUSAL_FIELDS, "", families)
+    yield "store/reference.md", "the fields of a link", fields_with_metrics(LINK_FIELDS, "link_", families)
     yield "store/reference.md", "the fields of backups", fields(BACKUP_FIELDS)
-    yield "store/reference.md", "the metrics of a site", metrics(site_metrics(), {"site"})
+    yield "store/reference.md", "the metrics of a site", metrics(families.values(), {"site"})
     member_metrics = GroupCollector(SampleMember()).collect()
     yield "operate/operations.md", "the metrics of a member", metrics(member_metrics, {"group", "member"})
 

@@ -32,6 +32,26 @@ from marked import keep_current, table
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+USERS_LIMITS = (
+    "FRAME_LIMIT",
+    "RESEND_FRAMES",
+    "RESEND_BYTES",
+    "UNSTABLE_MESSAGES",
+    "QUEUED_EVENTS",
+    "UNDONE_EVENTS",
+    "BACKLOG_BYTES",
+    "LONG_MESSAGE_BYTES",
+    "ROW_BYTES",
+    "HEARTBEAT_S",
+    "SILENCE_S",
+    "GRACE_S",
+    "HANDSHAKE_S",
+    "JOIN_S",
+    "LINGER_S",
+    "SESSIONS",
+)
+"""The limits of the runtime that a user can meet as a wait or an error. The others only tune the runtime."""
+
 
 def properties() -> str:
     """Each property with its name, its code and its meaning."""
@@ -87,14 +107,14 @@ def options(group: Any, prefix: str) -> Iterator[str]:
 
 
 def bounds() -> str:
-    """Each constant of the runtime's limits with its docstring."""
-    rows = []
+    """Each limit that a user can meet, with its value and its docstring."""
+    rows = {}
     for pair in pairwise(ast.parse(inspect.getsource(limits)).body):
         match pair:
             case ast.AnnAssign(target=ast.Name(name)), ast.Expr(ast.Constant(meaning)):
                 value = getattr(limits, name)
-                rows.append((f"`{name}`", f"{value:,}" if value % 2**20 else f"{value // 2**20:,} MiB", meaning))
-    return table(("Name", "Value", "Meaning"), rows)
+                rows[name] = (f"`{name}`", f"{value:,}" if value % 2**20 else f"{value // 2**20:,} MiB", meaning)
+    return table(("Name", "Value", "Meaning"), (rows[name] for name in USERS_LIMITS))
 
 
 def fields(path: str, heading: str) -> str:
