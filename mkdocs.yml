@@ -51,7 +51,6 @@ nav:
       - Monitoring: store/monitoring.md
       - Settings, fields and metrics: store/reference.md
       - Backups: store/backup.md
-      - Checking that sites are equal: store/comparison.md
       - Large keys and long scripts: store/large-keys.md
   - Operate:
       - Run a group: operate/index.md
@@ -62,6 +61,7 @@ nav:
       - Web workers: operate/workers.md
       - Security: operate/security.md
       - Sizing: operate/sizing.md
+      - Long and slow links: operate/long-links.md
       - The journal: operate/journal.md
       - Upgrading: operate/upgrading.md
   - Audit:
@@ -109,7 +109,6 @@ nav:
       - One SET through the code: internals/set.md
       - Links and backpressure: internals/runtime.md
       - The tcb-dynamic protocol: internals/tcb-dynamic.md
-      - Inside the data types: internals/datatypes.md
       - Words of the code: internals/vocabulary.md
       - What is tested: internals/tested.md
       - The simulator of sites: internals/simulator.md

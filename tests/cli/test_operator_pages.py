@@ -85,7 +85,7 @@ def test_the_runbook_replaces_a_dead_site_under_its_name_and_under_another(tmp_p
 
 @pytest.mark.parametrize(
     ("name", "last_heading"),
-    [("homes", "One site or several"), ("places", "A site that holds a part"), ("exact", "What it promises")],
+    [("homes", "Three kinds of homes"), ("places", "What clients see"), ("exact", "What it promises")],
 )
 def test_the_opening_example_of_a_page_of_the_store_does_what_it_says(name, last_heading, tmp_path):
     page = (ROOT / f"docs/store/{name}.md").read_text(encoding="utf-8")

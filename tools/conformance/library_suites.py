@@ -1,4 +1,16 @@
-"""The suites that `conformance.libraries` runs, with the reason for each test that is left out."""
+"""The suites that `conformance.libraries` runs, with the reason for each test that is left out.
+
+Each suite must take at most three times as long as on sites without `--exact`. On two cores and one disk they took
+1.1 to 1.7 times as long. The suite of walrus, which waits for one write after another, took 2.5 times.
+
+- Some tests allow a write as little as 10 ms, such as those of a limiter's window or of stopping a job. They fail on
+  a busy machine and between distant sites. If they fail, they run again with the journals in memory.
+- A transaction that keeps the home busy for twice `failover-timeout` is taken for a crash, and fails. On a busy
+  machine that happens to pottery when it fills a Bloom filter with 25,000 SETBITs at once. So a failed test gets a
+  second attempt, and is named.
+- limits' moving window pushes one element for each unit of a hit's cost. A cost of a million passes
+  `script-time-limit`, and is refused.
+"""
 
 from __future__ import annotations
 

@@ -211,6 +211,12 @@ def test_systemd_accepts_the_unit(tmp_path):
     assert unit.name not in checked("systemd-analyze", "verify", "--man=no", unit).stderr
 
 
+def test_systemd_accepts_the_unit_of_a_node(tmp_path):
+    text = (DEPLOY / "causalcast-node.service").read_text().replace("/opt/causalcast/bin/causalcast", PROGRAM)
+    (unit := tmp_path / "causalcast-node.service").write_text(text)
+    assert unit.name not in checked("systemd-analyze", "verify", "--man=no", unit).stderr
+
+
 def test_compose_accepts_its_file(tmp_path):
     without_engine = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "DOCKER_HOST": f"unix://{tmp_path}/none"}
     done = checked("docker-compose", "-f", DEPLOY / "compose.yaml", "config", env=without_engine)

@@ -1,4 +1,10 @@
-"""This module runs a `Comparison` on a group, in short slices, and raises its alarm."""
+"""This module runs a `Comparison` on a group, in short slices, and raises its alarm.
+
+A slice takes about 2 ms, and a comparison at most a tenth of one core. If a comparison took longer than the interval,
+the pause after it is as long as that comparison was. While no client writes, a long comparison slows down to 45 ms of
+CPU for each interval, and takes at most 20 minutes longer than at full speed. It runs at full speed while clients
+write, while a difference is known, and with an interval of 400 ms or less.
+"""
 
 from __future__ import annotations
 

@@ -14,6 +14,16 @@ serve restarts, joiners, clones, and the undoing of a malformed batch.
 | `placed` | the reserved names, which only their holders get, if any. Each has rows of its own, like these |
 | `end` | the number of the next record, if any follows the checkpoint |
 | `previous` | with history: the values at the checkpoint before, where they differ by more than new layers |
+
+A checkpoint writes only the changed fields of a map with more than 4,096 names, which is stored in 256 pieces. Any
+other value is written whole, in one step of the event loop. With `history`, a checkpoint has the fields of that many
+batches.
+
+An idle replica does not rewrite large values after every small change. If the changed values have more than 256 KiB
+together, they are rewritten only when the batches since the last checkpoint add up to a quarter of their stored size.
+A piece of a map is rewritten when a quarter of its fields are deleted. Until then, the journal and the state that a
+joiner gets keep the old form, with its tags and its deleted content. Deleting a whole top-level value frees its space
+without that wait.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""This module notices when a member has come to rest after much writing, so that its journal can give space back."""
+"""This module notices when a member has come to rest after much writing, so that its journal can give space back.
+
+The file shrinks once more than half of it is free space. That happens above 64 MiB after a snapshot, and above 1 MiB
+at `close` or when a member that was busy has been idle for 5 s with no member absent. Without space for a copy of the
+data, the file keeps its size.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,9 @@ A member with `apply` takes only a donor of its own group that has all its stabl
 of its topics. An operator can name another donor. If every address answers and none is a member's, the group has lost
 its state. Then the former member with the most messages goes on alone with what it has, and the others join it. No
 empty group is ever founded here.
+
+While some address does not answer, the member waits until an operator tells it to bootstrap. If its `join` list lacks
+its own address, it raises `JoinError` instead.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 A snapshot is encoded in short turns of the event loop, and threads do all that waits for the disk. A forked copy of the
 process finishes what no short turn can: large collections, and keys that are written faster than they are encoded.
 Forking for the whole backup, as Redis does, would double the memory, since Python writes to each object that it reads.
+
+A turn takes 2 to 8 ms, and a key that a client writes meanwhile is encoded again. The child writes collections of
+over 4,000 elements or 1 MiB, and streams of over an eighth of that size. It also finishes the backup if clients write
+faster than the site encodes for 30 rounds. The fork pauses the site for a time that grows with the site's memory.
 """
 
 from __future__ import annotations
