@@ -1,4 +1,4 @@
-"""The parts of docs/reference/performance.md that follow from the benchmarks' results: summary, charts and tables."""
+"""The parts of docs/reference/performance.md that follow from the benchmarks' results: summary and tables."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 import re
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from marked import DOCS, bar_chart, table
+from marked import DOCS, table
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -134,6 +134,9 @@ HEADINGS = {
 }
 """The heading of each column that a benchmark writes."""
 
+USUAL_MACHINE = "2 cores, x86_64, Python 3.11."
+"""How the description of the machine begins that the page names once for all its tables."""
+
 REPEATED = dict.fromkeys(("delivery", "delivery_one_a_turn", "delivery_among_fifty"), ("members", "messages"))
 """By result, the columns that only repeat the name of the case."""
 
@@ -159,7 +162,6 @@ class Series(NamedTuple):
 ONE_BY_ONE = Series("store", "speed_of_redis", r"(.*), pipeline 1\b.*")
 PIPELINED = Series("store", "speed_of_redis", r"(.*), pipeline 16\b.*")
 MEMORY = Series("store_memory", "memory_over_redis", r"[\d,]+ (.*)")
-_FOUR = "4 members, 8,000 messages: "
 
 SUMMARY = (
     (
@@ -226,26 +228,10 @@ SUMMARY = (
 )
 """For each line: the section that has its table, its subject, and the text around the range of its figures."""
 
-CHARTS = (
-    ("The store without a journal, one request at a time", "speed, Redis = 1", ONE_BY_ONE),
-    ("The store without a journal, pipelines of 16", "speed, Redis = 1", PIPELINED),
-    ("The store's memory", "memory, Redis = 1", MEMORY),
-    (
-        "A delivery among four members",
-        "µs of CPU",
-        Series(
-            "delivery",
-            "us_per_delivery",
-            f"{_FOUR}(bare mesh, batched.*|nats.*|tcb-dynamic|tcb-dynamic, journal, interval)",
-        ),
-    ),
-    ("Fifty members on two cores", "messages a second", Series("groups", "messages_a_second", "50 members, (.*)")),
-)
-
 
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each part. A mark without a kept result stays empty."""
-    yield PAGE, "the results", "\n".join((_summary(), *_charts()))
+    yield PAGE, "the results", _summary()
     marked = re.findall(r"<!-- from (\S+)\.json: ", (DOCS / PAGE).read_text(encoding="utf-8"))
     for name in sorted({*marked, *(file.stem for file in RESULTS.glob("*.json"))}):
         yield PAGE, f"{name}.json", _table(name)
@@ -265,12 +251,6 @@ def _summary() -> str:
     return table(("What", "Measured"), rows)
 
 
-def _charts() -> Iterator[str]:
-    for title, axis, series in CHARTS:
-        if figures := series.figures():
-            yield bar_chart(title, axis, {label: _rounded(value) for label, value in figures.items()})
-
-
 def _table(name: str) -> str:
     if not (kept := _read(name)):
         return ""
@@ -282,7 +262,8 @@ def _table(name: str) -> str:
         [case["case"], *(_figure(case[each]) if each in case else "" for each in columns)] for case in kept["cases"]
     )
     machine = "{cpus} cores, {processor}, Python {python}.".format(**kept["machine"])
-    return f"{table(['Case', *(HEADINGS[column] for column in columns)], rows)}\n{machine}\n"
+    text = table(["Case", *(HEADINGS[column] for column in columns)], rows)
+    return text if machine.startswith(USUAL_MACHINE) else f"{text}\n{machine}\n"
 
 
 def _rounded(value: float) -> float:

@@ -3,6 +3,10 @@
 Each struct here lists the attributes of one class that must survive, under their names there. Its order is the stored
 form: add a field at the end only, with a default. Caches and tallies are left out. Sets of members are integers of any
 size, which MessagePack lacks, so they are stored as bytes.
+
+A member of a VCube stack comes back only with its journal. Its messages are numbered by its position, and later
+messages refer to these numbers. A second incarnation without that state would need an agreed cut at every member,
+which is the join protocol of `tcb-dynamic`.
 """
 
 from __future__ import annotations

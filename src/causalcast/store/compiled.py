@@ -3,6 +3,10 @@
 The core is plain Python, to which a `.pxd` file beside a module adds types for Cython. `make compile` puts the
 extension modules into a folder of their own. They call each other in C, so all of them run or none: only if they
 were built from the very sources that are installed, and unless `CAUSALCAST_PURE=1`. Standard library only.
+
+A primitive is nearly free when compiled, but costs a call when not. So slices stay slices in the source, and a macro
+in `primitives.pxd` makes them cheap in C. Only the uncompiled core has a fast path, for consecutive GET, SET and
+INCR, which halves the cost of a GET there.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@ The files stand for the kernel's page cache. A sync writes nothing, and only not
 * SQLite is trusted: a commit is durable, or fails and changes nothing. Python cannot give SQLite another file system.
 
 A sync costs O(size of the file).
+
+The files are real since the journal's tail is mapped into memory. A killed process is first cut off from its links
+and its files, and then cancelled. So nothing that it does while it unwinds can be seen.
 """
 
 from __future__ import annotations

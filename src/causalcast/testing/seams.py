@@ -4,6 +4,9 @@ While a cluster is open, the runtime, the data types and the store see stand-ins
 standard library. So production pays nothing for the seams. Those modules themselves are not changed, and the
 application and its libraries keep the real ones. A stand-in acts only in the cluster's thread, and only while no other
 loop runs there: real members can run beside it.
+
+Passing a clock and a disk down as arguments would touch about 200 calls, cost every request a little, and miss the
+next call that somebody adds.
 """
 
 from __future__ import annotations

@@ -16,6 +16,9 @@ or ignore notes therefore cost claims, and cause no false alarm.
 
 A round costs each member O(values) time, 16 bytes for each value and `MARKS` bytes. While it lasts, each batch is
 decoded once more. Source: ours.
+
+Members under load never have the same writes, and a running digest would cost each SET a hash of the old and the new
+value. That is why they scan.
 """
 
 from __future__ import annotations

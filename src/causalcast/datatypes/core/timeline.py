@@ -9,6 +9,9 @@ When a batch is stable, all that is concurrent with it has been delivered. So a 
 of epoch e - 2 or less, and a member in epoch e receives only batches of epoch e - 1 or more. Everything up to its
 *horizon* e - 3 is therefore stable and complete, and may lose its timestamp. As in epoch-based memory reclamation, one
 integer replaces a record of what each unstable message touched, which would grow while a member is away.
+
+An author's increments within an epoch are one running sum, and all members agree where that sum ends, even if the
+author is evicted. To complete the three rounds, each member of an idle group sends up to three empty batches.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""This module has the sequence whose items can be moved, and can be maps and texts."""
+"""This module has the sequence whose items can be moved, and can be maps and texts.
+
+A deletion wins over writes within an item. An item that came back because of one concurrent write would have lost its
+other fields. A member can ignore such writes without a tombstone, since an item's insertion precedes all of them.
+"""
 
 from __future__ import annotations
 

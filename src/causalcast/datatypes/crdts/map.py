@@ -1,4 +1,8 @@
-"""The map of named values of any type, with observed reset."""
+"""The map of named values of any type, with observed reset.
+
+A map's field is identified by its name and its type. If the later of two concurrently created types won, the other
+type's writes would be dropped silently, and a stored value would depend on when it became stable.
+"""
 
 from __future__ import annotations
 

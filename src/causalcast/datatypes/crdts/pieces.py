@@ -2,6 +2,8 @@
 
 A piece is stored as *layers*, as in a log-structured merge tree. A checkpoint adds one with the
 fields that have changed, and so costs what was written. A later layer overrides the earlier ones.
+
+If checkpoints rewrote whole pieces, random writes would make each checkpoint rewrite all pieces.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Registers of any plain value: last writer wins, or all concurrent values."""
+"""Registers of any plain value: last writer wins, or all concurrent values.
+
+A default is an assignment with a timestamp from 1970. The writes of a batch share one timestamp, so a default inside
+a batch is assigned again by a second message.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""This module has the order of elements that texts and sequences share, and the common part of their handles."""
+"""This module has the order of elements that texts and sequences share, and the common part of their handles.
+
+Sequences use Fugue's tree with RGA's order of siblings. Left and right children keep an insertion in one piece,
+whether it is typed forward or backward. The later sibling is nearer to the parent, so an insert passes only
+concurrent inserts. Stable text is therefore a flat list of chunks, without tree paths or tombstones.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,9 @@ A *version* is a token, and the edits that its client has made since. Its *outli
 characters, in order. An edit against it deletes those of them that are still there, and inserts beside them.
 
 A member remembers the outlines that it has given out lately. Any other it rebuilds from a clone, which needs `history`.
+
+Tombstones would not do: they are dropped at stability, long before a slow browser's edit arrives, and keeping them
+would cost every text.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 The members `web1-0` and `web1-3` are slots of the folder of `web1`, and share its disk. So a member's *machine* is its
 name without a final `-NUMBER`. A name needs no message, and members of earlier releases have one too.
+
+Addresses would not do, because containers share a folder under different addresses.
 """
 
 from __future__ import annotations

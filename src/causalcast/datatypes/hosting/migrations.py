@@ -10,6 +10,9 @@ So that migration reaches the winner before the winner's claim is stable, or is 
 Nothing is locked and nothing is stored, so a member that is killed blocks nobody once it is back, and earlier releases
 take part by ignoring the claims. A migration costs one round of stability, for which every member has to answer.
 Source: ours.
+
+There is no schema. Moving a value is the only common change of a data model that does not merge with itself, and
+every other part of such a change is done by reading two names.
 """
 
 from __future__ import annotations

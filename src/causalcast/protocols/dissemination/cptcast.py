@@ -44,6 +44,10 @@ Departures from the print:
   queue is sent as payloads.
 * The announcement timer may find nobody left to ask; a link whose announcement goes unanswered for two periods of
   `STUCK_NS` is given up for another neighbour.
+
+An announcement of `cptcast` also says which messages have arrived meanwhile, because it blocks its link for a round
+trip. Both sides then drop from their queues what both have. Otherwise a group on links of 20 ms would fall back to
+flooding at a few dozen messages a second.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ one process that has them is enough, and a wrong one costs only the offers. Whil
 `Direct` sends.
 
 Keeps P1, and P2 unless a survivor lacks more of the crashed member than is kept: see the bounds below. Source: ours.
+
+These stacks relay only after a suspicion because they are baselines, which must send exactly what the published
+algorithms send when nothing fails.
 """
 
 from __future__ import annotations

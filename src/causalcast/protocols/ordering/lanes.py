@@ -6,6 +6,8 @@ the minuend was not the smaller. Lanes begin with 8 bits; their owner repacks in
 `limit`.
 
 Source of the technique: Knuth, The Art of Computer Programming, volume 4A, section 7.1.3, multibyte processing.
+
+Among 128 members a message has about 80 predecessors, and joining their vectors would otherwise dominate its cost.
 """
 
 from __future__ import annotations

@@ -18,6 +18,8 @@ A summary may be old when it is examined. That is safe, since everything that th
 two members that never went back in time always agree, unless one has evicted the other. Source: ours.
 
 Cost: O(members) for a summary and for examining it, counting the forgotten members whose last message is remembered.
+
+Neither member could judge the other, since it knows the other's digests only at the ends of the other's columns.
 """
 
 from __future__ import annotations

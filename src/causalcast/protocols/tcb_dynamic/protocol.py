@@ -2,6 +2,9 @@
 
 A host uses nothing else of this package's state, and assigns none of it. Every command is deterministic, so a journal
 can repeat it.
+
+The three values that a host reads for every message are read-only attributes, because a call for each would cost a
+few percent of a delivery.
 """
 
 from __future__ import annotations

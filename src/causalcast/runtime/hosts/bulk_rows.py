@@ -2,6 +2,10 @@
 
 Such an application reads each row once. A dict of all rows would cost it three times their memory, and a miss of the
 processor's cache for each row that is entered, found or freed. The module has no input or output.
+
+The rows come in the order in which they were first written, since reading them by key would visit SQLite's pages at
+random. A thread reads and checks all of them first, and keeps them packed. So a damaged journal is refused before the
+member dials anyone, and the event loop never waits for the disk.
 """
 
 from __future__ import annotations

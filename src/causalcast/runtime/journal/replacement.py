@@ -3,6 +3,8 @@
 The old journal waits as `FILE.old` while the new one is made at `FILE`. If that becomes whole, the old one is kept as
 `FILE.previous`; if not, it gets its name back. `FILE.old` exists exactly while this is undecided, and the order of the
 renames lets a process that is killed between any two take up from there. Both journals are closed when they move.
+
+It is the old journal that gets renamed, because an open SQLite file and its tail cannot change their names together.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ The bytes travel in records: a word of 32 bits and a body. The word has the top 
 deflated, and the length of the body. The deflated bodies of one direction are one stream, so each record profits from
 the earlier ones. A word without the top bit begins a plain frame, after which no record follows: the peer has closed
 the connection before it learnt what was agreed.
+
+DEFLATE was chosen since every Python has it. The round trip decides whether a connection is compressed, since nearby
+members run out of CPU before they run out of bandwidth.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""This module keeps a member's shared secrets current with their file."""
+"""This module keeps a member's shared secrets current with their file.
+
+The secret only controls who connects. TLS protects the bytes that follow, and a cipher of our own would be a worse
+one.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,8 @@ Keys are compared while the stream goes on, so that a difference shows before th
 then those that were written since. The last comparison trusts none of that, since a write that this module misreads is
 also missing from its list of written keys. It scans both servers. A difference is reported and never mended, since the
 store's own clients may have made it.
+
+Copying every written key would cost the key's whole size for each push.
 """
 
 from __future__ import annotations

@@ -10,6 +10,13 @@ an older one. What remains of older history is its *runs*. The first dot of a co
 carries a growing number, so two histories of one column part where their runs do, unless a running process was copied.
 
 Cost: one CRC and six bytes for each message; for each column one node and at most `RUNS` marks. Source: ours.
+
+Every dot is checked against its digest. With periodic checksums, a third member could mix two histories between two
+checks. A dot carries its own digest, not the sum of the digests of its context. So a member that cannot check the
+digest still learns it, which lets releases with and without digests work together.
+
+A refused dot is dropped without an exception. An error in the middle of a message would leave effects that the
+journal does not have.
 """
 
 from __future__ import annotations

@@ -4,6 +4,15 @@ The dot, context, past and digest of such a message follow from those of its pre
 a payload for each message. `MessageSpan` is a span on the wire, and `SpanNode` is one in the graph. Each is only a
 shorter way to write down single messages or nodes, and can be *unfolded* into these at any time. Source: ours; Younes
 2023, section 10.1, points to batching.
+
+A span has up to 1,024 messages. On the wire it is unfolded for a message that waits for a cause, or that a dot or
+phantom waits for, and while members change. In the graph it is unfolded for a snapshot, a page, a repair, a change of
+members, and wider vectors.
+
+The tags of a span are all made at once, not when they are read. A receiver makes them at delivery, and a sender
+without a journal makes them before the messages, so that a broadcast in a burst only notes its payload. `Tag` and
+`Message` are frozen structs that programs compare, match and encode by their fields, and a lazy field would change
+their type. Each message's tag is also needed for two events.
 """
 
 from __future__ import annotations

@@ -9,6 +9,10 @@ A comparison has one of four verdicts. If the two agree, their link goes on. A m
 evicted member does. A member that prevails bars the link to the other, which then counts as absent and delays nobody.
 In a conflict both bar the link, until an operator decides. With a release that cannot compare, whoever is outdated
 gives way.
+
+A standstill is compared after 3 s, and again at doubling intervals of up to a minute. Except after a start or a
+mismatch, the detector asks six addresses every 3 s, in turn, so that the questions do not keep an overloaded group
+overloaded.
 """
 
 from __future__ import annotations

@@ -9,6 +9,8 @@ Otherwise it is *unproven* if the histories had forked, and kept if they had not
 
 An own multicast whose header is kept may still be void. A next incarnation that holds its topic knows which. For any
 other the multicast is unproven, unless recipients were known to have taken it.
+
+A member that must resynchronize stops at once, so that its list cannot grow while it copies the state.
 """
 
 from __future__ import annotations

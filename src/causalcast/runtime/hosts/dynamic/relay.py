@@ -8,6 +8,14 @@ A relay beside a slow link carries the same messages twice. That helps only if t
 bottleneck, which only a trial can tell. A relay that falls behind too, and is not much faster, ends for `RELAY_REST_S`.
 
 Calls, joins and votes are not relayed: they need the link itself.
+
+The receiver treats what is relayed as if it came from the origin. That is safe because dots and phantoms are numbered
+and wait for their context. A link counts as far behind when others' dots have waited for its dots for `LATE_S`, or
+for `LATE_LONG_S` if the supplier is not much nearer.
+
+A relay is a stream beside the links, and no part of the protocol's state. Relayed frames in a durable link would
+outlive the fault, and hold up the supplier's own messages. A tunnel below the link would also carry calls, but would
+move a slow link's whole queue with it.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 The protocol has no clock and sees no bytes, so it cannot tell a slow link from a dead one. Asking again on a slow link
 would fetch the same messages twice, and make it slower still. So the timer fires only once the links that the repair
 waits for have brought all that they had, or are silent. A timer may be late, so the protocol needs no change for that.
+
+A member also leaves the messages of those who send them themselves out of its `Lacking`, unless a gap in them has
+stalled.
 """
 
 from __future__ import annotations

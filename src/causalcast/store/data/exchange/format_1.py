@@ -3,6 +3,9 @@
 Of a row that the copy brings, only the name is used. The content is read from the key space, so it includes its patches
 and is never garbage. A packed row becomes the rows of the `Key` that it stands for. All else that format 1 lacks comes
 only with messages of format 2. The giver's keys do not change.
+
+The contact recognizes such a joiner by its unnumbered fetches. Translating the stored change instead of reading the
+keys would need a model of the joiner's garbage and patches.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The keys of one database, spread over dicts so that no resize and no copy stops the site for long."""
+"""The keys of one database, spread over dicts so that no resize and no copy stops the site for long.
+
+A dict cannot be iterated while it changes, so joins, SCAN and key eviction must copy the names. They copy one of the
+256 dicts at a time.
+"""
 
 from __future__ import annotations
 

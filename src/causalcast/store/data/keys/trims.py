@@ -11,6 +11,10 @@ added or changed concurrently stays. Every site can tell which elements those ar
 The fields that have neither a cell nor an unseen write are taken out together, and `TrimmedRows` deletes their rows in
 steps. That costs what `take` of the value's type does, and a scan of the unsettled fields. The others cost what a
 removal by name does.
+
+Since both mean the same, the two can be tested against each other, and a store with an older site falls back to names
+without a change of meaning. The tombstones of the rows never cover a live field, so a restart needs no timestamps to
+tell garbage from data.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 The operations of one batch have one timestamp, and every site applies them together. So an operation that a later one
 of the batch replaces can be left out: the later one has seen, and removes, all that the earlier one would have removed.
 The author has applied all operations, the other sites apply the rest, and both get the same keys.
+
+A transaction that still does not fit is rolled back. Several messages for one transaction would need a second kind of
+atomicity at every receiver, and compression would make the limit depend on the data.
 """
 
 from __future__ import annotations

@@ -10,6 +10,8 @@ The deadline is a function of the writes to the field and of happens-before:
 
 An expired field keeps its value, hidden, until the expiry is stable. So a concurrent prolongation brings it back with
 all its increments, and an increment that crosses the expiry goes with it. Fields need no leases and no repairs.
+
+The price is that expired values stay in memory while a site is absent.
 """
 
 from __future__ import annotations

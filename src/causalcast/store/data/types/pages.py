@@ -1,4 +1,8 @@
-"""A large string that is being edited is kept in pages, so that an edit copies only the pages that it changes."""
+"""A large string that is being edited is kept in pages, so that an edit copies only the pages that it changes.
+
+A cell and the undo log keep earlier values, and these share all unchanged pages. Pages exist only in memory. The
+journal has the whole string and a row for each edit, until these rows outweigh the string.
+"""
 
 from __future__ import annotations
 

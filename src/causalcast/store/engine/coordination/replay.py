@@ -3,6 +3,10 @@
 An *entry* is a transaction whose first command, `CAUSAL LOST ENTRY`, names the lost batch. Several sites may list one
 batch and replay it at the same moment, so all entries run at one site, the first by name, as at a home. That site
 records them in the message that has their effects.
+
+The record of replays is in rows of its own, where neither FLUSHALL nor key eviction reaches it. A replay is a new
+write and would beat every value. So it withholds each write that it cannot prove to be newer than the value that it
+would replace.
 """
 
 from __future__ import annotations

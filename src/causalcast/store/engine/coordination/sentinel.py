@@ -18,6 +18,9 @@ pool would stay at two sites, and miss its own writes.
 
 Sources: Redis's "Sentinel client spec", and `JedisSentinelPool`, Lettuce's `SentinelTopologyRefresh` and
 StackExchange.Redis's `ConnectionMultiplexer.Sentinel`.
+
+Closing all connections would fail clients whose site is well, so a site closes only those of Jedis, from the hosts
+that it has sent away, unless another pool there still has it as its master. It does so a second after the move.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ Another site may have applied concurrent writes to the source, so it cannot tell
 therefore makes a *large move*: it writes the fields in steps to a hidden key of its own, while the request waits and
 other clients go on. Then the request runs, writes what has changed meanwhile, and lets the target adopt the hidden
 value by one `Move`. A site without others renames by a `Move` alone.
+
+Field rows are named by an owner, not by the key, so a rename rewrites no row. Keeping old values until they are
+stable would spare the hidden key, but would slow down every write.
 """
 
 from __future__ import annotations

@@ -7,6 +7,11 @@ Invariants:
 - What a client's own request changes is announced after its reply, which may show the older value.
 
 An announcement may come without a change. While no client tracks, nothing here runs.
+
+Client tracking hooks in where the key space applies an operation, not where WATCH does. WATCH's hook leaves out the
+removal of an expired key, and a site whose clock is behind still shows that key. Tracking has timers of its own,
+since a site hides an expired key before any operation removes it. A home tracks nothing for the clients of other
+sites, so whatever a request has read at the home is invalidated with its reply.
 """
 
 from __future__ import annotations

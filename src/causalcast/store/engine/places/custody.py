@@ -9,6 +9,11 @@ joins again as another identity, for whatever reason, nobody can be asked. Keys 
 | has holders that descend from the copy | removes the file, once it is a holder again or is listed no more |
 | has no holder left | gives the keys back by a change, unless another site has a copy that has seen more |
 | has begun the place with other keys | leaves the file to the operator, and raises an alarm until the file is gone |
+
+A site that resynchronizes always writes its places to a file, and decides about them in its next incarnation. It
+cannot ask first whether another holder will remain, since that holder may be about to resynchronize too. Waiting with
+its old journal, as a holder of a topic does, would also take its vote and its ordinary keys out of service. The file
+has values without timestamps, because these would name dots of a history that the group lacks.
 """
 
 from __future__ import annotations

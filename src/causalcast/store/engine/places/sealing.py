@@ -7,6 +7,11 @@ passes the batch on too, and no holder waits.
 Each listed site has a private key in a row that no joiner gets, and tells its public key in its probes. A batch is sent
 to its holders alone, as that of a strict place is, while one of them has told no key. A holder that cannot open a batch
 asks the others for it.
+
+Applying the other places while a payload is missing, as PRACTI does, would need a second kind of stability: the
+holder's next message acknowledges the header, so the others would drop the payload and end its epoch. With the batch
+in the header, no rule of order or stability changes. The price is the traffic of full replication. Each site has its
+own key pair, so a change of holders hands over no secret, and a missing key only brings the delay back.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 Replies wait for their batch, so a client that waits sends nothing more. Lingering therefore pays only while a client
 that was just answered has not come back yet. A single client, and any client of an idle site, is answered at once.
+
+A batch stays open for up to a millisecond. Answering first and sending later would gather more writes. But a site
+could then acknowledge a write that is in no message, no journal and no list of lost writes.
 """
 
 from __future__ import annotations

@@ -6,6 +6,10 @@ reads wait too, since a read may show a write that a crash would undo.
 
 While a site serves one client alone, nobody gains from an event loop that goes on during the sync. The gate then lets
 the group sync on the loop.
+
+The way to the thread and back takes as much CPU time as the sync. But if the disk hangs, so does the loop. So the
+thread syncs while another client is active, and while recent syncs were slow. The sync in the loop is only an
+attempt: the thread's path handles every failure.
 """
 
 from __future__ import annotations
