@@ -25,7 +25,10 @@ FindingKind: TypeAlias = Literal[
     "property",
     # of a queue, with "duplicate"
     "lost",
+    "overdue",
+    "aborted",
     "overlap",
+    "concurrent",
     "out-of-order",
     "unreadable",
 ]
@@ -296,7 +299,7 @@ class QueueReport:
     undecided: tuple[QueueFinding, ...]
     """The earliest of the undecided cases."""
     compared: dict[str, int] = field(default_factory=dict)
-    """The number of `deliveries`, and of those that were judged for `loss` and, if one is promised, for `order`."""
+    """The number of `deliveries`, and of those judged for `loss` and, if promised, `order` and `one_at_a_time`."""
     doubts: tuple[str, ...] = ()
     """Why the logs can get no pass, and what to change."""
     incidents: tuple[str, ...] = ()

@@ -12,7 +12,7 @@ Record = dict[str, Any]
 
 START = 1_700_000_000_000
 """Milliseconds since 1970."""
-EVENTS = ("published", "received", "acknowledged", "failed", "retried", "dead_lettered", "subscribed")
+EVENTS = ("published", "received", "acknowledged", "failed", "retried", "dead_lettered", "subscribed", "aborted")
 FIELDS = {name: name for name in ("process", "event", "id", "topic", "group", "key", "time")}
 GROUPS = {"orders": ["billing", "mail"], "refunds": ["billing"]}
 LIFETIME = 4_000

@@ -16,6 +16,7 @@ from causalcast.audit.events import EVICT, NO_VALUE, RECEIVE, SEND
 from causalcast.audit.mapping import columnar
 from causalcast.audit.mapping.enrichment import Enricher
 from causalcast.audit.mapping.file import FILE, FOLDER, PLACEHOLDER
+from causalcast.audit.mapping.ranges import RANGE_FIELDS, range_lengths, spread_ranges, unfit_ranges
 from causalcast.audit.mapping.records import from_rows, rows_of, values_at
 from causalcast.audit.mapping.times import nanoseconds
 from causalcast.audit.reading import rotation
@@ -106,11 +107,17 @@ class Extractor:
         table = self._table(columns)
         for row, name in self._lacking(table):
             reasons.setdefault(row, self._lack(name, given, row, some))
+        if (lengths := range_lengths(columns)) is not None:
+            reasons |= unfit_ranges(lengths)
         if reasons:
             for row, reason in reasons.items():
                 index = given["index"][row]
                 bad.append((some.lines[index], reason, some.text(index), columns["process"][row].as_py()))
-            table = table.filter(pa.array(~np.isin(np.arange(table.num_rows), list(reasons))))
+        is_usable = pa.array(~np.isin(np.arange(table.num_rows), list(reasons)))
+        table = table.filter(is_usable) if reasons else table
+        if lengths is not None:
+            table = spread_ranges(table, lengths.filter(is_usable))
+            self.tally.present.update(name for name in RANGE_FIELDS if any(given.get(name, ())))
         _set_aside(sorted(bad, key=lambda each: each[0]), facts)
         self._count_events(table)
         return table
@@ -131,7 +138,7 @@ class Extractor:
     def _events_of_columns(self, table: pa.Table) -> pa.Table:
         """Return what `events` would, or raise `NotPlain` before anything is counted."""
         mapping = self.mapping
-        needs_records = mapping.patterns or mapping.preset
+        needs_records = mapping.patterns or mapping.preset or mapping.fields.keys() & RANGE_FIELDS
         if needs_records or not table.num_rows:
             raise columnar.NotPlain
         table = columnar.flattened(table)
@@ -240,13 +247,13 @@ class Extractor:
                 self.tally.untimed = next(((given["line"][row], shown(given["time"][row])) for row in odd), None)
         if "size" in given:
             columns["size"] = pa.array(list(map(_size, given["size"])), pa.int64())
-        if "offset" in given:
-            offsets = list(map(_size, given["offset"]))
-            columns["offset"] = pa.array(offsets, pa.int64())
-            for row, (value, offset) in enumerate(zip(given["offset"], offsets, strict=True)):
+        for name in (name for name in ("offset", *RANGE_FIELDS) if name in given):
+            offsets = list(map(_size, given[name]))
+            columns[name] = pa.array(offsets, pa.int64())
+            for row, (value, offset) in enumerate(zip(given[name], offsets, strict=True)):
                 # A producer of Kafka logs -1 while it does not know the offset.
                 if offset is None and value not in (None, "", -1, "-1"):
-                    reasons[row] = f"{self.mapping.spelled('offset')} is {shown(value)}, expected a whole number"
+                    reasons[row] = f"{self.mapping.spelled(name)} is {shown(value)}, expected a whole number"
         return columns
 
     def _lacking(self, table: pa.Table) -> Iterable[tuple[int, str]]:
@@ -255,7 +262,7 @@ class Extractor:
         needs_id = event <= self.mapping.last_message_code
         if "offset" in self.mapping.fields:  # an offset names a message too
             needs_id &= np.asarray(table["offset"].is_null())
-        needs = {"process": True, "id": needs_id, "peer": event == EVICT}
+        needs = {"process": True, "id": needs_id, "peer": (event == EVICT) & (self.mapping.promise is None)}
         for name, needed in (needs | {"time": self.mapping.options.order == "time"}).items():
             if table[name].null_count:
                 yield from ((row, name) for row in np.flatnonzero(needed & np.asarray(table[name].is_null())).tolist())

@@ -19,14 +19,15 @@ from causalcast.audit.errors import InputUnusable
 from causalcast.audit.events import EVENT_CODES, LAST_MESSAGE_EVENT
 from causalcast.audit.mapping.patterns import EVENT, EVERY_LINE, TIME, LinePattern, compile_pattern
 from causalcast.audit.mapping.presets import PRESETS
-from causalcast.audit.mapping.promise import QUEUE_EVENTS, QUEUE_FIELDS, Promise
+from causalcast.audit.mapping.promise import QUEUE_EVENTS, QUEUE_FIELDS, Promise, TopicRoute
+from causalcast.audit.mapping.ranges import RANGE_FIELDS
 from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.values import shown
 from causalcast.audit.rules import DEFAULT_RULES, MAX_GRACE, AuditRules, Wildcards
 from causalcast.trace.encoding import encoding_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Collection, Iterator, Sequence
     from pathlib import Path
 
 MappingSource: TypeAlias = "str | Path | Mapping[str, Any] | LogMapping"
@@ -313,6 +314,8 @@ def _fields(table: dict[str, Any], patterns: Sequence[LinePattern], *, is_queue:
             if selectors:
                 fields.setdefault(name, selectors)
         fields["event"] = (EVENT, *fields.get("event", ()))
+    if "offset" not in fields and (ends := [name for name in RANGE_FIELDS if name in fields]):
+        raise ValueError(f"the field {ends[0]} ends a range, and needs the field offset for its start")
     if "id" not in fields and "offset" in fields:
         partitions = [f"{_as_template(selector)}/" for selector in fields.get("partition", ())] or [""]
         fields["id"] = tuple(
@@ -348,7 +351,7 @@ def _events(table: dict[str, Any], patterns: Sequence[LinePattern], *, is_queue:
 def _promise(given: object, fields: Collection[str], events: dict[str, str]) -> Promise:
     """Return the table `[promise]`. Raise `ValueError` if it is wrong, or needs a field that the mapping lacks."""
     table = _known("[promise]", given, Promise.__struct_fields__)
-    for key in ("delivery", "order", "offsets"):
+    for key in ("delivery", "order", "one_at_a_time", "offsets"):
         choices = get_args(get_type_hints(Promise)[key])
         if key in table and table[key] not in choices:
             raise ValueError(f"[promise]: {key} is {shown(table[key])}, expected one of {', '.join(choices)}")
@@ -356,15 +359,36 @@ def _promise(given: object, fields: Collection[str], events: dict[str, str]) -> 
         table["groups"] = {str(topic): _texts(f"groups.{topic}", names) for topic, names in groups.items()}
     elif groups is not None:
         table["groups"] = _texts("groups", groups)
+    table["routes"] = tuple(_routes(table.get("routes", {})))
     promise = Promise(**table)
-    if promise.order != "none" and promise.order not in fields:
-        raise ValueError(f'[promise]: order = "{promise.order}" needs the field {promise.order} in [fields]')
+    for key, lane in (("order", promise.order), ("one_at_a_time", promise.one_at_a_time)):
+        if lane in ("key", "partition") and lane not in fields:
+            raise ValueError(f'[promise]: {key} = "{lane}" needs the field {lane} in [fields]')
+    tells_attempts = "received" in events.values() and "time" in fields
+    if promise.one_at_a_time != "none" and not tells_attempts:
+        raise ValueError("[promise]: one_at_a_time needs the event received and the field time, to tell what overlaps")
+    if promise.routes and "topic" not in fields:
+        raise ValueError("[promise]: routes need the field topic in [fields]")
+    if any(route.group for route in promise.routes) and "group" not in fields:
+        raise ValueError("[promise]: a route that names a group needs the field group in [fields]")
     tells_order_of_sending = "offset" in fields or "published" in events.values()
     if promise.order != "none" and not tells_order_of_sending:
         raise ValueError("[promise]: an order needs the event published or the field offset, to tell which came first")
     if len(promise.named_groups) > 1 and "group" not in fields:
         raise ValueError("[promise]: several groups need the field group in [fields]")
     return promise
+
+
+def _routes(given: object) -> Iterator[TopicRoute]:
+    """Yield the hops of `routes` in `[promise]`. Raise `ValueError` for another form."""
+    if not isinstance(given, Mapping):
+        raise ValueError(f'[promise]: routes is {shown(given)}, expected a table such as {{ TOPIC = "NEXT_TOPIC" }}')
+    for source, onward in given.items():
+        for group, targets in onward.items() if isinstance(onward, Mapping) else [(None, onward)]:
+            for target in _texts(f"routes.{source}", targets):
+                if target == source:
+                    raise ValueError(f"[promise]: routes leads from {shown(source)} to itself: name the next topic")
+                yield TopicRoute(str(source), group and str(group), target)
 
 
 def _options(table: dict[str, Any], *, is_queue: bool) -> MappingOptions:

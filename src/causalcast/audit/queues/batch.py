@@ -87,7 +87,8 @@ def judge(
     plan = replace(plan, tables=(pieces, RowBlock("memberships", database.table(memberships))))
     subscriptions = _subscriptions(database, buckets, plan)
     database.put("subscriptions", subscriptions)
-    plan = replace(plan, tables=(*plan.tables, RowBlock("subscriptions", subscriptions)))
+    routes = RowBlock("routes", checks.stated_routes(terms.promise))
+    plan = replace(plan, tables=(*plan.tables, RowBlock("subscriptions", subscriptions), routes))
     put_blocks(database, buckets.run("Checking the messages", partial(stages.deliver, plan)))
 
     edges = find_edges(database, terms, extent, grace)
@@ -140,9 +141,9 @@ def _subscriptions(database: SqlDatabase, buckets: Buckets, plan: StagePlan) -> 
     """Return the table `subscriptions`. It takes a stage only if the promise names no groups and lines are terse."""
     if plan.terms.promise.groups is not None:
         return checks.stated_subscriptions(plan.terms.promise.groups)
-    has_terse_lines = database.value("""
-        SELECT bool_or(event <> 'published' AND grp IS NULL)
-            OR (bool_or(event <> 'published' AND without_topic > 0) AND sum(without_topic) < sum(events))
+    has_terse_lines = database.value(f"""
+        SELECT bool_or(event NOT IN {checks.OF_PUBLISHER} AND grp IS NULL)
+            OR (bool_or(event NOT IN {checks.OF_PUBLISHER} AND without_topic > 0) AND sum(without_topic) < sum(events))
         FROM writers
     """)
     if not has_terse_lines:

@@ -7,6 +7,7 @@ some slices of lanes. The tables, in the order in which they are made:
   `line`, as the lines give them. `file` is a name or a number. An unknown time or line is 0.
 - `events`: the same with topics and groups filled in. `grp` is null for a publisher, and where no line tells it.
 - `subscriptions`: `topic` and `grp`, for each group that is owed the messages of a topic.
+- `routes`: `source`, `forwarder` and `target`, for each hop of a pipeline.
 - `addressed`, `deliveries` and `suspects`: the results of the queries of these names.
 - `limits`: the columns `LIMITS` for each group.
 - pairs: `topic`, `grp`, and the items `earlier` and `later`, which are neighbours in one lane.
@@ -15,8 +16,8 @@ some slices of lanes. The tables, in the order in which they are made:
 - A *line* is a line of a log as the struct `LINE`, which sorts by time.
 - A *moment* is the struct `MOMENT`: only those fields of a line that order it. A delivery keeps two moments,
   `published` and `handled`, and sorting moments is most of the work.
-- A *lane* is a key or a partition. An *item* is a message or offset in a lane, as the struct `ITEM`. Items sort by
-  `ordinal`, which is the time of publishing or the offset.
+- A *lane* is a key, a partition or a whole topic. An *item* is a message, an attempt or an offset in a lane, as the
+  struct `ITEM`. Items sort by `ordinal`, which is the time of publishing, the time of the receipt, or the offset.
 - In a query, `step` is the event of a line, or `ungrouped` for a consumer's line without a group. `entry` is the line.
 - The *promise* is what the mapping says that the queue guarantees, such as at-least-once delivery.
 
@@ -27,7 +28,7 @@ Each check returns *cases*: rows with the columns `CASES`. The `status` of a cas
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal
 
 import pyarrow as pa
 
@@ -49,6 +50,10 @@ EVIDENCE: Final = 8
 DEFAULT_GROUP: Final = "consumers"
 """The one group of logs that name none."""
 EVERY_TOPIC: Final = "*"
+OF_PUBLISHER: Final = ("published", "aborted")
+"""The events that are about no group."""
+LANES: Final = {"key": "message_key", "partition": "partition_id", "topic": "topic"}
+"""The column of each kind of lane."""
 
 LINE: Final = "struct_pack(micros, file, line, event, process, id)"
 MOMENT: Final = "struct_pack(micros, file, line, process)"
@@ -99,7 +104,7 @@ class CheckTerms:
     tolerance: int
     """Microseconds by which the clocks of two processes may differ."""
     has_publisher: bool
-    """Whether the logs show what was published. Without that, offsets tell what is missing."""
+    """Whether the logs show what was published, or routes imply it. Without that, offsets tell what is missing."""
     has_offsets: bool
     has_groups: bool
     by_lines: bool
@@ -108,6 +113,8 @@ class CheckTerms:
     """Whether the rows `published` are the records of a Kafka topic, and the table `positions` has the commits."""
     deadline: int | None = None
     """Microseconds from its first line within which a message must be handled: a grace above 0."""
+    has_aborts: bool = False
+    """Whether the mapping has the event `aborted`."""
 
     @classmethod
     def of(cls, mapping: LogMapping, *, has_publisher: bool, by_lines: bool) -> CheckTerms:
@@ -117,10 +124,11 @@ class CheckTerms:
         return cls(
             promise=mapping.promise,
             tolerance=round(seconds * MICROS),
-            has_publisher=has_publisher,
+            has_publisher=has_publisher or bool(mapping.promise.routes),
             has_offsets="offset" in mapping.fields,
             has_groups="group" in mapping.fields,
             by_lines=by_lines,
+            has_aborts="aborted" in mapping.events.values(),
         )
 
     @property
@@ -150,6 +158,12 @@ def stated_subscriptions(groups: tuple[str, ...] | dict[str, tuple[str, ...]]) -
     pairs = sorted({(topic, group) for topic, names in by_topic.items() for group in names})
     rows = [{"topic": topic, "grp": group} for topic, group in pairs]
     return pa.Table.from_pylist(rows, pa.schema([("topic", pa.string()), ("grp", pa.string())]))
+
+
+def stated_routes(promise: Promise) -> pa.Table:
+    """Return `routes` for a promise."""
+    schema = pa.schema([(name, pa.string()) for name in ("source", "forwarder", "target")])
+    return pa.Table.from_pylist([dict(zip(schema.names, route, strict=True)) for route in promise.routes], schema)
 
 
 # ---------------------------------------------------------------------------------------------------- deliveries
@@ -183,9 +197,9 @@ def complete_events(database: SqlDatabase, terms: CheckTerms) -> None:
     one under which the id is known; for the group, the only one that the process names, which the table `memberships`
     has as `process` and `grp`.
     """
-    (lacking,) = database.rows("""
+    (lacking,) = database.rows(f"""
         SELECT count(topic) BETWEEN 1 AND count(*) - 1 AS topics,
-            bool_or(grp IS NULL AND event NOT IN ('published', 'aborted')) AS groups
+            bool_or(grp IS NULL AND event NOT IN {OF_PUBLISHER}) AS groups
         FROM logged
     """)
     lacks_topics_or_groups = lacking["topics"] or (terms.has_groups and lacking["groups"])
@@ -194,10 +208,10 @@ def complete_events(database: SqlDatabase, terms: CheckTerms) -> None:
         return
     database.keep(
         "completed",
-        """
+        f"""
         SELECT l.* REPLACE (
             coalesce(l.topic, t.topic, '') AS topic,
-            CASE WHEN event NOT IN ('published', 'aborted') THEN coalesce(l.grp, m.grp) END AS grp)
+            CASE WHEN event NOT IN {OF_PUBLISHER} THEN coalesce(l.grp, m.grp) END AS grp)
         FROM (
             SELECT * REPLACE (
                 last_value(topic IGNORE NULLS) OVER so_far AS topic, last_value(grp IGNORE NULLS) OVER so_far AS grp)
@@ -212,17 +226,28 @@ def complete_events(database: SqlDatabase, terms: CheckTerms) -> None:
     database.view("events", "FROM completed")
 
 
-def addressed(*, every_topic: bool, owner: str = "e.grp") -> str:
+def addressed(terms: CheckTerms, *, every_topic: bool, owner: str = "e.grp", forwards: str = "true") -> str:
     """Return the query of `addressed`: `events`, with each line without a group repeated for every owed group.
 
+    An acknowledgement on a route also stands for the publishing on the next topic, so that a message which is dropped
+    between two hops is missing there. The next topic has keys and offsets of its own.
+
     `every_topic` says that `subscriptions` is for `EVERY_TOPIC`. `owner` is the expression for the one group that a
-    line is for, if any.
+    line is for, if any. `forwards` is the condition that a line has not been sent along its routes before.
     """
     topic = f"'{EVERY_TOPIC}'" if every_topic else "e.topic"
+    lines = "FROM events"
+    if terms.promise.routes:
+        lines += f"""
+            UNION ALL
+            SELECT e.* REPLACE ('published' AS event, target AS topic,
+                NULL AS grp, NULL AS message_key, NULL AS partition_id, NULL AS log_offset)
+            FROM events e JOIN routes ON source = topic AND (forwarder IS NULL OR forwarder = grp)
+            WHERE event = 'acknowledged' AND {forwards}"""
     return f"""
         SELECT e.* REPLACE (coalesce({owner}, s.grp) AS grp),
-            CASE WHEN e.grp IS NULL AND event NOT IN ('published', 'aborted') THEN 'ungrouped' ELSE event END AS step
-        FROM events e LEFT JOIN subscriptions s ON s.topic = CASE WHEN {owner} IS NULL THEN {topic} END
+            CASE WHEN e.grp IS NULL AND event NOT IN {OF_PUBLISHER} THEN 'ungrouped' ELSE event END AS step
+        FROM ({lines}) e LEFT JOIN subscriptions s ON s.topic = CASE WHEN {owner} IS NULL THEN {topic} END
         WHERE event <> 'subscribed'
     """
 
@@ -237,17 +262,22 @@ _ENDED_ELSEWHERE: Final = r"""
 """The lines that end the delivery `d` on a retry or dead-letter topic, whose names are guessed from that of its own."""
 
 
-def deliveries() -> str:
+def deliveries(terms: CheckTerms) -> str:
     """Return the query of `deliveries`: a row for each message and group.
 
     `born` is the time of publishing, or the time of the earliest line if no line shows the publishing. `attempts`
-    counts the receipts, or the outcomes where the logs show more outcomes than receipts.
+    counts the receipts, or the outcomes where the logs show more outcomes than receipts. A message `is_aborted`
+    unless it was published again afterwards. A record of a topic is one publishing.
     """
+    is_aborted = "bool_or(step = 'aborted')" if terms.has_record else "false"
+    if terms.has_aborts and not terms.has_record:
+        last = f"max(CASE WHEN step IN {OF_PUBLISHER} THEN (micros, line, step = 'aborted') END)"
+        is_aborted = f"coalesce(({last})[3], false)"
     return f"""
         SELECT *, greatest(receipts, acknowledgements + greatest(failures, retries)) AS attempts,
             coalesce(published.micros, first_seen) AS born,
-            acknowledgements = 0 AND dead_letters = 0 AND NOT (attempts > 0 AND EXISTS ({_ENDED_ELSEWHERE}))
-                AS is_missing
+            acknowledgements = 0 AND dead_letters = 0 AND NOT is_aborted
+                AND NOT (attempts > 0 AND EXISTS ({_ENDED_ELSEWHERE})) AS is_missing
         FROM (
             SELECT topic, grp, id,
                 min(message_key) AS message_key, min(partition_id) AS partition_id, min(log_offset) AS log_offset,
@@ -259,7 +289,7 @@ def deliveries() -> str:
                 count(CASE WHEN step = 'retried' THEN 1 END) AS retries,
                 count(CASE WHEN step = 'dead_lettered' THEN 1 END) AS dead_letters,
                 count(CASE WHEN step = 'ungrouped' THEN 1 END) AS ungrouped,
-                count(CASE WHEN step = 'aborted' THEN 1 END) AS aborts,
+                {is_aborted} AS is_aborted,
                 min(micros) AS first_seen,
                 max(micros) AS last_seen,
                 max(CASE WHEN step = 'retried' THEN micros END) AS last_retry
@@ -272,7 +302,7 @@ def suspects(terms: CheckTerms) -> str:
     """Return the query of `suspects`: the deliveries that may have a fault, with their first lines."""
     return f"""
         WITH suspect AS (
-            FROM deliveries WHERE grp IS NOT NULL AND (is_missing OR attempts > 1 OR aborts > 0 OR {_is_late(terms)})
+            FROM deliveries WHERE grp IS NOT NULL AND (is_missing OR attempts > 1 OR is_aborted OR {_is_late(terms)})
         )
         FROM suspect JOIN (
             SELECT topic, grp, id, list(entry ORDER BY entry) AS trail FROM (
@@ -304,10 +334,10 @@ def of_messages(terms: CheckTerms, *, has_grace: bool) -> str:
         is_undecided += " OR fate = 'expired'"
     status = f"""
         CASE kind
-            WHEN 'lost' THEN CASE WHEN is_missing AND aborts = 0 AND fate IS DISTINCT FROM 'overdue'
+            WHEN 'lost' THEN CASE WHEN is_missing AND fate IS DISTINCT FROM 'overdue'
                 THEN {_loss_status(terms, is_undecided)} END
-            WHEN 'overdue' THEN CASE WHEN aborts = 0 AND fate = 'overdue' THEN 'violated' END
-            WHEN 'aborted' THEN CASE WHEN aborts > 0 AND acknowledgements > 0 THEN 'violated' END
+            WHEN 'overdue' THEN CASE WHEN NOT is_aborted AND fate = 'overdue' THEN 'violated' END
+            WHEN 'aborted' THEN CASE WHEN is_aborted AND acknowledgements > 0 THEN 'violated' END
             WHEN 'duplicate' THEN CASE WHEN {_is_duplicate(terms)} THEN
                 CASE WHEN len(trail) = {TRAIL} OR {_is_duplicate(terms, _distinct_lines)} THEN 'violated'
                 ELSE 'undecided' END END
@@ -406,7 +436,7 @@ def _overlaps(terms: CheckTerms, suspects: str) -> str:
     following = f"list_filter(trail, lambda e: e.process = r.process AND e <> r AND (e > r OR {_is_tied('e', 'r')}))"
     # Rows without lines may have equal times. An end that could be that of another receipt is not taken.
     tied_receipts = f"list_filter(trail, lambda x: x.event = 'received' AND x <> r AND {_is_tied('x', 'e')})"
-    is_end = f"e.event NOT IN ('published', 'received') AND len({tied_receipts}) = 0"
+    is_end = f"e.event NOT IN ('published', 'aborted', 'received') AND len({tied_receipts}) = 0"
     end = f"list_filter(({following})[1:1], lambda e: {is_end})"
     receipts = "list_filter(trail, lambda r: r.event = 'received' AND r.micros > 0)"
     attempts = f"list_transform({receipts}, lambda r: [r] || {end})"
@@ -422,7 +452,7 @@ def _overlaps(terms: CheckTerms, suspects: str) -> str:
         return f"flatten(list_transform(tries, lambda a: list_transform({rivals}, lambda b: a || b)))"
 
     # Within one process, two receipts followed by two acknowledgements are two attempts at once.
-    own = "list_filter(trail, lambda e: e.process = r.process AND e >= r AND e.event <> 'published')"
+    own = f"list_filter(trail, lambda e: e.process = r.process AND e >= r AND e.event NOT IN {OF_PUBLISHER})"
     is_twice_at_once = """
         list_transform(q, lambda e: e.event) = ['received', 'received', 'acknowledged', 'acknowledged']
         AND (q[1]).micros < (q[2]).micros AND (q[2]).micros < (q[3]).micros AND (q[3]).micros < (q[4]).micros"""
@@ -447,9 +477,9 @@ def _of(attempt: str, index: int, field: str) -> str:
 # ------------------------------------------------------------------------------------------ checks of neighbours
 
 
-def order_items(terms: CheckTerms, among: str = "true") -> str:
+def order_items(terms: CheckTerms, among: str) -> str:
     """Return the handled messages of `deliveries` as items, ordered by their publishing or else by their offset."""
-    lane = "message_key" if terms.promise.order == "key" else "partition_id"
+    lane = LANES[terms.promise.order]
     if terms.orders_by_time:
         ordinal = "published.micros"
         sent = "published"
@@ -479,7 +509,7 @@ def of_order(terms: CheckTerms, pairs: str) -> str:
     case = case_columns(
         kind="'out-of-order'",
         status=f"CASE WHEN {_agreement(terms)} < 0 THEN 'violated' ELSE 'undecided' END",
-        key="earlier.message_key" if terms.promise.order == "key" else "earlier.partition_id",
+        key=_name_of_lane(terms.promise.order),
         partition="earlier.partition_id",
         message="earlier.id",
         other="later.id",
@@ -487,6 +517,11 @@ def of_order(terms: CheckTerms, pairs: str) -> str:
         evidence=f"[{', '.join(published + handled if terms.orders_by_time else handled)}]",
     )
     return f"SELECT {case} FROM {pairs}"
+
+
+def _name_of_lane(lane: str) -> str:
+    """Return the expression for the key or the partition of a pair."""
+    return NO_TEXT if lane == "topic" else f"earlier.{LANES[lane]}"
 
 
 def line_with(source: str, **given: str) -> str:
@@ -500,7 +535,7 @@ def _agreement(terms: CheckTerms) -> str:
     """Return an expression that is 1 if a pair was handled in the order of sending, -1 if reversed, else 0."""
     by_publisher = _precedes(terms, "earlier.sent", "later.sent") if terms.orders_by_time else "0"
     is_reordered_by_producer = "false"
-    if terms.orders_by_time and terms.promise.order == "key":  # offsets tell only what reached the broker first
+    if terms.orders_by_time and terms.promise.order != "partition":  # offsets tell only what reached the broker first
         is_reordered_by_producer = f"""
             earlier.sent.process = later.sent.process AND earlier.sent.micros > 0
             AND later.sent.micros - earlier.sent.micros > {terms.tolerance}"""
@@ -509,7 +544,14 @@ def _agreement(terms: CheckTerms) -> str:
         WHEN coalesce(earlier.partition_id, '') = coalesce(later.partition_id, '')
             AND earlier.log_offset <> later.log_offset THEN sign(later.log_offset - earlier.log_offset)
         ELSE {by_publisher} END"""
-    return f"({sent}) * ({_precedes(terms, 'earlier.done', 'later.done')})"
+    return f"""
+        CASE WHEN {_is_one_line("earlier.done", "later.done")} THEN 1
+        ELSE ({sent}) * ({_precedes(terms, "earlier.done", "later.done")}) END"""
+
+
+def _is_one_line(first: str, second: str) -> str:
+    """Return the condition that two moments are one line, as for the messages of a batch."""
+    return f"({first}.line > 0 AND {first}.file = {second}.file AND {_is_tied(first, second)})"
 
 
 def _precedes(terms: CheckTerms, first: str, second: str) -> str:
@@ -525,6 +567,49 @@ def _precedes(terms: CheckTerms, first: str, second: str) -> str:
         WHEN abs({apart}) > {terms.tolerance} THEN sign({apart}) ELSE 0 END"""
 
 
+def attempt_items(terms: CheckTerms) -> str:
+    """Return the attempts of `addressed` that have an end as items, ordered by the time of their receipt."""
+    return f"""
+        SELECT topic, grp, lane, ordinal, {ITEM} AS item FROM (
+            SELECT *, {LANES[terms.promise.one_at_a_time]} AS lane, published IS NOT NULL AS is_published
+            FROM (
+                SELECT topic, grp, id, micros AS ordinal, {MOMENT} AS sent, lead({LINE}) OVER in_process AS done
+                FROM addressed WHERE step NOT IN ('published', 'aborted', 'ungrouped')
+                WINDOW in_process AS (
+                    PARTITION BY topic, grp, id, process ORDER BY micros, file, line, step <> 'received', step)
+                QUALIFY step = 'received' AND micros > 0
+            ) JOIN deliveries USING (topic, grp, id)
+        ) WHERE lane IS NOT NULL AND done.event <> 'received'
+    """
+
+
+def may_be_concurrent(terms: CheckTerms) -> str:
+    """Return the condition that a pair of attempts at two messages is not known to have run one after the other.
+
+    The attempts are sorted by their start. So if any two of a lane overlap, two neighbours do.
+    """
+    return f"""
+        (earlier.id <> later.id AND NOT {_is_one_line("earlier.sent", "later.sent")}
+            AND ({_precedes(terms, "earlier.done", "later.sent")}) < 1)"""
+
+
+def of_concurrency(terms: CheckTerms, pairs: str) -> str:
+    """Return the cases `concurrent` among pairs that meet `may_be_concurrent`."""
+    receipts = [line_with(f"{item}.sent", event="'received'", id=f"{item}.id") for item in ("earlier", "later")]
+    orders = (_precedes(terms, "later.sent", "earlier.done"), _precedes(terms, "earlier.sent", "later.done"))
+    case = case_columns(
+        kind="'concurrent'",
+        status=f"CASE WHEN least({', '.join(orders)}) = 1 THEN 'violated' ELSE 'undecided' END",
+        key=_name_of_lane(terms.promise.one_at_a_time),
+        partition="earlier.partition_id",
+        message="earlier.id",
+        other="later.id",
+        micros="later.sent.micros",
+        evidence=f"list_sort([{', '.join(receipts)}, earlier.done, later.done])",
+    )
+    return f"SELECT {case} FROM {pairs}"
+
+
 def offset_items() -> str:
     """Return the consumers' lines of `addressed` as items, ordered by their offset."""
     return f"""
@@ -532,7 +617,7 @@ def offset_items() -> str:
             SELECT *, coalesce(partition_id, '') AS lane, log_offset AS ordinal, {MOMENT} AS sent, {LINE} AS done
             FROM addressed
             JOIN (SELECT topic, grp, id, published IS NOT NULL AS is_published FROM deliveries) USING (topic, grp, id)
-            WHERE step NOT IN ('published', 'ungrouped') AND log_offset IS NOT NULL
+            WHERE step NOT IN ('published', 'aborted', 'ungrouped') AND log_offset IS NOT NULL
         ) e
     """
 
@@ -575,23 +660,32 @@ class LaneCheck:
     """The condition that a pair is a case."""
     cases: str
     """The query of the cases among the table `pairs`, whose rows all meet the condition."""
-    by_time: bool = False
-    """Whether an item's `ordinal` is the time of its publishing, and not its offset."""
+    ordinal: Literal["offset", "publishing", "receipt"] = "offset"
+    """What orders the items: their offset, or the time of one of these lines."""
+    is_of_messages: bool = False
+    """Whether each message is one item."""
 
 
 def lane_checks(terms: CheckTerms, *, has_grace: bool) -> list[LaneCheck]:
     """Return the checks of neighbours that the terms allow."""
     found = []
     if terms.checks_order:
-        cases = of_order(terms, "pairs")
-        found.append(LaneCheck("disorder", order_items(terms), breaks_order(terms), cases, terms.orders_by_time))
+        disorder = _order_check("disorder", terms, "true")
+        found.append(replace(disorder, ordinal="publishing") if terms.orders_by_time else disorder)
     if terms.checks_order and terms.orders_by_time and terms.has_offsets:
-        alone = replace(terms, has_publisher=False)
-        items = order_items(alone, "published IS NULL")
-        found.append(LaneCheck("disorder_alone", items, breaks_order(alone), of_order(alone, "pairs")))
+        found.append(_order_check("disorder_alone", replace(terms, has_publisher=False), "published IS NULL"))
+    if terms.promise.one_at_a_time != "none":
+        cases = of_concurrency(terms, "pairs")
+        found.append(LaneCheck("concurrency", attempt_items(terms), may_be_concurrent(terms), cases, "receipt"))
     if terms.checks_gaps:
         found.append(LaneCheck("gaps", offset_items(), LEAVES_GAP, of_gaps(terms, "pairs", has_grace=has_grace)))
     return found
+
+
+def _order_check(name: str, terms: CheckTerms, among: str) -> LaneCheck:
+    return LaneCheck(
+        name, order_items(terms, among), breaks_order(terms), of_order(terms, "pairs"), is_of_messages=True
+    )
 
 
 def case_columns(  # noqa: PLR0913 - one for each column

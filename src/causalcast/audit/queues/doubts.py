@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from causalcast.audit.queues.checks import MICROS
+from causalcast.audit.queues.checks import MICROS, stated_routes
 from causalcast.audit.report.words import clock_time, count, plural
 
 if TYPE_CHECKING:
@@ -21,6 +21,11 @@ if TYPE_CHECKING:
 
 MOST_DOUBTS: Final = 10
 """The most sentences of one sort."""
+_HAS_ONLY_OFFSETS_OF_PARTITIONS: Final = """
+    SELECT count(*) > 0 FROM sums WHERE ({} OR unpublished > published)
+        AND topic IN (SELECT topic FROM servers GROUP BY topic HAVING count(DISTINCT partition_id) > 1)
+"""
+"""Whether a topic has several partitions, and its messages are ordered by offsets: as records, or for want of lines."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,15 +39,17 @@ class Doubts:
     """A file of each process."""
 
     def compared(self) -> dict[str, int]:
-        """Return the deliveries that there are, and those that were judged for loss and for order."""
+        """Return the deliveries that there are, and those that were judged by each promised check."""
         (sums,) = self.database.rows("""
-            SELECT coalesce(sum(published + unpublished), 0) AS deliveries, coalesce(sum(ordered), 0) AS ordered,
+            SELECT coalesce(sum(published + unpublished), 0) AS deliveries,
+                coalesce(sum(ordered), 0) AS "order", coalesce(sum(timed), 0) AS one_at_a_time,
                 (SELECT coalesce(sum(cases), 0) FROM case_counts WHERE kind = 'lost' AND is_message
                     AND status IN ('not-judged', 'undecided')) AS open
             FROM sums WHERE grp IS NOT NULL
         """)
-        order = {} if self.terms.promise.order == "none" else {"order": sums["ordered"]}
-        return {"deliveries": sums["deliveries"], "loss": sums["deliveries"] - sums["open"], **order}
+        promised = (name for name in ("order", "one_at_a_time") if getattr(self.terms.promise, name) != "none")
+        of_lanes = {name: sums[name] for name in promised}
+        return {"deliveries": sums["deliveries"], "loss": sums["deliveries"] - sums["open"], **of_lanes}
 
     def of_checks(self, seen: set[str], undecided: Mapping[str, int]) -> Iterator[str]:
         """Yield a sentence for each promised check that compared nothing, or less than half of what it should."""
@@ -52,17 +59,17 @@ class Doubts:
         promises_publisher = "published" in mapping.events.values() and not mapping.preset
         if promises_publisher and "published" not in seen and not (terms.checks_gaps or terms.has_record):
             yield f"no line shows a publishing: correct published in {table}, add the publisher's log, or remove it"
+        needs_matches = terms.orders_by_time and "published" in seen and not (terms.checks_gaps or mapping.preset)
         for row in self.database.rows(f"""
             SELECT "group", sum(published + unpublished) AS owed, sum(not_judged) AS open, sum(lost) AS lost,
                 min(CASE WHEN unpublished > 0 THEN topic END) AS topic, sum(published) AS published,
                 (SELECT sum(matched) FROM sums s WHERE s.grp = t."group") AS matched
             FROM totals t WHERE "group" IS NOT NULL GROUP BY "group"
-            HAVING matched = 0 AND {terms.orders_by_time and not terms.checks_gaps and not mapping.preset}
-                OR 2 * open > owed
+            HAVING matched = 0 AND {needs_matches} OR 2 * open > owed
             ORDER BY "group" LIMIT {MOST_DOUBTS}
         """):
             group = row["group"]
-            if terms.orders_by_time and row["matched"] == 0 and row["topic"] is not None:
+            if needs_matches and row["matched"] == 0 and row["topic"] is not None:
                 field = "id" if row["published"] or "topic" not in mapping.fields else "topic"
                 yield (
                     f"none of the messages of {group} is also in a publisher's line: make {field} "
@@ -73,22 +80,59 @@ class Doubts:
                     f"{count(row['open'])} of the {count(row['owed'])} messages of {group} are unfinished: "
                     "give longer logs, or set grace in [options], to 0 if the logs hold a whole run"
                 )
-        yield from self._of_order(undecided.get("out-of-order", 0))
+        yield from self._of_routes()
+        (sums,) = self.database.rows("""
+            SELECT sum(handled) AS handled, sum(ordered) AS ordered, sum(timed) AS timed FROM sums
+        """)
+        if terms.promise.order != "none" and sums["handled"] > 1:
+            yield from self._of_order(sums["handled"], sums["ordered"], undecided.get("out-of-order", 0))
+        if terms.promise.one_at_a_time != "none" and sums["handled"] > 1:
+            yield from self._of_concurrency(sums["handled"], sums["timed"], undecided.get("concurrent", 0))
 
-    def _of_order(self, undecided: int) -> Iterator[str]:
-        order = self.terms.promise.order
-        (sums,) = self.database.rows("SELECT sum(handled) AS handled, sum(ordered) AS ordered FROM sums")
-        if order == "none" or sums["handled"] < 2:
+    def _of_routes(self) -> Iterator[str]:
+        if not self.terms.promise.routes:
             return
+        self.database.put("routes", stated_routes(self.terms.promise))
+        for row in self.database.rows(f"""
+            SELECT *,
+                EXISTS (FROM sums WHERE topic = source AND coalesce(grp = forwarder, true) AND handled > 0) AS is_fed
+            FROM routes WHERE NOT (is_fed AND EXISTS (FROM sums WHERE topic = target AND grp IS NOT NULL))
+            ORDER BY ALL LIMIT {MOST_DOUBTS}
+        """):
+            if row["is_fed"]:
+                yield f"no known group reads {row['target']}: add its log, or correct routes or groups in [promise]"
+            else:
+                group = row["forwarder"] or "a group"
+                yield f"no line shows {group} handling {row['source']}: add its log, or correct routes in [promise]"
+
+    def _of_order(self, handled: int, ordered: int, undecided: int) -> Iterator[str]:
+        order = self.terms.promise.order
         if not self.terms.checks_order:
             yield "nothing tells which message came first: map published or offset, or remove order from [promise]"
-        elif 2 * sums["ordered"] < sums["handled"]:
+        elif 2 * ordered < handled:
             yield (
-                f"the order of only {count(sums['ordered'])} of {count(sums['handled'])} messages was compared: "
-                f"correct {order} ({self.mapping.spelled(order)}) in [fields], or remove order from [promise]"
+                f"the order of only {count(ordered)} of {count(handled)} messages was compared: "
+                f"correct {self._field_of(order, 'published')}, or remove order from [promise]"
             )
-        elif 2 * undecided > sums["ordered"]:
+        elif 2 * undecided > ordered:
             yield f"the order of {plural(undecided, 'pair')} is undecided: lower tolerance in [options], or map offset"
+        elif order == "topic" and self.database.value(_HAS_ONLY_OFFSETS_OF_PARTITIONS.format(self.terms.has_record)):
+            yield "offsets do not order a topic's partitions: use the publisher's log, or change order in [promise]"
+
+    def _of_concurrency(self, handled: int, timed: int, undecided: int) -> Iterator[str]:
+        if 2 * timed < handled:
+            field = self._field_of(self.terms.promise.one_at_a_time, "received")
+            yield (
+                f"the attempts at only {count(timed)} of {count(handled)} messages were compared: "
+                f"correct {field}, or remove one_at_a_time from [promise]"
+            )
+        elif 2 * undecided > timed:
+            yield f"whether {plural(undecided, 'pair')} of attempts overlap is undecided: lower tolerance in [options]"
+
+    def _field_of(self, lane: str, event: str) -> str:
+        """Return the lines of the mapping on which a check of a lane depends."""
+        of_event = f"{event} in {'[patterns]' if self.mapping.patterns else '[events]'}"
+        return of_event if lane == "topic" else f"{lane} ({self.mapping.spelled(lane)}) in [fields] or {of_event}"
 
     def of_logs(self, doubts: Sequence[LogDoubt]) -> Iterator[str]:
         """Yield a sentence for each log that seems damaged, and for each backlog that the lags do not explain."""

@@ -6,6 +6,7 @@ from collections import Counter
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast.audit.queues.checks import OF_PUBLISHER
 from causalcast.audit.queues.stages import IN_ORDER, LAG_SLICES, SAMPLE
 from causalcast.audit.report.words import plural
 from causalcast.audit.result import MOST_LOST, GroupTotals, LogLine, LostMessage, QueueFinding, TimeSeries
@@ -86,14 +87,14 @@ def with_lag(database: SqlDatabase, groups: Sequence[GroupTotals], extent: LogEx
 def finding_of(case: Mapping[str, Any], promise: Promise) -> QueueFinding:
     """Return a case as a finding."""
     evidence = tuple(map(_log_line, case["evidence"] or ()))
-    is_order = case["kind"] == "out-of-order"
+    of_lanes = {"out-of-order": f"order by {promise.order}", "concurrent": f"one at a time by {promise.one_at_a_time}"}
     at_fault = evidence[-1]
     return QueueFinding(
-        property=f"order by {promise.order}" if is_order else promise.delivery,
+        property=of_lanes.get(case["kind"], promise.delivery),
         kind=case["kind"],
-        process=None if at_fault.event == "published" else at_fault.process,
+        process=None if at_fault.event in OF_PUBLISHER else at_fault.process,
         message=case["message"],
-        cause=case["other"] if is_order else None,
+        cause=case["other"] if case["kind"] in of_lanes else None,
         detail=_detail(case, evidence, promise),
         file=at_fault.file,
         line=at_fault.line,
@@ -114,6 +115,10 @@ def _missing(case: Mapping[str, Any]) -> str:
     return f"{case['message']} to {case['other']}" if case["count"] > 1 else str(case["message"])
 
 
+def _lane(kind: str, case: Mapping[str, Any]) -> str:
+    return "the topic" if kind == "topic" else f"{kind} {case['key']}"
+
+
 def _detail(case: Mapping[str, Any], evidence: Sequence[LogLine], promise: Promise) -> str:
     """Say in one sentence what happened."""
     group = case["group"]
@@ -123,10 +128,13 @@ def _detail(case: Mapping[str, Any], evidence: Sequence[LogLine], promise: Promi
     if case["kind"] == "unreadable":
         return f"a line of {evidence[0].file} could not be used: {case['reason']}"
     if case["kind"] == "out-of-order":
-        lane = f"{promise.order} {case['key']}"
+        lane = _lane(promise.order, case)
         if is_sure:
             return f"{group} handled {message} after {case['other']}, which follows it in {lane}"
         return f"the logs do not tell whether {group} handled {message} and {case['other']} in the order of {lane}"
+    if case["kind"] == "concurrent":
+        both = f"{message} and {case['other']}, both of {_lane(promise.one_at_a_time, case)},"
+        return f"{group} {'worked' if is_sure else 'may have worked'} on {both} at the same time"
     if case["kind"] == "overlap":
         processes = list(dict.fromkeys(line.process for line in evidence))
         both = " and ".join(processes) if processes[1:] else f"two attempts in {processes[0]}"
@@ -135,9 +143,16 @@ def _detail(case: Mapping[str, Any], evidence: Sequence[LogLine], promise: Promi
         verb = "was given" if promise.delivery == "at-most-once" else "handled"
         return f"{group} {verb} {message} more than once" + ("" if is_sure else ", unless the log repeats its lines")
     if case["kind"] == "aborted":
-        return f"{group} handled {message}, whose transaction was aborted"
+        return f"{group} handled {message}, whose publishing was aborted"
     if case["kind"] == "overdue":
         return f"{group} did not handle {message} within the grace"
+    return _of_loss(case, evidence[-1], message, on_topic)
+
+
+def _of_loss(case: Mapping[str, Any], last: LogLine, message: str, on_topic: str) -> str:
+    """Say how a message was lost. `last` is the last line of the evidence."""
+    group = case["group"]
+    is_sure = case["status"] == "violated"
     if case["reason"] == "skipped":
         return f"{group} committed an offset beyond {message} without having handled it"
     if case["reason"] == "expired":
@@ -147,7 +162,6 @@ def _detail(case: Mapping[str, Any], evidence: Sequence[LogLine], promise: Promi
         return f"{group} {'skipped' if is_sure else 'may have skipped'} {skipped}"
     if not is_sure:
         return f"{group} may never have handled {message}: a log may be incomplete, or a line names no group"
-    last = evidence[-1]
     if last.event == "published":
         return f"{group} never handled {message}"
     return f"{group} never finished {message}, though {last.process} began it"

@@ -20,6 +20,7 @@ _WHAT: Final = {
     "aborted": ("aborted message", "handled"),
     "duplicate": ("message", "repeated"),
     "overlap": ("message", "worked on by two consumers at once"),
+    "concurrent": ("message", "worked on together with the next"),
     "out-of-order": ("message", "out of order"),
 }
 

@@ -17,7 +17,7 @@ from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.files import events_in
 from causalcast.audit.mapping.frames import pieces_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
-from causalcast.audit.queues.checks import CheckTerms
+from causalcast.audit.queues.checks import OF_PUBLISHER, CheckTerms
 from causalcast.audit.reading import reader
 
 if TYPE_CHECKING:
@@ -88,13 +88,14 @@ def as_rows(mapping: LogMapping, events: pa.Table, piece: int) -> pa.Table:
     group = events["group"]
     if "group" not in mapping.fields:
         group = pa.repeat(CheckTerms.of(mapping, has_publisher=False, by_lines=False).only_group, events.num_rows)
+    event = pa.array(QUEUE_EVENTS).take(events["event"])
     columns = {
-        "event": pa.array(QUEUE_EVENTS).take(events["event"]),
+        "event": event,
         "process": events["process"],
         "id": events["id"],
         "topic": events["topic"],
         # A service that publishes may name its own group on every line.
-        "grp": pc.if_else(pc.equal(events["event"], mapping.codes["published"]), None, group),
+        "grp": pc.if_else(pc.is_in(event, pa.array(OF_PUBLISHER)), None, group),
         "message_key": events["key"],
         "partition_id": events["partition"],
         "log_offset": events["offset"],

@@ -89,7 +89,7 @@ class StagePlan:
     def slice_of(self, check: LaneCheck) -> str:
         """The expressions that name an item's slice of its lane."""
         width = self.slice_rows
-        if check.by_time:
+        if check.ordinal != "offset":
             width = (self.extent.last - self.extent.first) // (self.extent.events // self.slice_rows + 1) + 1
         return f"topic, grp, lane, ordinal // {width}"
 
@@ -124,10 +124,10 @@ _SUMMARIES: Final = {
             count(CASE WHEN id IS NULL AND event <> 'subscribed' THEN 1 END) AS without_id,
             min(nullif(micros, 0)) AS earliest, max(micros) AS latest
         FROM read GROUP BY ALL""",
-    "readers": """
+    "readers": f"""
         SELECT topic, grp, partition_id, min(log_offset) AS first_offset,
             max(CASE WHEN event IN ('acknowledged', 'dead_lettered') THEN log_offset END) AS last_handled
-        FROM read WHERE event <> 'published' GROUP BY ALL""",
+        FROM read WHERE event NOT IN {checks.OF_PUBLISHER} GROUP BY ALL""",
 }
 
 
@@ -173,7 +173,7 @@ def name_offsets(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[Keep]:
         # An aborted record that no line mentions is no message.
         query = f"""
             SELECT * REPLACE (coalesce(id, {checks.PLACE}) AS id) FROM ({checks.named("read")})
-            WHERE event <> 'aborted' OR id IS NOT NULL
+            WHERE event <> 'aborted' OR id IS NOT NULL OR piece >= 0
         """
         yield from _scattered(database, "read", query, "id", plan.buckets)
 
@@ -195,8 +195,8 @@ def deliver(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Keep
     with _opened(plan, blocks) as database:
         database.view("logged", plan.logged)
         checks.complete_events(database, terms)
-        database.view("addressed", checks.addressed(every_topic=isinstance(terms.promise.groups, tuple)))
-        database.keep("deliveries", checks.deliveries())
+        database.view("addressed", checks.addressed(terms, every_topic=isinstance(terms.promise.groups, tuple)))
+        database.keep("deliveries", checks.deliveries(terms))
         yield from _scattered(database, "suspects", checks.suspects(terms), "id", plan.buckets)
         yield from _scattered(database, "sums", _sums(terms), "topic", plan.buckets)
         for check in plan.lanes:
@@ -209,17 +209,20 @@ def deliver(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Keep
 
 
 def _sums(terms: CheckTerms) -> str:
-    """Return the deliveries of each group and topic by their fate. `matched` and `ordered` count what was compared."""
-    lane = "partition_id" if terms.promise.order == "partition" else "message_key"
+    """Return the deliveries of each group and topic by their fate. The last three columns count what was compared."""
+    ordered_in, serial_in = (
+        checks.LANES.get(lane, "NULL") for lane in (terms.promise.order, terms.promise.one_at_a_time)
+    )
     return f"""
         SELECT grp, topic, count(published) AS published, count(handled) AS handled,
             count(CASE WHEN attempts > 1 THEN 1 END) AS redelivered,
             count(CASE WHEN dead_letters > 0 AND acknowledgements = 0 THEN 1 END) AS dead_lettered,
             count(*) - count(published) AS unpublished,
             count(CASE WHEN attempts + dead_letters > 0 THEN d.published END) AS matched,
-            count(CASE WHEN {lane} IS NOT NULL AND (d.published IS NOT NULL OR log_offset IS NOT NULL)
-                THEN d.handled END) AS ordered
-        FROM deliveries d GROUP BY grp, topic
+            count(CASE WHEN {ordered_in} IS NOT NULL AND (d.published IS NOT NULL OR log_offset IS NOT NULL)
+                THEN d.handled END) AS ordered,
+            count(CASE WHEN {serial_in} IS NOT NULL AND receipts > 0 AND d.handled.micros > 0 THEN 1 END) AS timed
+        FROM deliveries d WHERE NOT is_aborted OR acknowledgements > 0 GROUP BY grp, topic
     """
 
 

@@ -32,7 +32,8 @@ RANGE_OFFSETS: Final = 200_000
 OF_AUDITED_GROUP: Final = """
     SELECT r.* REPLACE (a.topic AS topic, a.grp AS grp, coalesce(partition_id, a.only_partition) AS partition_id)
     FROM read r, audited a
-    WHERE event <> 'published' AND coalesce(r.topic, a.topic) = a.topic AND coalesce(r.grp, a.grp) = a.grp
+    WHERE event NOT IN ('published', 'aborted')
+        AND coalesce(r.topic, a.topic) = a.topic AND coalesce(r.grp, a.grp) = a.grp
 """
 """The consumers' rows that are about the topic and group in the table `audited`, or name no other."""
 _POSITIONS: Final = pa.schema(

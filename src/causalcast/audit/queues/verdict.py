@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from causalcast.audit.reading.reader import FileSpan
     from causalcast.audit.reading.sources import Unread
 
-KINDS: Final = ("lost", "overdue", "aborted", "duplicate", "overlap", "out-of-order")
+KINDS: Final = ("lost", "overdue", "aborted", "duplicate", "overlap", "concurrent", "out-of-order")
 MOST_LOGS: Final = 1000
 _TORN: Final = ("not JSON", "it seems to be an event")
 """The beginnings of the reasons for which a line is set aside when a part of the line is missing."""
@@ -83,7 +83,8 @@ def judge(
     if "retried" in seen and seen.isdisjoint(("received", "acknowledged")):
         grace = None  # such logs show only failures, so a message without news may well have been handled
     if logs.topic is not None:
-        promise = msgspec.structs.replace(terms.promise, groups={logs.topic.source.topic: (logs.topic.group,)})
+        groups = {logs.topic.source.topic: (logs.topic.group,)}
+        promise = msgspec.structs.replace(terms.promise, groups=groups, routes=())  # other topics are not audited
         terms = replace(terms, promise=promise, has_publisher=True, has_record=True)
     if grace:
         terms = replace(terms, deadline=round(grace * MICROS))
@@ -247,9 +248,11 @@ def _not_judged(
     database: SqlDatabase, terms: CheckTerms, seen: set[str], edges: dict[str, int]
 ) -> Iterator[tuple[str, str]]:
     """Yield what the verdict says nothing about, each with a sentence."""
-    if not (terms.has_publisher or terms.checks_gaps):
-        key = "before-receipt" if "received" in seen else QUEUE_LOSS
-        yield key, "loss on the way to a consumer, since no line shows what was published, and no offsets do"
+    shows_what_was_sent = "published" in seen or terms.has_record or terms.checks_gaps
+    if not shows_what_was_sent:
+        key = "before-receipt" if "received" in seen or terms.promise.routes else QUEUE_LOSS
+        consumer = "a route's first consumer" if terms.promise.routes else "a consumer"
+        yield key, f"loss on the way to {consumer}, since no line shows what was published, and no offsets do"
     if edges:
         where = ", ".join(f"{count(number)} {_EDGES[reason]}" for reason, number in edges.items())
         yield "edges", f"{plural(sum(edges.values()), 'unfinished message')} ({where})"
@@ -275,7 +278,7 @@ def _not_judged(
 
 def _assumptions(terms: CheckTerms, grace: float | None, report: QueueReport, unpublished: int) -> Iterator[str]:
     """Yield the notes on the assumptions that affected the verdict, and how to change them."""
-    if report.undecided_counts.keys() & {"overlap", "out-of-order"}:
+    if report.undecided_counts.keys() & {"overlap", "concurrent", "out-of-order"}:
         yield (
             f"The clocks of two processes may differ by {terms.tolerance / MICROS:g} s, and what lies closer is "
             "undecided. If yours agree better, lower tolerance in [options]."

@@ -24,10 +24,11 @@ LOST_SHOWN: Final = 20
 MEANINGS: Final = {
     "lost": "A group never handled a message that it was owed.",
     "overdue": "A message was not handled within the grace.",
-    "aborted": "A group handled a message whose transaction was aborted.",
+    "aborted": "A group handled a message whose publishing was aborted.",
     "duplicate": "A group handled a message more often than the promise allows.",
     "overlap": "Two consumers of one group worked on one message at the same time.",
-    "out-of-order": "A group handled a message after the next one of its key or partition.",
+    "concurrent": "A group worked on two messages of one key, partition or topic at the same time.",
+    "out-of-order": "A group handled a message after the next one of its key, partition or topic.",
     "unreadable": "Lines or files could not be used. They may have held anything.",
 }
 HEADINGS: Final = ("group", "published", "handled", "redelivered", "dead-lettered", "lost", "not judged", "worst lag")
@@ -52,8 +53,9 @@ def headlines(result: AuditResult, queue: QueueReport) -> list[str]:
         return [*queue.incidents, *doubts]
     compared = queue.compared
     loss = 0 if result.loss_undecided else compared["loss"]
-    order = f", and {count(compared['order'])} for order" if "order" in compared else ""
-    return [f"Pass: {count(loss)} of {count(compared['deliveries'])} deliveries were judged for loss{order}."]
+    checks = (("order", "order"), ("one_at_a_time", "one at a time"))
+    more = "".join(f", and {count(compared[name])} for {words}" for name, words in checks if name in compared)
+    return [f"Pass: {count(loss)} of {count(compared['deliveries'])} deliveries were judged for loss{more}."]
 
 
 def log_cells(period: LoggedPeriod) -> tuple[str, ...]:

@@ -62,7 +62,7 @@ class MappingAccount:
         bad = bad_rows((self.paths[file], tally.facts) for file, _, tally in self.spans)
         field = mapping.spelled("event")
         misfit = f"{mapping.name} does not fit the logs"
-        if bad.count and not any("id" in tally.present for tally in self._tallies):
+        if bad.count and not any(tally.present & {"id", "offset"} for tally in self._tallies):
             raise InputUnusable(f"{misfit}: {bad.rows[0].file}:{bad.rows[0].line}: {bad.rows[0].reason}")
         if mapping.patterns and not self.events_seen:
             advice = LEVELS.get(mapping.preset or "", "compare the patterns with a line of the logs")

@@ -26,6 +26,13 @@ MOST_UNREADABLE: Final = 1000
 _EARLIEST: Final = 10**15
 """Microseconds since 1970 of a day in 2001. An earlier time has no date, or does not count from 1970."""
 _ODD_TIME: Final = "its time is missing, has no date, or lies in the future"
+_IN_ROLES: Final = f"""
+    FROM new WHERE grp IS NOT NULL OR event IN {checks.OF_PUBLISHER}
+    UNION ALL
+    SELECT * REPLACE (NULL AS grp) FROM new
+    SEMI JOIN routes ON source = topic AND coalesce(forwarder = grp, true) AND event NOT IN {checks.OF_PUBLISHER}
+"""
+"""The lines that show how far a log has come. The consumer on a route is a publisher too."""
 
 
 class LogNews(msgspec.Struct, array_like=True):
@@ -119,9 +126,10 @@ class ArrivalMaker:
                 counts.unreadable.append(_unreadable(_ODD_TIME, line | {"event": "unreadable"}))
             if more := self._bad + database.value(f"SELECT count(*) {odd}") - len(counts.unreadable):
                 counts.unreadable.append(notice("unreadable", "further such lines", 0, status="violated", count=more))
+            database.put("routes", checks.stated_routes(self._terms.checks.promise))
             latest = database.rows(f"""
                 SELECT process, grp AS "group", file, min(micros) AS "first", arg_max(micros, nth) AS reached
-                FROM new WHERE {is_timed} AND (grp IS NOT NULL OR event = 'published') GROUP BY ALL
+                FROM ({_IN_ROLES}) WHERE {is_timed} GROUP BY ALL
             """)
             news = [LogNews(**row) for row in latest]
             if counts.partitions:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.queues.checks import MICROS, CheckTerms
+from causalcast.audit.queues.checks import MICROS, CheckTerms, lane_checks
 from causalcast.audit.rules import MAX_GRACE, AuditRules
 
 if TYPE_CHECKING:
@@ -55,14 +55,14 @@ class MonitorTerms:
         checks = CheckTerms.of(
             mapping, has_publisher=has_publisher, by_lines=by_lines and mapping.options.order == "lines"
         )
-        if mapping.promise.groups is None and checks.has_groups and has_publisher:
+        if mapping.promise.groups is None and checks.has_groups and checks.has_publisher:
             raise InputUnusable(
                 f"{mapping.name}: a stream cannot know which groups are owed a message: "
                 'add groups = ["GROUP"] to [promise], or groups = { TOPIC = ["GROUP"] }'
             )
         checks = replace(checks, deadline=round(grace * MICROS))
         # Lanes and offsets join the lines of different ids, and Spark 3.5 allows a query only one stateful function.
-        buckets = 1 if checks.checks_order or checks.has_offsets else BUCKETS
+        buckets = 1 if lane_checks(checks, has_grace=True) or checks.has_offsets else BUCKETS
         return cls(checks, round(grace * MICROS), round(lateness * MICROS), round(silence * MICROS), buckets)
 
     @property

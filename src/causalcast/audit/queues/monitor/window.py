@@ -39,10 +39,12 @@ MOST_REMEMBERED: Final = 100_000
 MOST_ITEMS: Final = 200_000
 """The most items of one check of neighbours that wait, and also the most lanes whose last item is kept."""
 MOST_TOPICS: Final = 1000
-_HELD: Final = pa.schema([*LINES, ("owed_to", pa.string()), ("is_judged", pa.bool_()), ("was_judged", pa.bool_())])
+_FLAGS: Final = ("is_judged", "was_judged", "was_routed")
+_HELD: Final = pa.schema([*LINES, ("owed_to", pa.string()), *((name, pa.bool_()) for name in _FLAGS)])
 """A line without a group is held once for each group that has yet to judge it, which `owed_to` then names.
 
-A remembered line `is_judged`, until a new line of its id wakes it. Then it still `was_judged`.
+A remembered line `is_judged`, until a new line of its id wakes it. Then it still `was_judged`. A line that `was_routed`
+has given its lines on the next topics, which are held like any other.
 """
 _REPORTED: Final = pa.schema([checks.CASES.field(name) for name in ("kind", "status", "group", "topic", "message")])
 _MEMBERSHIPS: Final = pa.schema([("process", pa.string()), ("grp", pa.string())])
@@ -167,7 +169,7 @@ class _Step:
         database.put("new", new)
         database.put("old", self._stored("held", _HELD))
         database.view(
-            "every", "SELECT *, false AS is_new FROM old UNION ALL SELECT *, NULL, false, false, true FROM new"
+            "every", "SELECT *, false AS is_new FROM old UNION ALL SELECT *, NULL, false, false, false, true FROM new"
         )
         database.keep("named", checks.named("every") if self._terms.checks.has_offsets else "FROM every")
         database.view(
@@ -180,6 +182,7 @@ class _Step:
         )
         database.put("reported", self._stored("reported", _REPORTED))
         database.put("subscriptions", checks.stated_subscriptions(self._terms.groups))
+        database.put("routes", checks.stated_routes(self._terms.checks.promise))
         members = [{"process": process, "grp": group} for process, group in self._window.progress.memberships().items()]
         database.put("memberships", pa.Table.from_pylist(members, _MEMBERSHIPS))
         self._put_limits()
@@ -213,7 +216,10 @@ class _Step:
         database.view("logged", f"SELECT * REPLACE (coalesce(id, {PLACE}) AS id) FROM sorted WHERE is_taken")
         checks.complete_events(database, terms.checks)
         every_topic = isinstance(terms.groups, tuple)
-        database.keep("taken", checks.addressed(every_topic=every_topic, owner="coalesce(e.grp, e.owed_to)"))
+        owner = "coalesce(e.grp, e.owed_to)"
+        database.keep(
+            "taken", checks.addressed(terms.checks, every_topic=every_topic, owner=owner, forwards="NOT was_routed")
+        )
         database.view("addressed", "FROM taken")
         awaits_publishers = f"published IS NULL AND last_seen + {terms.wait} > {self._published_until}"
         database.keep(
@@ -222,7 +228,7 @@ class _Step:
             SELECT d.*, first_seen <= {forced_until} AS is_oldest,
                 last_seen + {terms.wait} <= coalesce(frontier, {self._furthest})
                     AND NOT ({terms.checks.has_publisher} AND {awaits_publishers}) AS is_due
-            FROM ({checks.deliveries()}) d LEFT JOIN limits USING (grp)
+            FROM ({checks.deliveries(terms.checks)}) d LEFT JOIN limits USING (grp)
             """,
         )
 
@@ -317,7 +323,7 @@ class _Step:
     def _forget(self) -> None:
         """Store the lines that wait or are remembered, without the oldest beyond `MOST_REMEMBERED`."""
         database = self._database
-        is_shared = "step IN ('published', 'ungrouped')"
+        is_shared = "step IN ('published', 'aborted', 'ungrouped')"
         database.keep(
             "rest",
             f"""
@@ -325,7 +331,7 @@ class _Step:
             SELECT * EXCLUDE (step, is_taken, is_remembered) REPLACE (
                 nullif(topic, '') AS topic, CASE WHEN NOT {is_shared} THEN grp END AS grp,
                 CASE WHEN {is_shared} THEN grp END AS owed_to, is_remembered IS NOT NULL AS is_judged,
-                was_judged OR is_remembered IS NOT NULL AS was_judged)
+                was_judged OR is_remembered IS NOT NULL AS was_judged, true AS was_routed)
             FROM marked WHERE is_remembered IS NOT false
             """,
         )
@@ -356,13 +362,15 @@ class _Step:
         if check.name in self._window.tables:
             database.put("kept", unpacked(self._window.tables[check.name]))
             items += " UNION ALL FROM kept"
-        if check.name != "gaps":  # a message that is handled again keeps its first place
+        if check.is_of_messages:  # a message that is handled again keeps its first place
             items = (
                 f"FROM ({items}) QUALIFY row_number() OVER (PARTITION BY topic, grp, item.id ORDER BY item.done) = 1"
             )
-        is_final = f"item.done.micros + {terms.quiet} < horizon"
-        if check.by_time:
-            is_final = f"ordinal < least(horizon, {self._published_until - terms.lateness})"
+        is_final = {
+            "offset": f"item.done.micros + {terms.quiet} < horizon",
+            "publishing": f"ordinal < least(horizon, {self._published_until - terms.lateness})",
+            "receipt": "ordinal < horizon",
+        }[check.ordinal]
         database.keep(
             "neighbours",
             f"""
