@@ -56,9 +56,7 @@ nav:
       - Run a group: operate/index.md
       - Runbook: operate/runbook.md
       - Troubleshooting: operate/troubleshooting.md
-      - Membership and absent members: operate/absent.md
       - Settings and monitoring: operate/operations.md
-      - Web workers: operate/workers.md
       - Security: operate/security.md
       - Sizing: operate/sizing.md
       - Long and slow links: operate/long-links.md
@@ -86,7 +84,6 @@ nav:
       - From a protocol to a paper's figure: research/paper.md
       - Overlays: research/overlays.md
       - Multicast over a tree: research/locamu.md
-      - One workload on every stack: research/charts.md
       - Stacks side by side: research/comparisons.md
       - Reproduction: research/reproduction.md
       - Errata: research/errata.md

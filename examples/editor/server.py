@@ -70,7 +70,6 @@ class Session:
                         self.answer = {"number": message.number, "refused": str(error)}
                     self.changed.set()
 
-    # --8<-- [start:take]
     async def take(self, message: Message) -> str:
         """Apply a browser's edits, once, and return the version that it has with them."""
         version = message.version or self.text.version()
@@ -87,8 +86,6 @@ class Session:
             self.text.position(index, after=True, version=version) for index in message.selection
         ]
         return version
-
-    # --8<-- [end:take]
 
     async def tell(self) -> None:
         """Send the text and all cursors whenever something has changed."""

@@ -115,7 +115,7 @@ class Reader:
             elif mark.startswith("save as "):
                 Path(mark.removeprefix("save as ")).write_text(block, encoding="utf-8")
             elif mark.startswith("file: "):
-                name = Path(mark.removeprefix("file: ")).name
+                name = Path(mark.removeprefix("file: ").partition(":")[0]).name
                 assert name in SAID or page.count(name) > 1, f"nothing runs {name}"
             elif mark == "printed":
                 self.await_lines(block.splitlines())

@@ -52,8 +52,8 @@ def run(folder: Path, command: str) -> tuple[int, str]:
     return done.returncode, done.stdout
 
 
-def test_the_page_includes_all_of_the_code_and_nothing_else() -> None:
-    included = re.findall(r"<!-- file: (.*) -->", PAGE)
+def test_the_page_lists_or_runs_all_of_the_code_and_nothing_else() -> None:
+    included = set(re.findall(r"(?:<!-- file:|\$ python) ([^ :]+\.py)", PAGE))
     assert sorted(included) == sorted(str(path.relative_to(ROOT)) for path in CODE.glob("*.py"))
 
 

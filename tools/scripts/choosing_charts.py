@@ -1,4 +1,4 @@
-"""Write the charts of docs/research/charts.md from the kept results; `--check` only says whether they are current."""
+"""Write the charts of docs/research/comparisons.md from kept results; `--check` says whether they are current."""
 
 from __future__ import annotations
 
@@ -54,4 +54,5 @@ def generated() -> str:
 
 
 if __name__ == "__main__":
-    sys.exit(keep_current("research/charts.md", "`causalcast lab run choosing`", "choosing_charts.py", generated()))
+    source = "`causalcast lab run choosing`"
+    sys.exit(keep_current("research/comparisons.md", source, "choosing_charts.py", generated()))

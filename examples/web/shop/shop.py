@@ -61,7 +61,6 @@ def limit(request: HttpRequest) -> HttpResponse:
     return JsonResponse(replica.map("settings").value)
 
 
-# --8<-- [start:operation]
 def ready(_: HttpRequest) -> HttpResponse:
     problem = replica.why_not_ready()
     return HttpResponse(problem or "ready", status=503 if problem else 200, content_type="text/plain")
@@ -76,7 +75,6 @@ def metrics(_: HttpRequest) -> HttpResponse:
 
 
 REGISTRY.register(GroupCollector(replica.group))
-# --8<-- [end:operation]
 
 
 def prepare() -> None:
