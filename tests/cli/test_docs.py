@@ -62,6 +62,14 @@ def test_every_command_is_described_and_its_help_has_no_emoji() -> None:
         assert max(CliRunner().invoke(app, [*name.split(), "--help"]).stdout) < "\u2600", name
 
 
+def test_the_built_page_of_options_has_the_help_of_every_option(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(ROOT / "tools/scripts")
+    built = importlib.import_module("option_reference").on_page_markdown(page("reference/options.md"))
+    helps = [each.help for command in commands().values() for each in command.params if each.help]
+    assert len(helps) > 100
+    assert [text for text in helps if " ".join(text.split()) not in built] == []
+
+
 def test_every_command_line_in_the_pages_has_only_options_that_exist() -> None:
     options = {name: {flag for each in command.params for flag in each.opts} for name, command in commands().items()}
     for path in PAGES:

@@ -138,9 +138,9 @@ def test_the_command_and_the_package_name_one_version(tmp_path):
     assert said == f"causalcast {causalcast.__version__} (store core: {compiled.core()})\n"
 
 
-def test_each_way_in_has_its_own_install_and_only_the_store_is_compiled():
+def test_each_way_in_has_its_own_install_and_none_waits_for_the_compiler():
     installs = list(map(install_command, ways_in((ROOT / "README.md").read_text(encoding="utf-8")).values()))
-    assert installs == [({}, "[store]"), (PLAIN, ""), (PLAIN, "[audit-local]")]
+    assert installs == [(PLAIN, "[store]"), (PLAIN, ""), (PLAIN, "[audit-local]")]
 
 
 def test_the_changelog_begins_with_the_version_that_is_built():

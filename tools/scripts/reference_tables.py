@@ -9,13 +9,11 @@ import re
 import sys
 from collections import Counter
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any
-
-import typer
+from typing import TYPE_CHECKING
 
 import api_reference
+import option_reference
 import performance
-from causalcast.cli.app import app
 from causalcast.cli.research.lab import RESULTS
 from causalcast.cli.research.stacks import StackRow, stack_rows
 from causalcast.lab.experiment import current_names, load
@@ -85,25 +83,6 @@ def works() -> str:
         parts = (*work.authors, f"*{work.title}*", work.venue, str(work.year), work.identifier)
         rows.append((work.cited_as, work.systems, ", ".join(filter(None, parts)), f"`{work.key}`, `{work.number}`"))
     return table(("Cited as", "Systems", "Work", "Key, number"), rows)
-
-
-def options(group: Any, prefix: str) -> Iterator[str]:
-    """A section for each command of a group."""
-    for name, command in group.commands.items():
-        if hasattr(command, "commands"):
-            yield from options(command, f"{prefix} {name}")
-            continue
-        rows = []
-        for each in command.params:
-            usage = (
-                f"{each.opts[0]} {each.metavar or ''}" if each.opts[0][0] == "-" else each.metavar or each.name.upper()
-            )
-            choices = ", ".join(f"`{choice}`" for choice in each.type_descriptor.choices or ())
-            meaning = f"{each.help or ''} One of {choices}." if choices else each.help or ""
-            unset = each.default is False or each.default in (None, "")
-            default = "required" if each.required else "" if unset else f"`{each.default}`"
-            rows.append((f"`{usage.strip()}`".replace("|", "` or `"), default, meaning))
-        yield f"## `{prefix} {name}`\n\n" + table(("Argument", "Default", "Meaning"), rows)
 
 
 def bounds() -> str:
@@ -177,7 +156,7 @@ def sections() -> Iterator[tuple[str, str, str]]:
     yield "reference/protocols.md", "the stacks to deploy", stacks(deployable=True)
     yield "reference/protocols.md", "the other stacks", stacks(deployable=False)
     yield "research/references.md", "the works", works()
-    yield "reference/options.md", "the commands", "\n".join(options(typer.main.get_command(app), "causalcast"))
+    yield "reference/options.md", "the commands", option_reference.index()
     yield "audit/trace.md", "the fields", fields("trace.TraceEvent", "Field")
     yield "audit/mapping.md", "the options", fields("audit.mapping.file.MappingOptions", "Key")
     yield "reference/limits.md", "the limits", bounds()

@@ -3,6 +3,14 @@
 A member of a large group keeps connections to its neighbours, the first trusted member of each cluster, and to others
 while it has something to say to them. What it would have learnt from a connection to each member is flooded along the
 neighbours as a `Rumour`. A rumour of silence is never believed: who hears it calls that member, and judges for itself.
+
+In a group of more than four, a member of a deployable stack keeps connections to its log2(n) neighbours. Any other
+connection is made when it is needed and closed after 30 s without use, so each member must still be able to reach
+every other. `vcube-ps` needs such connections between subscribers. After a suspicion, all members connect to the
+suspect, and on `causal-aggregation` also to each other. `links()` lists the links in use.
+
+When two members that have evicted each other meet again, the one that was cut off from the majority gets
+`EvictedError`. A process that was itself paused does not suspect the others because of that pause.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Parts of a scenario from CSV files, as spreadsheets write them: latencies between regions, and churn traces."""
+"""Parts of a scenario from CSV files, as spreadsheets write them: latencies between regions, and churn traces.
+
+A file may be in UTF-8, UTF-16 or Windows-1252, with commas, semicolons or tabs, decimal commas, and a title above the
+header. Thousands separators are refused.
+"""
 
 from __future__ import annotations
 

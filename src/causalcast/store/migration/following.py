@@ -11,6 +11,10 @@ also missing from its list of written keys. It scans both servers. A difference 
 store's own clients may have made it.
 
 Copying every written key would cost the key's whole size for each push.
+
+After SORT, PFADD, PFMERGE, PFCOUNT or a command that the store lacks, the import copies the whole key again instead
+of repeating the command. That is slow for a large key which is written often, and until the copy is done, readers at
+the store may see part of a transaction. SWAPDB cannot be followed, and is reported.
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""This module decides what a site does about the bound on what it keeps for absent sites."""
+"""This module decides what a site does about the bound on what it keeps for absent sites.
+
+Published messages never fill the backlog. While no other site is reachable, they reach this site's subscribers, and
+wait in memory for the other sites for at most 60 s and 32 MiB. While some sites are reachable and another is not,
+published messages are sent until they take a quarter to a half of the limit, and then wait in the same way. A
+majority with the policy `evict` keeps sending them.
+"""
 
 from __future__ import annotations
 
