@@ -4,7 +4,8 @@ A topic is a group with the same members: its causal order, tags and stability k
 it keeps is its own. Everyone is subscribed to every topic. A topic begins with its first message, here or from others,
 and is not forgotten: its counters must not start again.
 
-So the orderings know nothing of topics, and only a topic's messages pay for an envelope. The counters of several
+With a process for each topic, the orderings know nothing of topics, and only a topic's messages pay for an
+envelope. The counters of several
 topics cannot be merged into one order, so a `tcb` journal with topics cannot be converted to `tcb-dynamic`.
 """
 

@@ -18,7 +18,7 @@ A round costs each member O(values) time, 16 bytes for each value and `MARKS` by
 decoded once more. Source: ours.
 
 Members under load never have the same writes, and a running digest would cost each SET a hash of the old and the new
-value. That is why they scan.
+value. That is why members scan their values.
 """
 
 from __future__ import annotations

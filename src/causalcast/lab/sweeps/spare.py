@@ -4,7 +4,7 @@ These probes are not measured as spares:
 
 - `links`, which always needs an option;
 - `cpu` and other probes of the machine's time. An experiment that names one has no spare probes;
-- a probe of yours that schedules calls or sends. As a spare it may read only the simulator's `queue.now`, `counters`,
+- a user's probe that schedules calls or sends. As a spare it may read only the simulator's `queue.now`, `counters`,
   `ended`, `members`, `network`, `roster`, `seed`, `stack` and `hosts[name].process`;
 - a spare that raised, or whose samples at broadcasts took over two seconds and over half of the run.
 """

@@ -18,7 +18,7 @@ and a timer while messages come.
 | algorithm 11, line 6: every first copy calls elongate | only a message for which `Pruning.leads` is true |
 | algorithm 11, line 10: every duplicate calls prune | only a duplicate of `Pruning.leader` |
 
-The price is that a new link carries duplicates for a second or two.
+The price of ranks is that a new link carries duplicates for a second or two.
 """
 
 from __future__ import annotations

@@ -12,7 +12,8 @@ The fields that have neither a cell nor an unseen write are taken out together, 
 steps. That costs what `take` of the value's type does, and a scan of the unsettled fields. The others cost what a
 removal by name does.
 
-Since both mean the same, the two can be tested against each other, and a store with an older site falls back to names
+A trim and a removal by name mean the same. So the two can be tested against each other,
+and a store with an older site falls back to names
 without a change of meaning. The tombstones of the rows never cover a live field, so a restart needs no timestamps to
 tell garbage from data.
 """

@@ -18,7 +18,7 @@ has values without timestamps, because these would name dots of a history that t
 Of several kept copies, the copy that has seen the most writes wins.
 
 Returned keys contain all writes that their holder had applied. The list of lost writes may name those writes too, and
-a replay skips them. Until you replay that list, a returned key can show a write whose causes in other keys are
+a replay skips them. Until that list is replayed, a returned key can show a write whose causes in other keys are
 missing.
 
 A site that has no disk space for the file ends with an error, and keeps its journal. A site without a journal waits
@@ -26,7 +26,7 @@ for space.
 
 A site may return with keys from before those keys got their place, for example from an old snapshot. The site copies
 such keys from `JOURNAL.previous` just after it has joined. If that fails, the site renames that journal to
-`JOURNAL.kept-*.journal` for you to import. A lost batch that wrote both such keys and other keys is replayed as a
+`JOURNAL.kept-*.journal` for an import. A lost batch that wrote both such keys and other keys is replayed as a
 whole, so an increment in that batch can count twice.
 """
 

@@ -13,7 +13,7 @@ If a place has no holder left, any site can be the giver. It gives what it has k
 Whatever fails, the giver says `CANCELLED`, also after a restart. The change of a giver that is out of the group has
 ended too. Writes pause for about three round trips. Each site needs time O(its keys), in steps.
 
-Buffering writes at the new holder would avoid that pause, but would apply them out of causal order.
+Buffering writes at the new holder would avoid the pause of step 3, but would apply them out of causal order.
 """
 
 from __future__ import annotations
