@@ -276,6 +276,7 @@ class _Audit:
                 mapping = mapping.with_grace(rules.grace)
             processes = said.processes if processes is None else processes
             properties = said.properties if properties is None else properties
+            mapping = mapping.with_names(crashed, processes)
         wanted = _names(PROPERTIES if properties is None else properties)
         if rules.across_topics or ACROSS_TOPICS in wanted:
             wanted = wanted - {ACROSS_TOPICS} | {"P3"}

@@ -103,7 +103,7 @@ def test_rotated_files_are_read_from_the_oldest_on(tmp_path: Path, names: tuple[
         ({"z.log": HEALTHY[:6], "a.log": HEALTHY[6:]}, {"time": None}, "mail has events in .* no times say which"),
         ({"a.log": HEALTHY[::2], "b.log": HEALTHY[1::2]}, {}, "mail has events in .* at the same time"),
         ({"all.log": HEALTHY, "mail.log": HEALTHY[4:]}, {}, "if one file copies the other"),
-        ({"a.log": HEALTHY[::-1]}, {}, 'newest lines come first: add order = "time"'),
+        ({"a.log": HEALTHY[::-1]}, {}, None),
     ],
 )
 def test_an_order_that_the_lines_do_not_tell_is_not_guessed(tmp_path: Path, files: dict, fields: dict, refusal) -> None:

@@ -15,10 +15,13 @@ from causalcast.audit.arrays import heads_of
 from causalcast.audit.events import EVICT, NO_VALUE, RECEIVE, SEND
 from causalcast.audit.mapping import columnar
 from causalcast.audit.mapping.enrichment import Enricher
+from causalcast.audit.mapping.envelopes.entry import ENVELOPE
+from causalcast.audit.mapping.envelopes.prefixes import pod_in
 from causalcast.audit.mapping.file import FILE, FOLDER, PLACEHOLDER
 from causalcast.audit.mapping.ranges import RANGE_FIELDS, range_lengths, spread_ranges, unfit_ranges
 from causalcast.audit.mapping.records import from_rows, rows_of, values_at
 from causalcast.audit.mapping.times import nanoseconds
+from causalcast.audit.mapping.unwrapping import Unwrapper
 from causalcast.audit.reading import rotation
 from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
 from causalcast.audit.reading.values import Unfit, name_of, number_of, shown
@@ -28,6 +31,8 @@ if TYPE_CHECKING:
 
     from numpy.typing import NDArray
 
+    from causalcast.audit.mapping.envelopes.entry import CollectedEntry
+    from causalcast.audit.mapping.envelopes.responses import ResponsePage
     from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.mapping.records import Record, RecordChunk
 
@@ -72,6 +77,9 @@ class SpanTally:
     """How often the time falls from one event of a process to its next. `forward` counts how often it rises."""
     untimed: tuple[int, str] | None = None
     """Line and value of the first time that could not be read."""
+    is_exported: bool = False
+    """Whether the lines are the result of a search. `forward` and `backward` then go by the collector's times."""
+    pages: list[ResponsePage] = field(default_factory=list)
 
 
 class Extractor:
@@ -83,16 +91,22 @@ class Extractor:
     def __init__(self, mapping: LogMapping, path: str, partition: Iterable[tuple[str, str]] = ()) -> None:
         self.tally = SpanTally()
         self.mapping = mapping
+        self._unwrapper = Unwrapper()
         self._enricher = Enricher(mapping)
+        self._is_wrapped = False
+        self._pod = pod_in(rotation.log_of(path))
         self._schema = EVENTS if mapping.promise is None else QUEUE_ROWS
         folder, name = os.path.split(rotation.log_of(path))
         self._constants = dict(partition) | {FILE: os.path.splitext(name)[0], FOLDER: os.path.basename(folder)}
+        self._named_by = FILE if FILE in mapping.paths("process") else FOLDER
 
     def events(self, some: RecordChunk) -> pa.Table:
         """Return the events among some records. A list of ids or topics gives an event for each."""
         mapping = self.mapping
         facts = self.tally.facts
-        some = self._enricher.enriched(some)
+        some = self._enricher.enriched(self._unwrapper.unwrapped(some))
+        self._is_wrapped = some.is_wrapped
+        self.tally.pages += some.pages
         facts.lines = some.end
         bad: list[tuple[int, str, str, str | None]] = [(*broken, None) for broken in some.broken]
         chosen, codes = self._chosen(some, bad)
@@ -119,8 +133,19 @@ class Extractor:
             table = spread_ranges(table, lengths.filter(is_usable))
             self.tally.present.update(name for name in RANGE_FIELDS if any(given.get(name, ())))
         _set_aside(sorted(bad, key=lambda each: each[0]), facts)
-        self._count_events(table)
+        self._count_events(table, self._collected_times(some, table))
         return table
+
+    def _collected_times(self, some: RecordChunk, events: pa.Table) -> pa.Array | None:
+        """Return the envelopes' times of events, if these tell the order of the lines better than their own."""
+        if not some.is_wrapped:
+            return None
+        entries = [record.get(ENVELOPE) for record in some.records]
+        self.tally.is_exported |= any(entry and entry.is_exported for entry in entries)
+        if "time" in self.mapping.fields and not self.tally.is_exported:
+            return None
+        time_at = {line: entry.time for line, entry in zip(some.lines, entries, strict=True) if entry}
+        return nanoseconds([time_at.get(line) for line in events["line"].to_pylist()], None)
 
     def events_of_table(self, table: pa.Table) -> Iterator[pa.Table]:
         """Yield the events among the rows of a table, whose numbers go on from the lines so far.
@@ -192,18 +217,37 @@ class Extractor:
             if found and all(found):
                 break
             if len(parts := PLACEHOLDER.split(selector)) == 1:
-                values = self._at(selector, records)
+                values = self._at(selector, records, name)
             else:
-                rows = zip(*(self._at(path, records) for path in parts[1::2]), strict=True)
+                rows = zip(*(self._at(path, records, name) for path in parts[1::2]), strict=True)
                 values = [_filled(parts, row) for row in rows]
             found = [b if a is None or a == "" else a for a, b in zip(found, values, strict=True)] if found else values
+        if name == "time" and self._is_wrapped and not self.mapping.options.time_unit:
+            entries = (record.get(ENVELOPE) for record in records)
+            return [time or (entry and entry.time) for time, entry in zip(found, entries, strict=True)]
         return found
 
-    def _at(self, path: str, records: Sequence[Record]) -> list[Any]:
+    def _at(self, path: str, records: Sequence[Record], name: str) -> list[Any]:
+        """Return the values at a path for the field `name`: the application's, or else the envelope's or file's."""
         values = values_at(records, path)
+        if self._is_wrapped and None in values:
+            entries = [record.get(ENVELOPE) for record in records]
+            if name == "process" and path == self._named_by:
+                around = [entry and self._process_of(entry) for entry in entries]
+            else:
+                around = values_at([{} if entry is None else entry.outer for entry in entries], path)
+            values = [other if value is None else value for value, other in zip(values, around, strict=True)]
         if (constant := self._constants.get(path)) is not None:
             return [constant if value is None else value for value in values]
         return values
+
+    def _process_of(self, entry: CollectedEntry) -> str | None:
+        """Return the process of an envelope, which takes the place of the file that the process would have written."""
+        own = self._constants[self._named_by]
+        options = self.mapping.options
+        if own in options.crashed or (isinstance(options.processes, tuple) and own in options.processes):
+            return None  # the user knows the process by the name of its file
+        return entry.process or self._pod or entry.outer.get(FILE) or (entry.tag and f"{own}/{entry.tag}")
 
     def _chosen(self, some: RecordChunk, bad: list[tuple[int, str, str, str | None]]) -> tuple[list[int], list[int]]:
         """Return the indices of the records that are mapped events, and their codes; account for the others."""
@@ -273,7 +317,7 @@ class Extractor:
             return f"{spelled} is {shown(given[name][row])}, {EXPECTED_TIME}"
         return f"the event needs its {name}, but {_has_no(spelled, some.records[given['index'][row]])}"
 
-    def _count_events(self, table: pa.Table) -> None:
+    def _count_events(self, table: pa.Table, collected: pa.Array | None = None) -> None:
         """Add usable events to the tally: their number, fields and peers, and the period of each process."""
         tally = self.tally
         if not table.num_rows:
@@ -285,14 +329,11 @@ class Extractor:
         process, names = codes_of(table["process"])
         for name in names.to_pylist():
             tally.periods.setdefault(name, None)
-        time = numbers_of(table["time"])
-        timed = np.flatnonzero(time != NO_VALUE)
-        timed = timed[np.argsort(process[timed], kind="stable")]
-        process = process[timed]
-        time = time[timed]
-        heads = heads_of(process)
+        own = _by_process(process, numbers_of(table["time"]))
+        _, time, heads = own if collected is None else _by_process(process, numbers_of(pa.chunked_array([collected])))
         tally.forward += int(((time[1:] > time[:-1]) & ~heads[1:]).sum())
         tally.backward += int(((time[1:] < time[:-1]) & ~heads[1:]).sum())
+        process, time, heads = own
         at = np.flatnonzero(heads)
         ends = (np.minimum.reduceat(time, at).tolist(), np.maximum.reduceat(time, at).tolist())
         for name, first, last in zip(names.take(process[at]).to_pylist(), *ends, strict=True):
@@ -300,6 +341,13 @@ class Extractor:
 
 
 EXPECTED_TIME: Final = "expected a time like 2024-01-31T12:00:00.123Z, or a number with time_unit in [options]"
+
+
+def _by_process(process: NDArray[np.int64], time: NDArray[np.int64]) -> tuple[NDArray[Any], NDArray[Any], NDArray[Any]]:
+    """Return the processes and times of the timed rows by process, and whether each row is its process's first."""
+    timed = np.flatnonzero(time != NO_VALUE)
+    timed = timed[np.argsort(process[timed], kind="stable")]
+    return process[timed], time[timed], heads_of(process[timed])
 
 
 def joined(one: tuple[int, int] | None, other: tuple[int, int] | None) -> tuple[int, int] | None:
@@ -320,7 +368,7 @@ def numbers_of(column: pa.ChunkedArray) -> NDArray[np.int64]:
 
 def keys_of(record: Record) -> list[str]:
     """Return the first paths of a record, two levels deep."""
-    inner = {key: value if isinstance(value, dict) else () for key, value in record.items()}
+    inner = {key: value if isinstance(value, dict) else () for key, value in record.items() if key != ENVELOPE}
     return [path for key, keys in inner.items() for path in [f"{key}.{k}" for k in keys] or [str(key)]][:_MOST_KEYS]
 
 

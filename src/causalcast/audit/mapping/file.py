@@ -42,7 +42,7 @@ PLACEHOLDER: Final = re.compile(r"\{([^{}]+)\}")
 FILE = "$file"
 FOLDER = "$folder"
 CONTAINER = "$container"
-"""Fields that no line has: the names of its file and folder, and the prefix that `docker compose logs` gives it."""
+"""Fields that no line has: the names of its file and folder, and the process that its envelope names."""
 _TABLES: Final = ("fields", "events", "patterns", "promise", "options")
 _QUEUE_OPTIONS: Final = ("order", "time_unit", "grace", "tolerance")
 
@@ -121,6 +121,11 @@ class LogMapping:
                 f"{self.name}: window = true needs a grace: the seconds that a message may be under way"
             )
         return replace(self, options=msgspec.structs.replace(self.options, grace=grace))
+
+    def with_names(self, crashed: Collection[str], processes: int | Collection[str] | None) -> LogMapping:
+        """Return a copy with the audit's processes. A file of such a name stays one process in any envelope."""
+        named = processes if processes is None or isinstance(processes, int) else tuple(processes)
+        return replace(self, options=msgspec.structs.replace(self.options, crashed=tuple(crashed), processes=named))
 
     def word_for(self, value: str) -> str | None:
         """Return the key of `events` that a value of the field `event` matches."""

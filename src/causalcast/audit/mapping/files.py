@@ -15,6 +15,7 @@ from causalcast.audit.mapping import records
 from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.file import FILE, FOLDER
 from causalcast.audit.mapping.patterns import EVENT, TIMESTAMP, fields_of
+from causalcast.audit.mapping.unwrapping import from_responses, holds_responses
 from causalcast.audit.reading import parquet_rows, reader, rotation
 from causalcast.audit.reading.formats import HEAD, LOG_NAME, head_of, partition_in, sniff
 from causalcast.audit.reading.quarantine import Facts
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
 _NO_LOG: Final = re.compile(r".*\.(toml|md|rst|py|sh|ya?ml|html)", re.IGNORECASE | re.DOTALL)
 """The names of files that are no logs, although they may quote one."""
+_PARSERS: Final = {"lines": records.from_lines, "document": records.from_document, "responses": from_responses}
 _TIME_WITHIN: Final = 80
 """Characters at the start of a line within which a log of plain text has its time."""
 
@@ -60,8 +62,12 @@ def examine(mapping: LogMapping | None, entry: ListedFile) -> Sniffed:
     sniffed = sniff(entry.path, entry.look)
     form: Form = sniffed.file.form
     events = LOG_NAME.fullmatch(entry.path) is not None
-    if form in ("lines", "csv"):
-        lines = list(records.lines_of([head_of(entry.path, sniffed.file.compression)]))
+    head = b"" if form in ("parquet", "archive") else head_of(entry.path, sniffed.file.compression)
+    if holds_responses(head):
+        form = "responses"
+        events = True
+    elif form in ("lines", "csv"):
+        lines = list(records.lines_of([head]))
         table = mapping is not None and records.header_in(lines, mapping) is not None
         form = "csv" if table else "lines"
         if not (events or _NO_LOG.fullmatch(entry.path)):
@@ -122,8 +128,7 @@ def records_in(span: reader.FileSpan, mapping: LogMapping) -> Iterator[records.R
         elif file.form == "csv":
             yield from records.from_csv(reader.text_of(span, Facts()), mapping)
         else:
-            parse = records.from_document if file.form == "document" else records.from_lines
-            yield from parse(reader.text_of(span, Facts()))
+            yield from _PARSERS[file.form](reader.text_of(span, Facts()))
 
 
 def events_in(span: reader.FileSpan, extractor: Extractor) -> Iterator[pa.Table]:

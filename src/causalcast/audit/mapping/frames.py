@@ -126,9 +126,10 @@ def piece_of(mapping: LogMapping, file: str, rows: pa.Table) -> FramePiece:
     own = [name for name in (POSITION_COLUMN, OFFSET_COLUMN) if name in rows.column_names]
     extractor = Extractor(mapping, file)
     logged = rows.drop_columns(own)
+    last = len(logged)
     at_once = records.AT_ONCE if _LINE in logged.column_names else len(logged)
     parts = (logged.slice(first, at_once) for first in range(0, len(logged), at_once))
-    events = pa.concat_tables(found for part in parts for found in _events_of_batch(extractor, part))
+    events = pa.concat_tables(found for part in parts for found in _events_of_batch(extractor, part, last))
     if OFFSET_COLUMN in own:
         offsets = np.asarray(rows[OFFSET_COLUMN].fill_null(0))
         lines = pa.array(offsets[np.asarray(events["line"]) - 1])
@@ -140,13 +141,14 @@ def piece_of(mapping: LogMapping, file: str, rows: pa.Table) -> FramePiece:
     return FramePiece(position, file, events, extractor.tally)
 
 
-def _events_of_batch(extractor: Extractor, table: pa.Table) -> Iterator[pa.Table]:
-    """Yield the events among rows with a mapping's columns. Their lines go on from those so far."""
+def _events_of_batch(extractor: Extractor, table: pa.Table, last: int) -> Iterator[pa.Table]:
+    """Yield the events among rows with a mapping's columns. Their lines go on from those so far, up to `last`."""
     if _LINE not in table.column_names:
         yield from extractor.events_of_table(table)
         return
     before = extractor.tally.facts.lines
     some = records.from_texts([line or b"" for line in table[_LINE].to_pylist()], before)
+    some.is_last = some.end == last
     if of_kafka := [name for name in table.column_names if name.startswith("$")]:
         beside = list(records.rows_of(table, of_kafka))
         some.records = [

@@ -19,14 +19,15 @@ import pyarrow as pa
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping import records
-from causalcast.audit.mapping.enrichment import searched_text
 from causalcast.audit.mapping.file import FILE
 from causalcast.audit.mapping.files import find_logs
 from causalcast.audit.mapping.guessing import PUBLISHING, preset_for, queue_event_of, templates_for
 from causalcast.audit.mapping.patterns import EVENT, compile_pattern, fields_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
+from causalcast.audit.mapping.records import searched_text
 from causalcast.audit.mapping.spans import span_records
 from causalcast.audit.mapping.times import time_of
+from causalcast.audit.mapping.unwrapping import Unwrapper
 from causalcast.audit.reading import parquet_rows, reader
 from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, SEPARATORS, CsvHeader
 from causalcast.audit.reading.formats import TRACE_NAME, head_of
@@ -363,7 +364,7 @@ def _records(file: File) -> Iterator[tuple[records.Record, str]]:
         return ((record, "") for some in found for record in some.records)
     top = list(itertools.islice(records.lines_of([head_of(file.path, file.compression)]), MOST_TITLE_LINES))
     if (header := _header(top)) is None:
-        found = records.from_lines(reader.text_of(span, Facts()))
+        found = map(Unwrapper().unwrapped, records.from_lines(reader.text_of(span, Facts())))
         pairs = (pair for some in found for pair in zip(some.records, some.texts, strict=True))
         return ((record, searched_text(record, text)) for record, text in pairs)
     below = itertools.islice(records.lines_of(reader.text_of(span, Facts())), header.line, None)
@@ -393,7 +394,7 @@ def _rows(lines: Iterable[str], header: CsvHeader) -> Iterator[records.Record]:
 
 def _flat(record: records.Record) -> Flat:
     flat: Flat = {}
-    waiting = [(str(key), value) for key, value in record.items()]
+    waiting = [(str(key), value) for key, value in record.items() if key != "$envelope"]
     for path, value in itertools.islice(waiting, _MOST_PATHS):
         if inner := records.opened(value):
             waiting += [(f"{path}.{key}", each) for key, each in inner.items()]

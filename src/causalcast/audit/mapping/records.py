@@ -15,7 +15,9 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import pyarrow as pa
 
-from causalcast.audit.mapping.file import CONTAINER
+from causalcast.audit.mapping.envelopes.entries import ExportColumns
+from causalcast.audit.mapping.envelopes.entry import ENVELOPE
+from causalcast.audit.mapping.envelopes.prefixes import entry_on
 from causalcast.audit.mapping.patterns import COLOUR
 from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, SEPARATORS, CsvHeader
 from causalcast.audit.reading.json_rows import document_records, parsed
@@ -25,6 +27,7 @@ from causalcast.audit.reading.values import FileRefused, Unfit
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
+    from causalcast.audit.mapping.envelopes.responses import ResponsePage
     from causalcast.audit.mapping.file import LogMapping
 
 Record = Mapping[str, Any]
@@ -33,7 +36,7 @@ AT_ONCE: Final = 10_000
 """The most records of a document or a table that are in memory as dictionaries at once."""
 _NOTHING: Final[Record] = {}
 _DECODE: Final = msgspec.json.Decoder(dict[str, Any]).decode
-_COMPOSE: Final = re.compile(r"([\w.-]++) ++\| ")
+_ARRAY: Final = re.compile(r'\[\s*\{\s*(?:"|$)')
 _PAIR: Final = re.compile(r"""(?<!\S)([^\s="]++)=(?:"((?:[^"\\]++|\\.)*+)"|'([^']*+)'(?!\S)|(\S*+))""")
 _OBJECT: Final = re.compile(r'(?<![^\s:|\]])\{\s*"')
 _ROUNDED: Final = re.compile(r"\d[.,]\d+E\+\d\d")
@@ -54,13 +57,18 @@ class RecordChunk:
     """The number of lines that have been read, including those of this chunk."""
     broken: list[tuple[int, str, str]] = field(default_factory=list)
     """The line, the reason and the text of each record that could not be parsed."""
+    is_last: bool = True
+    """Whether no chunk follows that could have the rest of a split line."""
+    is_wrapped: bool = False
+    """Whether any record was taken out of an envelope."""
+    pages: list[ResponsePage] = field(default_factory=list)
 
     def add(self, line: int, value: Any, text: bytes | str | None) -> None:
         """Add a record, or set aside an `Unfit`."""
         if isinstance(value, Unfit):
             self.broken.append((line, str(value), _decoded(text or "")))
             return
-        self.records.append(value if isinstance(value, Mapping) else _NOTHING)
+        self.records.append(value if type(value) is dict or isinstance(value, Mapping) else _NOTHING)
         self.lines.append(line)
         self.texts.append(text)
 
@@ -95,36 +103,46 @@ def values_at(records: Sequence[Record], path: str) -> list[Any]:
 def opened(value: Any) -> Record:
     """Return the fields within a value; none unless it is an object, a map of Arrow, or the text of a record."""
     if isinstance(value, str):
-        value = record_of(value) if "=" in value or "{" in value else None
+        value = record_of(without_colours(value)) if "=" in value or "{" in value else None
     elif isinstance(value, list) and all(isinstance(each, tuple) and len(each) == 2 for each in value):
         value = dict(value)
     return value if isinstance(value, Mapping) else _NOTHING
 
 
+def without_colours(line: str) -> str:
+    """Return a line without colour codes and without a byte order mark."""
+    return (COLOUR.sub("", line) if "\x1b" in line else line).removeprefix("\ufeff")
+
+
 def record_of(line: str) -> Any:
-    """Return the record, or the array of records, on a line; `Unfit` for one that is torn.
+    """Return the record, or the array of records, on a line without colour codes; `Unfit` for one that is torn.
 
     A JSON object may stand behind a prefix. Any other line is logfmt: its record has the line's pairs, if any.
     """
-    line = (COLOUR.sub("", line) if "\x1b" in line else line).strip().removeprefix("\ufeff")
-    record: dict[str, Any] = {}
-    if container := _COMPOSE.match(line):
-        record[CONTAINER] = container[1]
-        line = line[container.end() :]
-    if "{" in line and (start := _OBJECT.search(line)):
-        array = line[: start.start()].strip() == "[" or re.match(r"\[\s*\{", line)
-        value = parsed((line if array else line[start.start() :]).encode(errors="replace"))
-        is_torn_object = isinstance(value, Unfit) and not start.start()
-        if array or is_torn_object:
-            return value
-        if isinstance(value, dict):
-            return record | _pairs(line[: start.start()]) | value
-    elif re.match(r"\[\s*\{", line):
-        return parsed(line.encode(errors="replace"))
-    return record | _pairs(line)
+    if "{" in line:
+        line = line.strip()
+        if _ARRAY.match(line):
+            return parsed(line.encode(errors="replace"))
+        if start := _OBJECT.search(line):
+            value = parsed(line[start.start() :].encode(errors="replace"))
+            if not start.start():
+                return value
+            if isinstance(value, dict):
+                return _pairs(line[: start.start()]) | value
+    return _pairs(line)
+
+
+def searched_text(record: Record, text: bytes | str | None) -> str:
+    """Return the text in which patterns are looked for: the line, or the texts within a JSON object or a row."""
+    line = text.decode(errors="replace") if isinstance(text, bytes) else text
+    if line is None or line.startswith("{"):
+        return " ".join(value.strip() for value in record.values() if isinstance(value, str)) or line or ""
+    return line
 
 
 def _pairs(line: str) -> dict[str, str]:
+    if "=" not in line:
+        return {}
     return {
         key: _unescaped(quoted) if "\\" in quoted else quoted or single or bare
         for key, quoted, single, bare in _PAIR.findall(line)
@@ -152,23 +170,35 @@ def from_lines(text: Iterable[bytes]) -> Iterator[RecordChunk]:
     Raises:
         FileRefused: a line is endless.
     """
-    for before, after, data in whole_lines(text):
+    blocks = itertools.pairwise(itertools.chain(whole_lines(text), [None]))
+    for block, following in blocks:
+        assert block is not None
+        before, after, data = block
         some = from_texts(data.removesuffix(b"\n").split(b"\n"), before)
         some.end = after
+        some.is_last = following is None
         yield some
 
 
 def from_texts(lines: Sequence[bytes], before: int = 0) -> RecordChunk:
-    """Return the records of lines that were split already, and stand behind `before` others."""
+    """Return the records of lines that were split already, and stand behind `before` others.
+
+    The record of a line with a collector's prefix has only its entry, since the line may be a part of a longer one.
+    """
     end = before + len(lines)
     with contextlib.suppress(msgspec.MsgspecError, ValueError, RecursionError):
         return RecordChunk(list(map(_DECODE, lines)), list(range(before + 1, end + 1)), list(lines), end)
     some = RecordChunk(end=end)
     for number, line in enumerate(lines, start=before + 1):
         if line.strip():
-            value = record_of(_decoded(line))
-            for record in value if isinstance(value, list) else [value]:
-                some.add(number, record, None if isinstance(value, list) else line)
+            text = without_colours(_decoded(line))
+            entry = entry_on(text)
+            value = record_of(text) if entry is None else {ENVELOPE: entry}
+            if isinstance(value, list):
+                for record in value:
+                    some.add(number, record, None)
+            else:
+                some.add(number, value, line)
     return some
 
 
@@ -230,12 +260,17 @@ def leads_into(column: str, paths: Collection[str]) -> bool:
 
 
 def header_in(lines: Iterable[str], mapping: LogMapping) -> CsvHeader | None:
-    """Return the first line that has a column for the event and one for the id, with titles as the mapping has them."""
+    """Return the first line that has a column for the event and one for the id, with titles as the mapping has them.
+
+    The header of an export counts too: there the event and the id are within the column of lines.
+    """
     for number, line in enumerate(itertools.islice(lines, MOST_TITLE_LINES), start=1):
         for separator in "" if line.lstrip().startswith(("{", "[")) else SEPARATORS:
             with contextlib.suppress(csv.Error):
                 cells = next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])
                 if len(cells) > 1 and (titles := _titles(cells, mapping)):
+                    return CsvHeader(number, separator, titles)
+                if ExportColumns(titles := [cell.strip() for cell in cells]).is_export:
                     return CsvHeader(number, separator, titles)
     return None
 
@@ -249,7 +284,8 @@ def _titles(cells: list[str], mapping: LogMapping) -> list[str] | None:
     titles = [cell.strip() for cell in cells]
     heads = {path.rsplit(".", depth)[0] for path in mapping.paths() for depth in range(path.count(".") + 1)}
     spelled = {folded(head): head for head in sorted(heads.difference(titles)) if not head.startswith("$")}
-    titles = [title if title in heads else spelled.get(folded(title), title) for title in titles]
+    kept = {*heads, "_id"}  # Elasticsearch's own id
+    titles = [title if title in kept else spelled.get(folded(title), title) for title in titles]
     named = (any(leads_into(title, mapping.paths(name)) for title in titles if title) for name in ("event", "id"))
     return titles if all(named) else None
 
@@ -281,12 +317,17 @@ def from_csv(text: Iterable[bytes], mapping: LogMapping, header: CsvHeader | Non
     )
     titles = _distinct(header.titles, mapping.paths(), header.line)
     is_header = _header_test(mapping)
+    export = _export_columns(titles, mapping)
     try:
         for cells in reader:
             if is_header(cells) and (further := _titles(cells, mapping)):
                 titles = _distinct(further, mapping.paths(), done + 1)
+                export = _export_columns(titles, mapping)
             elif "".join(cells).strip():
-                some.add(done + 1, _row(titles, cells, ids), header.separator.join(cells))
+                row = _row(titles, cells, ids)
+                if export is not None and not isinstance(row, Unfit):
+                    row = {ENVELOPE: export.entry_in(row)}
+                some.add(done + 1, row, header.separator.join(cells))
             done = header.line + reader.line_num
             some.end = done
             if len(some.lines) >= AT_ONCE:
@@ -295,6 +336,13 @@ def from_csv(text: Iterable[bytes], mapping: LogMapping, header: CsvHeader | Non
     except csv.Error as error:
         raise FileRefused(done + 1, f"not CSV ({error}): check the quotes of this row") from None
     yield some
+
+
+def _export_columns(titles: list[str], mapping: LogMapping) -> ExportColumns | None:
+    """Return the columns of an export, unless the table is an application's own, and has all that the mapping reads."""
+    columns = ExportColumns(titles)
+    is_own = not columns.names_a_collector and all(path in titles for path in mapping.paths())
+    return columns if columns.is_export and not is_own else None
 
 
 def _header_test(mapping: LogMapping) -> Callable[[list[str]], bool]:

@@ -22,6 +22,8 @@ _NUMBER: Final = re.compile(r"-?\d{1,20}([.,]\d{1,20})?")
 _DATE: Final = re.compile(
     r"(\d{4})[-/](\d\d)[-/](\d\d)[T ](\d\d:\d\d:\d\d)(?:[.,](\d+))? ?(Z|UTC|[+-]\d\d(?::?\d\d)?)?(?: [A-Z]{3,5})?"
 )
+MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
+_OF_KIBANA: Final = re.compile(rf"({'|'.join(MONTHS)}) (\d\d?), (\d{{4}}) @ (.*)")
 
 
 def nanoseconds(values: Sequence[Any], unit: str | None) -> pa.Array:
@@ -46,6 +48,8 @@ def time_of(value: Any, unit: str | None = None) -> int | None:
     text = str(value).strip()
     if _NUMBER.fullmatch(text):
         return _scaled(Decimal(text.replace(",", ".")), unit)
+    if found := _OF_KIBANA.fullmatch(text):
+        text = f"{found[3]}-{MONTHS.index(found[1]) + 1:02d}-{int(found[2]):02d} {found[4]}"
     if found := _DATE.fullmatch(text):
         year, month, day, clock, fraction, zone = found.groups("")
         with contextlib.suppress(ValueError):

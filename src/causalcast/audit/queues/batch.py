@@ -52,6 +52,8 @@ class RowPlaces:
     pieces: Sequence[LocatedPiece]
     has_lines: bool
     date_shift: int
+    newest_first: frozenset[str] = frozenset()
+    """The lines of these files are negative in `logged`, so that they sort from the oldest on."""
 
 
 def judge(
@@ -70,6 +72,8 @@ def judge(
     extent = _measure(database, places.date_shift)
     files, pieces = _files_and_pieces(places.pieces, topic)
     line = "line + lines_before" if places.has_lines else "CASE WHEN piece < 0 THEN line ELSE 0 END"
+    if backward := [each.receipt.piece for each in places.pieces if each.receipt.file in places.newest_first]:
+        line = f"({line}) * CASE WHEN piece IN {backward} THEN -1 ELSE 1 END"
     logged = f"""
         SELECT * EXCLUDE (piece, lines_before) REPLACE ({line} AS line, {dated("micros", places.date_shift)} AS micros)
         FROM read JOIN pieces USING (piece)

@@ -6,6 +6,8 @@ import bisect
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from causalcast.audit.mapping.envelopes.entry import ENVELOPE
+from causalcast.audit.mapping.unwrapping import from_responses
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import MAX_TEXT, Facts
 from causalcast.audit.reading.text import whole_lines
@@ -26,7 +28,7 @@ def quoted(
     """Return findings whose evidence has its text. A piece's number is its index in `spans`."""
     of_file: dict[str, list[LocatedPiece]] = {}
     for piece in pieces:
-        if spans[piece.receipt.piece].file.form in ("lines", "csv"):
+        if spans[piece.receipt.piece].file.form in ("lines", "csv", "responses"):
             of_file.setdefault(piece.receipt.file, []).append(piece)
     wanted: dict[int, tuple[LocatedPiece, set[int]]] = {}
     for line in (line for finding in findings for line in finding.evidence):
@@ -46,6 +48,13 @@ def quoted(
 
 def _texts(span: reader.FileSpan, lines_before: int, wanted: set[int]) -> Iterator[tuple[int, str]]:
     """Yield the number and the text of each wanted line of a span, which has `lines_before` lines before it."""
+    if span.file.form == "responses":
+        for some in from_responses(reader.text_of(span, Facts())):
+            entries = zip(some.lines, (record[ENVELOPE] for record in some.records), strict=True)
+            yield from (
+                (at, (entry.line or str(entry.fields))[:MAX_TEXT].strip()) for at, entry in entries if at in wanted
+            )
+        return
     waiting = sorted(wanted, reverse=True)
     for before, after, data in whole_lines(reader.text_of(span, Facts())):
         # A last line without its end is not counted in `after`.

@@ -305,7 +305,9 @@ def conclude(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Kee
                 FROM {check.name} QUALIFY is_first
             """
             _add_cases(database, check, across)
-        evidence = f"list_transform(evidence, lambda e: {checks.line_with('e', file='names[e.file]')})"
+        evidence = (
+            f"list_transform(evidence, lambda e: {checks.line_with('e', file='names[e.file]', line='abs(e.line)')})"
+        )
         database.keep("all_cases", f"SELECT c.* REPLACE ({evidence} AS evidence) FROM cases c, files")
         for name, query in _OF_CASES.items():
             yield RowBlock(name, database.table(query))

@@ -75,10 +75,13 @@ def judge(
     pieces = reading.locate(logs.receipts)
     account = _account(mapping, pieces, logs)
     account.refuse_misfit()
-    if logs.has_lines and not logs.is_kafka:
-        order_in(mapping, account.paths, [(file, tally) for file, _, tally in account.spans])
-    seen = account.events_seen
     by_lines = logs.has_lines and mapping.options.order == "lines"
+    newest_first: frozenset[str] = frozenset()
+    if logs.has_lines and not logs.is_kafka:
+        order = order_in(mapping, account.paths, [(file, tally) for file, _, tally in account.spans])
+        by_lines = not order.by_time
+        newest_first = frozenset(account.paths[file] for file in order.backward)
+    seen = account.events_seen
     terms = CheckTerms.of(mapping, has_publisher="published" in seen, by_lines=by_lines)
     if "retried" in seen and seen.isdisjoint(("received", "acknowledged")):
         grace = None  # such logs show only failures, so a message without news may well have been handled
@@ -92,7 +95,7 @@ def judge(
     if not mapping.options.time_unit:  # with a unit, small numbers count from some start and not from midnight
         shift = date_shift((receipt.tally for receipt in logs.receipts), listed(logs.names))
     extent, of_logs = batch.judge(
-        database, buckets, batch.RowPlaces(pieces, logs.has_lines, shift), terms, grace, logs.topic
+        database, buckets, batch.RowPlaces(pieces, logs.has_lines, shift, newest_first), terms, grace, logs.topic
     )
     totals = findings.group_totals(database)
     if not totals:
@@ -124,7 +127,7 @@ def judge(
     doubts = Doubts(database, mapping, terms, {each.process: each.file for each in logged})
     report = QueueReport(
         compared=doubts.compared(),
-        doubts=(*doubts.of_logs(of_logs), *doubts.of_checks(seen, undecided)),
+        doubts=(*account.doubts(), *doubts.of_logs(of_logs), *doubts.of_checks(seen, undecided)),
         incidents=incidents(database, extent.first, extent.last) if violated else (),
         logs=logged[:MOST_LOGS],
         delivery=terms.promise.delivery,

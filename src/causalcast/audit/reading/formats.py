@@ -23,7 +23,7 @@ from causalcast.trace.encoding import UTF8, compression_of, encoding_of
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-Form: TypeAlias = Literal["lines", "document", "csv", "parquet", "archive"]
+Form: TypeAlias = Literal["lines", "document", "csv", "parquet", "archive", "responses"]
 
 ENDINGS: Final = "jsonl|ndjson|json|csv|tsv|parquet|pq"
 _PACKED: Final = r"(?:\.(?:gz|gzip|zst|zstd|bz2|xz|lz4|snappy|deflate))?"

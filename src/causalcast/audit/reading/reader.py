@@ -86,7 +86,7 @@ def split_file(file: File, start: int = 0) -> list[FileSpan]:
     if file.appendable:
         with named_errors(file.path), open_file(file.path) as opened:
             while file.size - ends[-1] > SPAN_BYTES:
-                ends.append(_line_end(opened, ends[-1] + SPAN_BYTES, file.size))
+                ends.append(_entry_end(opened, ends[-1] + SPAN_BYTES, file.size))
             ends += [_last_line_end(opened, ends[-1], file.size), file.size]
     elif is_large_parquet and not file.compression:
         sizes = parquet_rows.group_sizes(file)
@@ -340,6 +340,18 @@ def _lines_before(span: FileSpan) -> int:
     if span.file.form == "parquet":
         return sum(parquet_rows.group_sizes(span.file)[: span.first])
     return sum(block.count(b"\n") for block in text.blocks(span.file.path, "", 0, span.first))
+
+
+def _entry_end(file: IO[bytes], at: int, last: int) -> int:
+    """Return the offset behind the first whole line after `at` that the next line does not continue."""
+    end = _line_end(file, at, last)
+    while end < last:
+        start = end
+        end = _line_end(file, start, last)
+        file.seek(start)
+        if not text.SPLIT_LINE.match(file.read(min(end - start, _LOOK))):
+            break
+    return end
 
 
 def _line_end(file: IO[bytes], at: int, last: int) -> int:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from causalcast.audit.errors import InputUnusable, NoTraceFile
 from causalcast.audit.reading import rotation, storage
+from causalcast.audit.reading.archives import ARCHIVE_NAME
 from causalcast.audit.reading.formats import ENDINGS, LOG_ENDINGS, LOG_NAME, TRACE_NAME, File, Sniffed, sniff
 from causalcast.audit.reading.table_formats import SourceTables
 from causalcast.trace.importers.items import CLOCKS_FILE, REJECTED_FILE
@@ -152,6 +153,8 @@ class _FileSearch:
         if without is not None and without.startswith(f"{root}/"):
             entries = [entry for entry in entries if not _is_output(entry.path, without)]
         self._named.add(root)
+        if self._examine:
+            entries = self._with_members(entries)
         plain, of_tables = self._tables.split(root, entries)
         has_table = len(plain) < len(entries)
         entries = [*self._visible(root, plain), *of_tables]
@@ -169,6 +172,25 @@ class _FileSearch:
             raise NoTraceFile(f"{source}: no trace file in this folder (looked for {endings}){example}")
         self.found |= found
         self.unread |= unread
+
+    def _with_members(self, entries: Sequence[ListedFile]) -> list[ListedFile]:
+        """Replace archives by their files, but for those that lie unpacked beside them."""
+        plain = {(os.path.basename(entry.path), entry.look[0]) for entry in entries if entry.look}
+        found = []
+        for entry in entries:
+            is_hidden = any(name.startswith((".", "_")) for name in entry.below)
+            if entry.look is None or is_hidden or not ARCHIVE_NAME.fullmatch(entry.path):
+                found.append(entry)
+                continue
+            try:
+                members = storage.members_of(entry)
+            except InputUnusable as error:
+                if not entry.below:
+                    raise
+                self.unread[entry.path] = Unread(entry.path, _printable(str(error)), suspect=True)
+                continue
+            found += [each for each in members if each.look and (each.below[-1], each.look[0]) not in plain]
+        return found
 
     def versions(self) -> Iterator[Unread]:
         """Yield a note on each Delta table."""
@@ -245,7 +267,8 @@ def _examine_log(examine: Callable[[ListedFile], Sniffed], entry: ListedFile) ->
                 return sniffed
     unread = _otherwise_named(entry, name, read=False)
     assert isinstance(unread, Unread)
-    like_a_log = re.search(r"\.log\b", name) and not _BACKUP.fullmatch(name)  # `shop.log.zip`
+    is_nested_archive = ARCHIVE_NAME.fullmatch(name) and not name.startswith((".", "_"))
+    like_a_log = is_nested_archive or (re.search(r"\.log\b", name) and not _BACKUP.fullmatch(name))
     return replace(unread, suspect=True) if like_a_log else unread
 
 

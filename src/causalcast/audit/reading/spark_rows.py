@@ -20,6 +20,7 @@ from pyspark.sql.pandas.types import from_arrow_schema
 from causalcast.audit.engine.base import FrameTasks, Numbered, Order
 from causalcast.audit.engine.session import compile_plans
 from causalcast.audit.reading import reader, storage
+from causalcast.audit.reading.archives import MEMBER_PATH
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -72,7 +73,7 @@ def tasks(session: SparkSession, files: Sequence[File]) -> Numbered:
 def is_fetchable(file: File, columns: pa.Schema | None) -> bool:
     """Return whether Spark would read a file as the audit does. `columns` are those of Parquet; lines have none."""
     name = posixpath.basename(file.path)
-    if not storage.is_remote(file.path) or storage.is_being_written(file.path):
+    if not storage.is_remote(file.path) or storage.is_being_written(file.path) or MEMBER_PATH.fullmatch(file.path):
         return False
     if _HIDDEN.fullmatch(name) or _CODECS.get(posixpath.splitext(name)[1], "") != file.compression:
         return False

@@ -22,6 +22,7 @@ import pyarrow as pa
 from pyarrow import fs
 
 from causalcast.audit.errors import InputUnusable
+from causalcast.audit.reading import archives
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -97,7 +98,7 @@ def by_connector(path: str) -> bool:
 
 def is_being_written(path: str) -> bool:
     """Return whether a file is still open on HDFS. Spark's own readers would stop at its listed length."""
-    if not (is_remote(path) and by_connector(path)):
+    if not (is_remote(path) and by_connector(path)) or archives.MEMBER_PATH.fullmatch(path):
         return False
     system, inner = _locate(path)
     return bool(getattr(system, "is_open", lambda _: False)(inner))
@@ -132,6 +133,8 @@ def named_errors(path: str, verb: str = "read") -> Iterator[None]:
 
 def open_file(path: str) -> IO[bytes]:
     """Open a file for reading at any offset."""
+    if member := _member(path):
+        return member[0].open(member[1])
     if not is_remote(path):
         return Path(path).open("rb")
     system, inner = _locate(path)
@@ -141,6 +144,9 @@ def open_file(path: str) -> IO[bytes]:
 
 def look_of(path: str) -> Look | None:
     """Return the size and times of a regular file, `None` where there is none."""
+    if member := _member(path):
+        unpacked, name, archive = member
+        return unpacked.members[name][1], *archive[1:]
     if is_remote(path):
         system, inner = _locate(path)
         return _remote_look(system.get_file_info(inner))
@@ -168,6 +174,37 @@ def listing(source: str | Path) -> list[ListedFile]:
     if found is None:
         raise InputUnusable(f"{source}: no such file or folder")
     return sorted(found, key=lambda entry: entry.below)
+
+
+def members_of(archive: ListedFile) -> list[ListedFile]:
+    """Return the files within an archive, as if the archive were a folder.
+
+    Raises:
+        InputUnusable: the archive cannot be read, or is beyond the limits of `archives`.
+    """
+    assert archive.look is not None
+    path = canonical(archive.path) if archives.ARCHIVE_NAME.fullmatch(canonical(archive.path)) else archive.path
+    with named_errors(archive.path):
+        members = _unpacked(path, archive.look).members
+    return [
+        ListedFile(f"{path}{archives.SEPARATOR}{name}", (*archive.below, *name.split("/")), (size, *archive.look[1:]))
+        for name, (_, size) in sorted(members.items())
+    ]
+
+
+def _member(path: str) -> tuple[archives.Unpacked, str, Look] | None:
+    """Return the archive that has the file at a path, the file's name there, and the archive's look."""
+    found = archives.MEMBER_PATH.fullmatch(path) if archives.SEPARATOR in path else None
+    if found is None or (look := look_of(found["archive"])) is None:
+        return None
+    unpacked = _unpacked(found["archive"], look)
+    return (unpacked, found["member"], look) if found["member"] in unpacked.members else None
+
+
+@lru_cache(maxsize=2)
+def _unpacked(path: str, _look: Look) -> archives.Unpacked:
+    with open_file(path) as archive:
+        return archives.unpack(archive)
 
 
 @contextlib.contextmanager

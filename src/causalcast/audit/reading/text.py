@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import itertools
 import lzma
+import re
 from typing import IO, TYPE_CHECKING, Final
 
 import pyarrow as pa
@@ -20,6 +21,8 @@ BLOCK: Final = 2**20
 """Bytes that are parsed at once. One irregular line sends its block, and no more, to the slow parser."""
 MAX_LINE: Final = 16 * 2**20
 """The most bytes of a line. A file with a longer line is refused."""
+SPLIT_LINE: Final = re.compile(rb'\S+ std(?:out|err) P |\{"log": ?".{16000,}(?<!\\n)", ?"stream"')
+"""Matches a line that a container runtime continues on the next. Readers keep the two together."""
 
 
 def blocks(

@@ -172,6 +172,8 @@ def _follow(files: list[File], state: _Offsets, found: list[Lines], mapping: Log
         last = new[new.rfind(b"\n") + 1 :]
         completed = ended and last and _is_whole(file, last)
         taken = new if completed else new.removesuffix(last)
+        if mapping is not None:
+            taken = _without_open_parts(taken)
         data = taken + file.completion + b"\n" if completed else taken
         if file.headless and not at.offset:
             data = data[data.find(b"\n") :]
@@ -184,6 +186,14 @@ def _follow(files: list[File], state: _Offsets, found: list[Lines], mapping: Log
             return
         if len(taken) == len(new):
             state.done[file.path] = file.look
+
+
+def _without_open_parts(lines: bytes) -> bytes:
+    """Return lines without the last ones, if a container runtime has yet to write their rest."""
+    end = len(lines)
+    while end and text.SPLIT_LINE.match(lines, start := lines.rfind(b"\n", 0, end - 1) + 1, end):
+        end = start
+    return lines[:end]
 
 
 def _is_whole(file: File, last: bytes) -> bool:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from causalcast.audit.broadcasts.findings.notes import listed
 from causalcast.audit.broadcasts.logs.faults import LogFinding
 from causalcast.audit.errors import InputUnusable
+from causalcast.audit.mapping.envelopes.responses import missing_pages
 from causalcast.audit.mapping.extraction import EXPECTED_TIME
 from causalcast.audit.mapping.presets import LEVELS
 from causalcast.audit.reading import rotation
@@ -79,8 +80,14 @@ class MappingAccount:
                 others = f"the other events are {self._others()}" if any(self._skipped) else "are all logs there?"
                 raise InputUnusable(f"{misfit}: no line has {mapping.words(event)} in {field}; {others}")
 
+    def doubts(self) -> list[str]:
+        """Return the reasons for which the logs can get no pass, whatever their events show."""
+        return list(missing_pages([(self.paths[file], page) for file, _, tally in self.spans for page in tally.pages]))
+
     def findings(self, odd: Iterable[Odd]) -> Iterator[LogFinding]:
         """Yield findings for files that seem to have unrecognised events, and for unpublished or reused ids."""
+        for doubt in self.doubts():
+            yield LogFinding("absent-log", None, None, None, "", doubt)
         for file, line in self._without_events().items():
             if line:
                 detail = (
@@ -138,7 +145,10 @@ class MappingAccount:
             yield f"Not judged, since they log no mapped event: {listed(others)}. If they should, give --processes."
         if files := [self.paths[file] for file, line in self._without_events().items() if not line]:
             yield f"No mapped event in {listed(files)}."
-        if mapping.options.order == "lines" and (back := [(f, t.backward) for f, _, t in self.spans if t.backward]):
+        back = [
+            (f, min(t.backward, t.forward)) for f, _, t in self.spans if t.backward and t.forward and not t.is_exported
+        ]
+        if mapping.options.order == "lines" and back:
             yield (
                 f"Times step back within a process in {self.paths[back[0][0]]} (steps in all files: "
                 f'{sum(n for _, n in back)}). The lines gave the order; if they were sorted, set order = "time".'

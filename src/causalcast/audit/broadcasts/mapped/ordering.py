@@ -70,9 +70,12 @@ def order_in(mapping: LogMapping, paths: Sequence[str], tallies: Sequence[tuple[
         for process, period in tally.periods.items():
             mine = periods.setdefault(process, {})
             mine[file] = joined(mine.get(file), period)
-    against = tuple(file for file in backward if backward[file] > forward[file])
-    if not by_time and (wrong := [file for file in against if backward[file] > _FEW]):
-        raise InputUnusable(f"{paths[wrong[0]]}: its newest lines come first: {_BY_TIME}")
+    exported = {file for file, tally in tallies if tally.is_exported}
+    is_unsorted = any(forward[file] and backward[file] for file in exported)
+    by_time = by_time or (is_unsorted and "time" in mapping.fields)
+    against = tuple(
+        file for file in backward if backward[file] > max(forward[file], 0 if by_time or file in exported else _FEW)
+    )
     ranks = {}
     for process, mine in sorted(periods.items()):
         if len(mine) > 1:
@@ -81,7 +84,7 @@ def order_in(mapping: LogMapping, paths: Sequence[str], tallies: Sequence[tuple[
             if not by_time:
                 _check(mapping, process, {paths[file]: mine[file] if timed else None for file in files})
             ranks[process] = {file: rank for rank, file in enumerate(files)}
-    return EventOrder(by_time, ranks, against if by_time else ())
+    return EventOrder(by_time, ranks, against)
 
 
 def _generation(path: str) -> tuple[str, int, tuple[int, ...]]:

@@ -1,0 +1,246 @@
+"""The JSON objects and CSV rows in which collectors keep one line each.
+
+| Source | The line | The process | The time |
+|---|---|---|---|
+| Docker's `json-file`, Fluent Bit | `log` | `kubernetes.pod_name`, `container_name` | `time` |
+| `journalctl -o json` | `MESSAGE` | `CONTAINER_NAME`, or `_HOSTNAME` and `_SYSTEMD_UNIT` | `__REALTIME_TIMESTAMP` |
+| CloudWatch, Logs Insights | `message`, `@message` | `logStreamName`, `@logStream` | `timestamp`, `@timestamp` |
+| Loki: `logcli -o jsonl`, Grafana | `line` | a label such as `pod` | `timestamp` |
+| Elasticsearch: a hit, or a shipper's document | `message`, `log` | `kubernetes.pod.name` and others | `@timestamp` |
+| Datadog | `attributes.message` | a tag such as `pod_name` | `attributes.timestamp` |
+| Google Cloud | `textPayload`, `jsonPayload` | `resource.labels.pod_name` and others | `timestamp` |
+
+The CSV files of these systems have whichever columns their user chose. So any table is an export if it has a column
+for the line and one for the time.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.audit.mapping.envelopes.entry import PID, CollectedEntry, first_text
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+_Record = Mapping[str, Any]
+
+_DOCKER_PART: Final = 16_000
+"""Characters from which on a line of Docker without a line end is a part. Docker splits at 16 KiB."""
+_POD_LABELS: Final = ("pod", "pod_name", "k8s_pod_name", "kubernetes_pod_name", "service_instance_id", "instance")
+_CONTAINER_LABELS: Final = ("container_name", "container", "container_id", "instance_id", "task_id")
+_PLACE_LABELS: Final = ("host", "hostname", "unit", "service_name", "service", "app", "job", "filename")
+_PROCESS_PATHS: Final = (
+    *("kubernetes.pod.name", "kubernetes.pod_name", "resource.labels.pod_name", "k8s.pod.name", "pod_name"),
+    *("container.name", "container_name", "container.id", "labels.instanceId", "resource.labels.instance_id"),
+    *("logStreamName", "@logStream", "logStream"),
+)
+_OF_SHIPPERS: Final = frozenset(
+    {
+        *("kubernetes", "docker", "container", "container_id", "container_name", "agent", "ecs", "input", "cloud"),
+        *("log", "stream", "logtag", "_p", "data_stream", "elastic_agent", "@version", "@timestamp", "message"),
+        *("_id", "_index", "_score", "_type", "_ignored", "@ptr", "@log", "@logStream", "@message", "logStreamName"),
+        *("resource", "labels", "logName", "insertId", "receiveTimestamp", "ingestionTime", "eventId", "tsNs"),
+    }
+)
+"""The first parts of the paths that shippers add to an application's fields."""
+_OF_DATADOG: Final = ("service", "host", "tags")
+_LINE_TITLES: Final = ("message", "@message", "line", "content", "textpayload", "log")
+_TIME_TITLES: Final = ("tsns", "@timestamp", "timestamp", "date", "time")
+_PAYLOAD: Final = "jsonPayload."
+
+
+def process_in_labels(labels: _Record) -> str | None:
+    """Return the process that the labels of Loki or the tags of Datadog name."""
+    if pod := first_text(labels, *_POD_LABELS):
+        return pod
+    container = first_text(labels, *_CONTAINER_LABELS)
+    if container:
+        return "/".join(filter(None, (first_text(labels, "host", "hostname"), container)))
+    return "/".join(dict.fromkeys(filter(None, (first_text(labels, name) for name in _PLACE_LABELS)))) or None
+
+
+def _docker(record: _Record) -> CollectedEntry | None:
+    line = record["log"]
+    is_shipped = "kubernetes" in record or "container_name" in record
+    if not isinstance(line, str) or not (is_shipped or record.get("stream") in ("stdout", "stderr")):
+        return None
+    if is_shipped:
+        return _document(record)
+    outer = {key: value for key, value in record.items() if key != "stream"}  # a mapping's `stream` is that of Redis
+    is_partial = not line.endswith("\n") and len(line.encode(errors="replace")) >= _DOCKER_PART
+    process = first_text(record, "attrs.tag")
+    return CollectedEntry(line, process, record.get("time"), outer, stream=record["stream"], is_partial=is_partial)
+
+
+def _journal(record: _Record) -> CollectedEntry:
+    line = record.get("MESSAGE")
+    if isinstance(line, list):  # the bytes of a line with colour codes or other control characters
+        with contextlib.suppress(TypeError, ValueError):
+            line = bytes(line).decode(errors="replace")
+    host = first_text(record, "_HOSTNAME")
+    unit = first_text(record, "_SYSTEMD_USER_UNIT", "_SYSTEMD_UNIT")
+    process = first_text(record, "CONTAINER_NAME") or (unit and "/".join(filter(None, (host, unit))))
+    return CollectedEntry(
+        line if isinstance(line, str) else "",
+        process,
+        record["__REALTIME_TIMESTAMP"],
+        {**record, PID: record.get("_PID")},
+        tag="/".join(filter(None, (host, first_text(record, "SYSLOG_IDENTIFIER", "_COMM")))),
+        stream="journal",
+        is_partial=record.get("CONTAINER_PARTIAL_MESSAGE") == "true",
+    )
+
+
+def _cloudwatch(record: _Record) -> CollectedEntry | None:
+    line = record.get("message", record.get("@message"))
+    if isinstance(line, Mapping):  # the console's export has parsed it
+        line = json.dumps(line)
+    if not isinstance(line, str):
+        return None
+    time = record.get("timestamp", record.get("@timestamp"))
+    return CollectedEntry(line, first_text(record, *_PROCESS_PATHS), time, record, is_exported=True)
+
+
+def _loki(record: _Record) -> CollectedEntry | None:
+    labels = record.get("labels", record.get("fields", {}))
+    has_only_its_keys = record.keys() <= {"line", "timestamp", "labels", "fields", "date"}
+    if not (has_only_its_keys and "timestamp" in record and isinstance(record["line"], str)):
+        return None
+    labels = labels if isinstance(labels, Mapping) else {}
+    return CollectedEntry(record["line"], process_in_labels(labels), record["timestamp"], record, is_exported=True)
+
+
+def _hit(record: _Record) -> CollectedEntry | None:
+    source = record.get("_source")
+    if source is None and isinstance(fields := record.get("fields"), Mapping):  # each value is an array there
+        source = {key: value[0] for key, value in fields.items() if isinstance(value, list) and value}
+    if not isinstance(source, Mapping):
+        return None
+    entry = _document(source)
+    entry.outer = {**entry.outer, **record}
+    return entry
+
+
+def _shipped(record: _Record) -> CollectedEntry | None:
+    """Read a document of Filebeat or its like, without a hit around it."""
+    is_of_a_shipper = isinstance(record.get("agent") or record.get("kubernetes"), Mapping)
+    return _document(record) if is_of_a_shipper and "@timestamp" in record and "message" in record else None
+
+
+def _document(source: _Record) -> CollectedEntry:
+    line = first_text(source, "message", "log") or ""
+    own = {key: value for key, value in source.items() if key.partition(".")[0] not in _OF_SHIPPERS}
+    if isinstance(own.get("host"), Mapping):
+        del own["host"]
+    time = source.get("@timestamp") or source.get("time") or source.get("date")
+    outer = {key: value for key, value in source.items() if key != "stream" or value not in ("stdout", "stderr")}
+    entry = _parsed_entry(line, own, first_text(source, *_PROCESS_PATHS), time, outer)
+    entry.tag = "/".join(filter(None, (first_text(source, "host.name"), first_text(source, "log.file.path")))) or None
+    return entry
+
+
+def _datadog(record: _Record) -> CollectedEntry | None:
+    """Read a log of the API's version 2 or 1, or a line of an archive."""
+    log = record.get("content") if "id" in record else None
+    if record.get("type") == "log":
+        log = record.get("attributes")
+    elif "_id" in record and "date" in record:
+        log = record
+    if not isinstance(log, Mapping) or not ("timestamp" in log or "date" in log) or log.keys().isdisjoint(_OF_DATADOG):
+        return None
+    tags = log.get("tags")
+    labels = dict(str(tag).partition(":")[::2] for tag in tags) if isinstance(tags, list) else {}
+    own = log.get("attributes")
+    outer = {key: value for key, value in record.items() if key not in ("id", "type")}
+    return _parsed_entry(
+        first_text(log, "message") or "",
+        own if isinstance(own, Mapping) else {},
+        process_in_labels({**labels, "host": log.get("host"), "service": log.get("service")}),
+        log.get("timestamp") or log.get("date"),
+        {**log, **outer},
+    )
+
+
+def _google(record: _Record) -> CollectedEntry:
+    own = record.get("jsonPayload")
+    own = own if isinstance(own, Mapping) else {}
+    line = first_text(record, "textPayload", "jsonPayload.message") or ""
+    return _parsed_entry(line, own, first_text(record, *_PROCESS_PATHS), record.get("timestamp"), record)
+
+
+def _parsed_entry(line: str, own: _Record, process: str | None, time: Any, outer: _Record) -> CollectedEntry:
+    """Return an exported entry. A collector that parses a line calls its sentence `message`, whatever it was called."""
+    if own and line and not line.startswith("{"):
+        own = {"message": line, **own}
+        outer = {"msg": line, **outer}
+    return CollectedEntry(line, process, time, outer, own, is_exported=True)
+
+
+_READERS: Final[dict[str, Callable[[_Record], CollectedEntry | None]]] = {
+    "__REALTIME_TIMESTAMP": _journal,
+    **dict.fromkeys(("textPayload", "jsonPayload"), _google),
+    **dict.fromkeys(("_source", "_index"), _hit),
+    **dict.fromkeys(("logStreamName", "ingestionTime", "@message"), _cloudwatch),
+    "log": _docker,
+    "line": _loki,
+    **dict.fromkeys(("attributes", "content"), _datadog),
+    **dict.fromkeys(("agent", "kubernetes"), _shipped),
+}
+ENTRY_KEYS: Final = frozenset(_READERS)
+"""A record without any of these keys is no envelope."""
+
+
+def entry_in(record: _Record) -> CollectedEntry | None:
+    """Return the entry that a JSON object is, or `None` if the object is an application's own."""
+    if ENTRY_KEYS.isdisjoint(record):
+        return None
+    return next(filter(None, (read(record) for key, read in _READERS.items() if key in record)), None)
+
+
+class ExportColumns:
+    """The columns of a CSV export that have the line, the time and the process."""
+
+    def __init__(self, titles: Iterable[str]) -> None:
+        self._titles = {title.casefold(): title for title in titles}
+        self._line = self._first(*_LINE_TITLES)
+        self._time = self._first(*_TIME_TITLES)
+
+    @property
+    def is_export(self) -> bool:
+        """Whether the table has an application's lines, and their times."""
+        has_payload = any(title.startswith(_PAYLOAD) for title in self._titles.values())
+        return self._time is not None and (self._line is not None or has_payload)
+
+    @property
+    def names_a_collector(self) -> bool:
+        """Whether a title is one that only a collector would write."""
+        return any(title.partition(".")[0] in _OF_SHIPPERS - {"message", "stream"} for title in self._titles.values())
+
+    def entry_in(self, cells: _Record) -> CollectedEntry:
+        """Return the entry in a row."""
+        row = {title: _unquoted(cell) for title, cell in cells.items() if cell != "-"}
+        labels = {title.casefold().replace(" ", "_"): cell for title, cell in row.items()}
+        with contextlib.suppress(ValueError, TypeError, RecursionError):
+            labels |= json.loads(row.get("labels", ""))
+        of_envelope = (self._line, self._time, *(("id", "Time") if "tsns" in self._titles else ()))
+        own = {
+            title.removeprefix(_PAYLOAD).removeprefix("@"): cell
+            for title, cell in row.items()
+            if title not in of_envelope and title.partition(".")[0] not in _OF_SHIPPERS
+        }
+        line = row.get(self._line or "") or own.get("message", "")
+        outer = {title: cell for title, cell in row.items() if title != "id" or title in own}
+        process = first_text(row, *_PROCESS_PATHS) or process_in_labels(labels)
+        return _parsed_entry(line, own, process, row.get(self._time or ""), outer)
+
+    def _first(self, *wanted: str) -> str | None:
+        return next((self._titles[title] for title in wanted if title in self._titles), None)
+
+
+def _unquoted(cell: str) -> str:
+    """Return a cell without the second pair of quotes that Datadog puts around names."""
+    return cell[1:-1] if len(cell) > 1 and cell[0] == cell[-1] == '"' else cell

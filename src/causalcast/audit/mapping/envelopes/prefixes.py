@@ -1,0 +1,99 @@
+"""The prefixes of text lines, and the folders in which a kubelet keeps such lines.
+
+| Source | Line |
+|---|---|
+| `kubectl logs --prefix` | `[pod/POD/CONTAINER] LINE` |
+| `docker compose logs` | `CONTAINER  | LINE` |
+| either with `--timestamps`, `docker logs -t` | a time of RFC 3339 before `LINE` |
+| the Container Runtime Interface (CRI) | `TIME stdout F LINE`, with `P` for each part but the last of a split line |
+| syslog (RFC 3164), `journalctl` | `Mar  2 09:00:00 HOST PROGRAM[PID]: LINE`, also with a time of ISO 8601 |
+| syslog (RFC 5424) | `<14>1 TIME HOST PROGRAM PID MSGID [DATA] LINE` |
+| `logcli query` | `TIME {LABELS} LINE` |
+
+An application's own prefix may look like one of these. So a level is never a name, and a bare time counts only where
+an application would hardly write it: with nine decimals, or before JSON or another time.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from typing import Final
+
+from causalcast.audit.mapping.envelopes.entries import process_in_labels
+from causalcast.audit.mapping.envelopes.entry import PID, CollectedEntry
+from causalcast.audit.mapping.times import MONTHS
+
+_SECOND: Final = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d"
+_ZONE: Final = r"(?:Z|[+-]\d\d:?\d\d)"
+_TIME: Final = rf"{_SECOND}(?:\.\d++)?{_ZONE}"
+_NO_LEVEL: Final = r"(?!(?i:trace|debug|info|notice|warn|warning|error|critical|fatal)\s)"
+_HOST: Final = rf"{_NO_LEVEL}(?P<host>\w[\w.-]*+)"
+_PROGRAM: Final = r"(?P<program>[\w./@-]++)"
+_ANOTHER_START: Final = r"(?=\{\"|\[?\d{4}-\d\d-\d\d|\d\d:\d\d:\d\d)"
+
+_CONTAINER: Final = re.compile(rf"\[pod/(?P<pod>[^/\s]++)/[^\]\s]++\] ?|{_NO_LEVEL}(?P<name>[\w.-]++) ++\|(?: |$)")
+_STAMP: Final = re.compile(rf"({_TIME})(?: |$)")
+_BARE_STAMP: Final = re.compile(rf"({_SECOND}\.\d{{9}}{_ZONE})(?: |$)|({_TIME}) {_ANOTHER_START}")
+_CRI: Final = re.compile(rf"({_TIME}) (stdout|stderr) ([FP])(?: |$)")
+_LOGCLI: Final = re.compile(rf'({_TIME}) \{{((?:\w++="(?:[^"\\]|\\.)*+"(?:, )?)*+)\}} ++')
+_LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*+)"')
+_SYSLOGS: Final = (
+    re.compile(
+        rf"(?:<\d+>)?(?P<time>(?:{'|'.join(MONTHS)}) [ \d]\d \d\d:\d\d:\d\d(?:\.\d+)?) "
+        rf"{_HOST} {_PROGRAM}(?:\[(?P<pid>\d+)\])?:(?: |$)"
+    ),
+    re.compile(rf"(?:<\d+>)?(?P<time>{_TIME}) {_HOST} {_PROGRAM}(?:\[(?P<pid>\d+)\]:(?: |$)|: {_ANOTHER_START})"),
+    re.compile(
+        r"(?:\d+ )?<\d+>1 (?P<time>\S++) (?P<host>\S++) (?P<program>\S++) (?P<pid>\S++) \S++ "
+        r'(?:-|(?:\[(?:[^\]"]|"(?:[^"\\]|\\.)*+")*+\])++)(?: \ufeff?|$)'
+    ),
+)
+_ANY: Final = re.compile(
+    rf"{_SECOND}(?:\.\d{{9}}|[.\d]*+{_ZONE} (?:std|[{{\[\d]|\S++ \S+:))"
+    r"|\[pod/|[\w.-]++ ++\||(?:\d+ )?<\d|\w{3} [ \d]\d \d"
+)
+"""Matches every line that has a prefix, and few others. Most lines of plain logs are tested against this alone."""
+_POD_FOLDER: Final = re.compile(r"(?:.*/)?(?:[^/_]+_([^/_]+)_[^/_]+|([^/]+))/[^/]+/\d+\.log", re.DOTALL)
+_POD_LINK: Final = re.compile(r"(?:.*/)?([^/_]+)_[^/_]+_[^/_]+-[0-9a-f]{64}\.log", re.DOTALL)
+
+
+def entry_on(line: str) -> CollectedEntry | None:
+    """Return the entry on a line without colour codes, or `None` if the line has no known prefix."""
+    if not _ANY.match(line):
+        return None
+    if found := _CRI.match(line):
+        return CollectedEntry(line[found.end() :], time=found[1], stream=found[2], is_partial=found[3] == "P")
+    if found := _CONTAINER.match(line):
+        stamp = _STAMP.match(line, found.end())
+        return CollectedEntry(line[(stamp or found).end() :], found["pod"] or found["name"], stamp and stamp[1])
+    if found := _LOGCLI.match(line):
+        labels = dict(_LABEL.findall(found[2]))
+        return CollectedEntry(line[found.end() :], process_in_labels(labels), found[1], labels, is_exported=True)
+    for syslog in _SYSLOGS:
+        if found := syslog.match(line):
+            tag = f"{found['host']}/{found['program']}"
+            return CollectedEntry(line[found.end() :], None, _with_year(found["time"]), {PID: found["pid"]}, tag=tag)
+    if found := _BARE_STAMP.match(line):
+        return CollectedEntry(line[found.end() :], time=found[1] or found[2])
+    return None
+
+
+def pod_in(path: str) -> str | None:
+    """Return the pod that a kubelet's path names: `NAMESPACE_POD_UID/CONTAINER/0.log`, or the link to such a file."""
+    found = _POD_FOLDER.fullmatch(path) or _POD_LINK.fullmatch(path)
+    return next(filter(None, found.groups())) if found else None
+
+
+def _with_year(time: str) -> str:
+    """Return a time of syslog in ISO 8601. RFC 3164 has no year, so a date is taken to be of the past year."""
+    if time[:3] not in MONTHS:
+        return time
+    month = MONTHS.index(time[:3]) + 1
+    day = int(time[4:6])
+    today = datetime.now(UTC)
+    days_ahead = (month * 31 + day) - (today.month * 31 + today.day)
+    year = today.year - (days_ahead > 4)  # zones differ by a day, and a month may be three days short of 31
+    if (month, day, today.month, today.day) == (1, 1, 12, 31):
+        year += 1
+    return f"{year}-{month:02d}-{day:02d}T{time[7:]}"

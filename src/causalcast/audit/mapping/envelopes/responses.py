@@ -1,0 +1,200 @@
+"""The responses of search APIs: one JSON object with many entries, which may be one page of more.
+
+| API | The entries | It says that there is more by |
+|---|---|---|
+| CloudWatch `FilterLogEvents` | `events` | `nextToken` |
+| CloudWatch `GetLogEvents` | `events` | a full page, since `nextForwardToken` is never absent |
+| CloudWatch `GetQueryResults` | `results` | `statistics.recordsMatched`, a `status` other than `Complete` |
+| Loki `query_range` | `data.result[].values` | a usual limit of entries, and more in `totalPostFilterLines` |
+| Elasticsearch `_search` | `hits.hits` | `hits.total`, `timed_out`, `_shards.failed` |
+| Datadog `logs/events` | `data`, `logs` | `meta.page.after`, `links.next`, `nextLogId`, the status `timeout` |
+| Google Cloud `entries.list` | `entries` | `nextPageToken` |
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from causalcast.audit.mapping.envelopes.entries import entry_in
+from causalcast.audit.mapping.envelopes.entry import CollectedEntry, at_path
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+_Record = Mapping[str, Any]
+
+_FULL_EVENTS: Final = 10_000
+_FULL_BYTES: Final = 1_000_000
+_BYTES_OF_AN_EVENT: Final = 26
+"""CloudWatch counts these bytes beside an event's message. Its pages end at `_FULL_EVENTS` or at about 1 MB."""
+_LOKI_LIMITS: Final = (100, 1000, 5000)
+"""The default limit of the API, that of Grafana, and the server's default maximum."""
+_START: Final = re.compile(
+    rb'\s*\{\s*"(events|searchedLogStreams|[nN]ext\w+|results|statistics|status|queryLanguage|data|meta|links|logs'
+    rb'|took|timed_out|_shards|_scroll_id|pit_id|hits|entries)"'
+)
+_ENTRIES: Final = re.compile(
+    rb'"hits"\s*:\s*\[|"resultType"\s*:\s*"streams"|"results"\s*:\s*\[\s*\[|"(events|data|logs|entries)"\s*:\s*\[\s*[{\]]'
+)
+
+
+class ResponsePage(NamedTuple):
+    """What a response says of its own completeness."""
+
+    api: str
+    entries: int
+    processes: frozenset[str | None]
+    has_next: bool = False
+    total: int | None = None
+    """The entries of all pages together, where the API tells."""
+    is_cut: bool = False
+    """Whether the search ended early, so that no further page can complete it."""
+
+
+class SearchResponse(NamedTuple):
+    """A response that was taken apart."""
+
+    entries: list[CollectedEntry]
+    page: ResponsePage
+
+
+def _response(api: str, records: Any, *, is_known: bool, **said: Any) -> SearchResponse | None:
+    """Return the response with a list of records. An empty list counts only if other keys show the API: `is_known`."""
+    if not isinstance(records, list) or not (records or is_known):
+        return None
+    entries = [entry_in(each) if isinstance(each, Mapping) else None for each in records]
+    found = [entry for entry in entries if entry is not None]
+    if records and not found:
+        return None
+    return SearchResponse(found, ResponsePage(api, len(records), frozenset(entry.process for entry in found), **said))
+
+
+def _events(record: _Record) -> SearchResponse | None:
+    events = record["events"]
+    is_known = not record.keys().isdisjoint(("searchedLogStreams", "nextToken", "NextToken", "nextForwardToken"))
+    if not isinstance(events, list) or not all(isinstance(each, Mapping) and "message" in each for each in events):
+        return None
+    if not (is_known or len(record) == 1):
+        return None
+    size = sum(len(str(each["message"]).encode(errors="replace")) + _BYTES_OF_AN_EVENT for each in events)
+    is_full = "nextForwardToken" in record and (len(events) >= _FULL_EVENTS or size >= _FULL_BYTES)
+    has_next = is_full or bool(record.get("nextToken") or record.get("NextToken"))
+    return _response("CloudWatch", [{"ingestionTime": None, **e} for e in events], is_known=True, has_next=has_next)
+
+
+def _insights(record: _Record) -> SearchResponse | None:
+    try:
+        rows = [{cell["field"]: cell.get("value") for cell in row} for row in record["results"]]
+    except (TypeError, KeyError):
+        return None
+    return _response(
+        "CloudWatch Logs Insights",
+        rows,
+        is_known="statistics" in record,
+        has_next=bool(record.get("nextToken")),
+        total=_number(at_path(record, "statistics.recordsMatched")),
+        is_cut=record.get("status", "Complete") != "Complete",
+    )
+
+
+def _loki(record: _Record) -> SearchResponse | None:
+    try:
+        lines = [
+            {"labels": stream["stream"], "timestamp": value[0], "line": value[1]}
+            for stream in record["data"]["result"]
+            for value in stream["values"]
+        ]
+    except (TypeError, LookupError):
+        return None
+    matched = _number(at_path(record, "data.stats.summary.totalPostFilterLines")) or 0
+    return _response("Loki", lines, is_known=True, has_next=len(lines) in _LOKI_LIMITS and matched > len(lines))
+
+
+def _elasticsearch(record: _Record) -> SearchResponse | None:
+    total = at_path(record, "hits.total")
+    is_lower_bound = at_path(total, "relation") == "gte"
+    hits = at_path(record, "hits.hits")
+    return _response(
+        "Elasticsearch",
+        hits,
+        is_known="took" in record,
+        has_next=is_lower_bound and bool(hits),
+        total=None if is_lower_bound else _number(at_path(total, "value") or total),
+        is_cut=bool(record.get("timed_out") or record.get("terminated_early") or at_path(record, "_shards.failed")),
+    )
+
+
+def _data(record: _Record) -> SearchResponse | None:
+    if at_path(record, "data.resultType") == "streams":
+        return _loki(record)
+    return _response(
+        "Datadog",
+        record.get("data", record.get("logs")),
+        is_known=at_path(record, "meta.request_id") is not None or "nextLogId" in record,
+        has_next=any(at_path(record, path) for path in ("meta.page.after", "links.next", "nextLogId")),
+        is_cut=at_path(record, "meta.status") == "timeout",
+    )
+
+
+def _google(record: _Record) -> SearchResponse | None:
+    has_next = bool(record.get("nextPageToken"))
+    is_known = record.keys() <= {"entries", "nextPageToken"}
+    return _response("Google Cloud", record.get("entries", []), is_known=is_known, has_next=has_next)
+
+
+def _number(value: Any) -> int | None:
+    return int(value) if type(value) in (int, float) and 0 <= value < 2**63 else None
+
+
+_READERS: Final[dict[str, Callable[[_Record], SearchResponse | None]]] = {
+    "events": _events,
+    "results": _insights,
+    "hits": _elasticsearch,
+    **dict.fromkeys(("data", "logs"), _data),
+    **dict.fromkeys(("entries", "nextPageToken"), _google),
+}
+RESPONSE_KEYS: Final = frozenset(_READERS)
+"""A record without any of these keys is no response."""
+
+
+def response_in(record: _Record) -> SearchResponse | None:
+    """Return the response that a JSON object is, or `None`."""
+    if RESPONSE_KEYS.isdisjoint(record):
+        return None
+    return next(filter(None, (read(record) for key, read in _READERS.items() if key in record)), None)
+
+
+def may_begin_a_response(head: bytes) -> bool:
+    """Return whether the first bytes of a file look like those of a response."""
+    return bool(_START.match(head) and _ENTRIES.search(head))
+
+
+def missing_pages(pages: Sequence[tuple[str, ResponsePage]]) -> Iterator[str]:
+    """Yield a sentence for each file with a page whose search the given pages, each with its file, do not complete.
+
+    Pages do not name their search. Those with one total are taken to be of one search. So are a page with a token and
+    any last page that is empty, or shares a process with the pages that have tokens.
+    """
+    entries: dict[tuple[str, int | None], int] = {}
+    continued: dict[str, set[str | None]] = {}
+    for _, page in pages:
+        entries[page.api, page.total] = entries.get((page.api, page.total), 0) + page.entries
+        if page.has_next:
+            continued.setdefault(page.api, set()).update(page.processes)
+    ended = {
+        page.api
+        for _, page in pages
+        if not page.has_next and (not page.entries or page.processes & continued.get(page.api, set()))
+    }
+    said = {}
+    for file, page in pages:
+        given = entries[page.api, page.total]
+        if page.is_cut:
+            said[file] = f"{file} is from a search of {page.api} that did not finish: repeat the search"
+        elif page.total is not None and given < page.total:
+            said[file] = f"{file} is one page of more, with {given:,} of {page.total:,} entries: export all pages"
+        elif page.has_next and page.api not in ended:
+            said[file] = f"{file} is one page of more, and the last page of {page.api} is missing: export all pages"
+    yield from said.values()

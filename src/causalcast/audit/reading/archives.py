@@ -1,0 +1,101 @@
+"""The files within zip and tar archives. `logs.zip!/pod/0.log` is the path of such a *member*.
+
+A compressed tar allows no reading at an offset. So an archive is unpacked once into one temporary file without a name,
+and its members are ranges of that file. No name within an archive is ever used as a path on the disk.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import lzma
+import mmap
+import posixpath
+import re
+import tarfile
+import tempfile
+import zipfile
+import zlib
+from typing import IO, TYPE_CHECKING, Final, NamedTuple
+
+import pyarrow as pa
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+MAX_UNPACKED_BYTES: Final = 8 * 2**30
+"""The most bytes of all files in one archive."""
+MAX_MEMBERS: Final = 20_000
+"""The most files in one archive."""
+SEPARATOR: Final = "!/"
+_ENDING: Final = r"\.(?:zip|tar|tgz|tbz2|txz|tar\.(?:gz|bz2|xz|zst))"
+ARCHIVE_NAME: Final = re.compile(rf".*{_ENDING}", re.IGNORECASE | re.DOTALL)
+MEMBER_PATH: Final = re.compile(rf"(?P<archive>.*?{_ENDING}){SEPARATOR}(?P<member>.+)", re.IGNORECASE | re.DOTALL)
+_BLOCK: Final = 2**20
+_ZSTANDARD: Final = b"\x28\xb5\x2f\xfd"
+
+
+class Unpacked(NamedTuple):
+    """The bytes of all members of an archive, and the offset and size of each by its name."""
+
+    data: pa.Buffer
+    members: dict[str, tuple[int, int]]
+
+    def open(self, name: str) -> IO[bytes]:
+        """Open a member for reading at any offset."""
+        opened: IO[bytes] = pa.BufferReader(self.data.slice(*self.members[name]))
+        return opened
+
+
+def unpack(archive: IO[bytes]) -> Unpacked:
+    """Unpack the regular files of an archive. Of two with one name the later counts, as with `tar`.
+
+    Raises:
+        OSError: the archive is damaged, encrypted or beyond the limits, or the disk is full.
+    """
+    members: dict[str, tuple[int, int]] = {}
+    with tempfile.TemporaryFile() as spool:
+        try:
+            for count, (name, size, content) in enumerate(_members(archive), start=1):
+                start = spool.tell()
+                if count > MAX_MEMBERS or start + size > MAX_UNPACKED_BYTES:
+                    limits = f"{MAX_MEMBERS:,} files or {MAX_UNPACKED_BYTES // 2**30} GiB"
+                    raise OSError(f"the archive has more than {limits}: unpack it")
+                while block := content.read(_BLOCK):  # neither library reads beyond the stated size
+                    spool.write(block)
+                printable = name.replace("\\", "/").encode(errors="replace").decode()
+                members[posixpath.normpath(f"/{printable}").lstrip("/")] = start, spool.tell() - start
+        except (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, RuntimeError, ValueError) as error:
+            raise OSError(f"the archive is damaged or encrypted ({str(error).splitlines()[0]})") from error
+        spool.flush()
+        data = mmap.mmap(spool.fileno(), 0, access=mmap.ACCESS_READ) if spool.tell() else b""
+    return Unpacked(pa.py_buffer(data), members)
+
+
+def _members(archive: IO[bytes]) -> Iterator[tuple[str, int, IO[bytes]]]:
+    """Yield the name, the size and the content of each regular file."""
+    magic = archive.read(4)
+    archive.seek(0)
+    if magic.startswith(b"PK"):
+        with zipfile.ZipFile(archive) as zipped:
+            for info in (info for info in zipped.infolist() if not info.is_dir()):
+                with zipped.open(info) as content:
+                    yield info.filename, info.file_size, content
+        return
+    stream = pa.CompressedInputStream(archive, "zstd") if magic == _ZSTANDARD else archive
+    with contextlib.closing(stream), tarfile.open(fileobj=stream, mode="r|*", tarinfo=_StrictHeader) as tar:
+        for member in tar:
+            if member.isfile() and (extracted := tar.extractfile(member)) is not None:
+                yield member.name, member.size, extracted
+
+
+class _StrictHeader(tarfile.TarInfo):
+    """`tarfile` takes a cut or damaged header for the archive's end, which would leave out logs in silence."""
+
+    @classmethod
+    def fromtarfile(cls, archive: tarfile.TarFile) -> _StrictHeader:
+        try:
+            return super().fromtarfile(archive)
+        except tarfile.HeaderError as error:
+            if type(error).__name__ == "EOFHeaderError":  # the block of zeros that ends an archive
+                raise
+            raise tarfile.ReadError(str(error)) from error

@@ -1,0 +1,217 @@
+"""Any log, with any mapping or preset, in any envelope, gives the findings of the plain files."""
+
+from __future__ import annotations
+
+import io
+import itertools
+import json
+import random
+import tarfile
+import zipfile
+from functools import partial
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from benchmarks import log_envelopes
+from benchmarks.log_envelopes import ENVELOPES, plain, write_files
+from causalcast.audit import InputUnusable, pipeline
+from causalcast.audit.broadcasts.live import follow
+from causalcast.audit.mapping import unwrapping
+from causalcast.audit.mapping.file import load_mapping
+from causalcast.audit.reading import archives, reader
+from tests.audit.local import run_audit
+from tests.audit.mapping.applications import APPLICATIONS
+from tests.effort import examples
+
+TEXT = APPLICATIONS["text"]
+JSON = APPLICATIONS["json"]
+PAIRS = [(application, envelope) for application in APPLICATIONS for envelope in ENVELOPES]
+ONE_FOR_EACH = list(zip(itertools.cycle(APPLICATIONS), ENVELOPES))
+
+
+def essence(result) -> tuple:
+    groups = [(g.handled, g.redelivered, g.dead_lettered, g.lost) for g in result.queue.groups] if result.queue else ()
+    findings = sorted((each.kind, each.message, each.cause or "") for each in result.findings)
+    return result.verdict, result.events, len(result.processes), findings, groups
+
+
+@pytest.fixture(scope="module")
+def expected(tmp_path_factory) -> dict[str, tuple]:
+    found = {}
+    for name, (log, mapping, counts) in APPLICATIONS.items():
+        result = run_audit(write_files(tmp_path_factory.mktemp("plain"), plain(log)), mapping=mapping)
+        assert result.counts == counts
+        found[name] = essence(result)
+    return found
+
+
+@pytest.mark.parametrize(("application", "envelope"), PAIRS if examples(gate=0, full=1) else ONE_FOR_EACH)
+def test_an_envelope_changes_no_finding(tmp_path, expected, application: str, envelope: str) -> None:
+    log, mapping, _ = APPLICATIONS[application]
+
+    result = run_audit(write_files(tmp_path, ENVELOPES[envelope](log)), mapping=mapping)
+
+    assert essence(result) == expected[application]
+
+
+@pytest.mark.usefixtures("spark")
+@pytest.mark.parametrize(("application", "envelope"), random.Random(0).sample(PAIRS, examples(gate=3, full=len(PAIRS))))
+def test_an_envelope_changes_no_finding_on_spark(tmp_path, expected, application: str, envelope: str) -> None:
+    log, mapping, _ = APPLICATIONS[application]
+
+    result = pipeline.run_audit(write_files(tmp_path, ENVELOPES[envelope](log)), mapping=mapping, engine="spark")
+
+    assert essence(result) == expected[application]
+
+
+@pytest.mark.parametrize("envelope", ["kubectl --prefix", "kubelet", "loki", "kibana csv", "logcli -o jsonl", "tar"])
+def test_the_evidence_names_the_pods_and_quotes_their_lines(tmp_path, envelope: str) -> None:
+    result = run_audit(write_files(tmp_path, ENVELOPES[envelope](TEXT.log)), mapping=TEXT.mapping)
+
+    assert [each.process for each in result.processes] == ["api", "w-0", "w-1"]
+    assert all(f"order {line.message} " in line.text for each in result.findings for line in each.evidence)
+
+
+def test_the_order_of_an_unsorted_export_is_that_of_its_times(tmp_path, expected) -> None:
+    log = random.Random(1).sample(TEXT.log, len(TEXT.log))
+
+    result = run_audit(write_files(tmp_path, ENVELOPES["elasticsearch hits"](log)), mapping=TEXT.mapping)
+
+    assert essence(result) == expected["text"]
+
+
+def test_split_lines_are_joined_wherever_a_file_is_cut(tmp_path, limits, expected) -> None:
+    limits(reader, SPAN_BYTES=40_000)
+    lines = []
+    for line in JSON.log:
+        text = json.dumps({"padding": "x" * 40_000} | line.parsed) + "\n"
+        parts = (text[at : at + 16_384] for at in range(0, len(text), 16_384))
+        lines += [json.dumps({"log": part, "stream": "stdout", "attrs": {"tag": line.pod}}) for part in parts]
+
+    result = run_audit(write_files(tmp_path, {"all.log": "\n".join(lines) + "\n"}), mapping=JSON.mapping)
+
+    assert essence(result) == expected["json"]
+
+
+def test_watch_waits_for_the_rest_of_a_split_line(tmp_path) -> None:
+    whole = f"{TEXT.log[0].nano} stdout F {TEXT.log[0].text}\n"
+    write_files(tmp_path, {"0.log": f"{whole}{TEXT.log[1].nano} stdout P Rece\n"})
+
+    (found,), _ = follow.poll(tmp_path, "", load_mapping(TEXT.mapping))
+
+    assert found.data == whole.encode()
+
+
+@pytest.mark.parametrize(
+    ("envelope", "application", "changes"),
+    [
+        ("docker", JSON, {"fields": {"event": "log.msg", "id": "log.id", "key": "log.key", "time": "time"}}),
+        ("gcloud logging read", JSON, {"fields": {"process": "resource.labels.pod_name", "id": "jsonPayload.id"}}),
+        ("elasticsearch hits", JSON, {"fields": {"process": "_source.kubernetes.pod.name", "event": "_source.msg"}}),
+        ("cloudwatch csv", JSON, {"fields": {"process": "logStreamName", "event": "message.msg", "id": "message.id"}}),
+        ("logcli -o jsonl", TEXT, {"fields": {"process": "labels.pod", "time": "timestamp"}}),
+        ("compose", TEXT, {"fields": {"process": "$container"}}),
+        ("kubectl --prefix", TEXT, {"patterns": {"every_line": "[pod/{process}/app]"}}),
+        ("journalctl", TEXT, {"patterns": {"published": 'node api[*]: * Published order {id} for "{key}"'}}),
+    ],
+)
+def test_a_mapping_may_name_parts_of_the_envelope(tmp_path, expected, envelope: str, application, changes) -> None:
+    mapping = application.mapping | {key: application.mapping.get(key, {}) | more for key, more in changes.items()}
+
+    result = run_audit(write_files(tmp_path, ENVELOPES[envelope](application.log)), mapping=mapping)
+
+    assert essence(result) == expected["text"]
+
+
+def test_a_file_that_the_options_name_stays_a_process(tmp_path) -> None:
+    log, mapping, counts = APPLICATIONS["broadcast"]
+    write_files(tmp_path, ENVELOPES["journalctl -u"](log))
+
+    assert run_audit(tmp_path, mapping=mapping, processes=["a", "b", "c"]).counts == counts
+
+
+@pytest.mark.parametrize("start", ["INFO | ", "2026-03-02T09:00:00Z INFO worker[3]: ", "2026-03-02T09:00:00Z so far: "])
+def test_an_applications_own_prefix_is_no_envelope(tmp_path, start: str) -> None:
+    write_files(tmp_path, {"w.log": f"{start}done 1\n"})
+
+    result = run_audit(tmp_path, mapping={"patterns": {"acknowledged": "done {id}"}})
+
+    assert [each.process for each in result.processes] == ["w"]
+
+
+def _with_total(response: dict, total: int, relation: str = "eq") -> dict:
+    return response | {"hits": response["hits"] | {"total": {"value": total, "relation": relation}}}
+
+
+HEALTHY = [line for line in TEXT.log if any(f"o-{n} " in line.text for n in range(6))]
+PAGED = {
+    "cloudwatch": (log_envelopes.cloudwatch, lambda page: page | {"nextToken": "t"}),
+    "insights": (lambda log: log_envelopes.insights(log) | {"statistics": {"recordsMatched": 18.0}}, dict),
+    "elasticsearch": (lambda log: _with_total(log_envelopes.elasticsearch(log), 18), dict),
+    "datadog": (log_envelopes.datadog, lambda page: page | {"meta": {"page": {"after": "t"}}}),
+    "google": (log_envelopes.google, lambda page: page | {"nextPageToken": "t"}),
+}
+
+
+@pytest.mark.parametrize("api", PAGED)
+def test_one_page_of_more_makes_no_pass_and_all_pages_do(tmp_path, api: str) -> None:
+    page, continued = PAGED[api]
+    first = json.dumps(continued(page(HEALTHY[:9])))
+    last = json.dumps(page(HEALTHY[9:]))
+    audit = partial(run_audit, mapping=TEXT.mapping)
+
+    alone = audit(write_files(tmp_path / "one", {"1.json": first}))
+
+    assert alone.verdict == "inconclusive"
+    assert "1.json is one page of more" in alone.queue.doubts[0]
+    assert audit(write_files(tmp_path / "two", {"1.json": first, "2.json": last})).verdict == "pass"
+    assert audit(write_files(tmp_path / "joined", {"all.json": f"{first}\n{last}\n"})).verdict == "pass"
+
+
+def test_a_search_that_was_cut_short_fails_a_broadcast(tmp_path) -> None:
+    log, mapping, _ = APPLICATIONS["broadcast"]
+    response = log_envelopes.elasticsearch(log[:4]) | {"timed_out": True}
+
+    result = run_audit(write_files(tmp_path, {"hits.json": json.dumps(response)}), mapping=mapping)
+
+    assert [(each.kind, "did not finish" in each.detail) for each in result.findings] == [("absent-log", True)]
+
+
+def test_what_is_beyond_a_limit_or_damaged_is_refused(tmp_path, limits) -> None:
+    with tarfile.open(fileobj=(tar := io.BytesIO()), mode="w") as archive:
+        archive.addfile(tarfile.TarInfo("a.log"))
+    files = {**ENVELOPES["zip"](TEXT.log), **ENVELOPES["loki"](TEXT.log), "cut.tar": tar.getvalue()[:512] + b"b.log"}
+    write_files(tmp_path, files | {"cut.zip": files["logs.zip"][:-30]})
+    limits(unwrapping, MAX_RESPONSE_BYTES=100)
+    limits(archives, MAX_UNPACKED_BYTES=100)
+
+    refusals = {"logs.zip": "unpack it", "export.json": "each page", "cut.tar": "damaged", "cut.zip": "damaged"}
+    for name, refusal in refusals.items():
+        with pytest.raises(InputUnusable, match=f"{name}: .*{refusal}"):
+            run_audit(tmp_path / name, mapping=TEXT.mapping)
+
+
+def test_an_archive_that_was_unpacked_in_place_is_read_once(tmp_path, expected) -> None:
+    with zipfile.ZipFile(write_files(tmp_path, ENVELOPES["zip"](TEXT.log)) / "logs.zip") as archive:
+        archive.extractall(tmp_path)
+
+    assert essence(run_audit(tmp_path, mapping=TEXT.mapping)) == expected["text"]
+
+
+@settings(max_examples=examples(gate=40, full=2000), deadline=None)
+@given(st.data())
+def test_a_response_with_any_value_in_any_place_is_read_without_an_error(data) -> None:
+    makers = ("cloudwatch", "insights", "loki", "elasticsearch", "datadog", "google")
+    response = place = getattr(log_envelopes, data.draw(st.sampled_from(makers)))(JSON.log[:2])
+    while True:
+        key = data.draw(st.sampled_from(list(place) if isinstance(place, dict) else range(len(place))))
+        if not (place[key] and isinstance(place[key], dict | list) and data.draw(st.integers(0, 4))):
+            break
+        place = place[key]
+    place[key] = data.draw(st.sampled_from([None, 1, -1.5, "", "x", [], [1], [[]], {}, {"a": 1}, True]))
+
+    chunks = map(unwrapping.Unwrapper().unwrapped, unwrapping.from_responses([json.dumps(response).encode()]))
+
+    assert sum(len(some.records) + len(some.pages) for some in chunks) > 0
