@@ -15,7 +15,7 @@ import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -308,15 +308,25 @@ def search(planted: Planted, most_seeds: int = MOST_SEEDS) -> str:
 
 def _first_failure(plans: list[Path], product: Path) -> tuple[int, set[str]]:
     """Run plans with the package in `product`. Returns how many pass, and the kinds of failure of the next."""
-    line = [sys.executable, "-m", "chaos.sites", "--json", "--workers=1", "--until-failure", *map(str, plans)]
-    environment = os.environ | {"PYTHONPATH": str(product), "PYTHONHASHSEED": "0"}
-    process = subprocess.run(line, cwd=ROOT, env=environment, stdout=subprocess.PIPE, check=False)
-    for passed, outcome in enumerate(process.stdout.splitlines()):
-        if failures := msgspec.json.decode(outcome)["failures"]:
-            return passed, set(failures)
-    if process.returncode:
-        raise RunError(f"the simulator has ended with status {process.returncode}")
+    for passed, outcome in enumerate(outcomes(product, "--until-failure", *plans)):
+        if outcome["failures"]:
+            return passed, set(outcome["failures"])
     return len(plans), set()
+
+
+def environment_with(product: Path) -> dict[str, str]:
+    """Return the environment of a program that imports the package in `product`."""
+    return os.environ | {"PYTHONPATH": os.pathsep.join(map(str, (product, ROOT / "tools"))), "PYTHONHASHSEED": "0"}
+
+
+def outcomes(product: Path, *arguments: object) -> list[dict[str, Any]]:
+    """Run the simulator with the package in `product`. Raises `RunError` if it fails, and no run is the cause."""
+    line = [sys.executable, "-m", "chaos.sites", "--json", "--workers=1", *map(str, arguments)]
+    process = subprocess.run(line, cwd=ROOT, env=environment_with(product), capture_output=True, check=False)
+    found = [msgspec.json.decode(each) for each in process.stdout.splitlines()]
+    if process.returncode and not any(each["failures"] for each in found):
+        raise RunError(f"the simulator has ended with status {process.returncode}: {process.stderr[-500:]!r}")
+    return found
 
 
 def main() -> int:

@@ -27,6 +27,7 @@ from causalcast.testing.site import import_store
 from chaos.sites.ledger import Failure, Ledger
 from chaos.sites.oracle import real_redis
 from chaos.sites.plan import FIXED_LIMITS, LIMITS
+from chaos.sites.probes import HITS
 from chaos.sites.rare_paths import count_rare_paths
 from chaos.sites.real import RealWorld
 from chaos.sites.run import run
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
 
 RUN_S: Final = 900.0
 """A run that is not over after so many of its own seconds has failed."""
-CPU_S: Final = 200
+CPU_S: Final = 60
 """The same for the processor's time, which ends a site that loops for ever."""
 UNCAUGHT_EXCEPTIONS: Final = 50
 """With more of these, a run has no result."""
@@ -182,5 +183,5 @@ def _noting_exceptions(ledger: Ledger) -> Iterator[None]:
 
 def _result(world: World, ledger: Ledger, digest: str, cpu_s: float) -> Result:
     log = [(at, f"{site}: {text}") for site in ledger.plan.sites for at, text in world.log(site)]
-    counts = {**ledger.counts, "seconds": round(world.now())}
+    counts = {**ledger.counts, **HITS, "seconds": round(world.now())}
     return Result(ledger.plan, ledger.failures, ledger.timeline, sorted(log), counts, digest, cpu_s)
