@@ -67,7 +67,7 @@ def test_large_values_reach_a_site_of_0_1_2_and_format_3_begins_after_its_upgrad
         old.end()
         old.environment = None
         old.start()
-        until(lambda: format_read_by_other(new) == 3, "the upgraded site's probe")
+        until(lambda: format_read_by_other(new) >= 3, "the upgraded site's probe")
         assert formats_in_use(cluster) == [2, 2]
         work_on_large_values(new.client, "after")
         cluster.converge()

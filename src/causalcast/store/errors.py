@@ -39,8 +39,12 @@ class ElsewhereError(AbortError):
 
     counted = True
 
-    def __init__(self, key: bytes, home: str) -> None:
-        super().__init__(f"CROSSHOME the home of '{shown(key)}' is {home}, and the script writes at another: split it")
+    def __init__(self, key: bytes, home: str, *, is_closed: bool = False) -> None:
+        if is_closed:
+            text = f"LOADING the home of '{shown(key)}' is changing; nothing was written"
+        else:
+            text = f"CROSSHOME the home of '{shown(key)}' is {home}, and the script writes at another: split it"
+        super().__init__(text)
         self.home = home
 
 

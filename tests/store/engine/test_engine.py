@@ -155,7 +155,7 @@ def test_eviction_finds_its_keys_among_many_of_another_home():
     for number in range(300):
         home(f"set home:{number} v")
     world.exchange()
-    node.engine.homes.directory.patterns = [(b"home:*", home.name)]
+    node.engine.homes.directory.restore([(b"home:*", home.name)])
     node(f"config set maxmemory {node.engine.used_memory * 4 // 3} maxmemory-policy allkeys-lru")
     assert {node(f"set k{number} v") for number in range(600)} == {"OK"}
     assert len(node("keys home:*")) == 300
@@ -274,8 +274,8 @@ def test_beyond_loopback_every_user_needs_a_password(tmp_path):
 def test_a_message_may_grow_within_its_format_and_another_format_is_refused():
     grown = msgspec.msgpack.encode([1, 0, 1, [[0, "Ak", b"v", NEVER, "later"]], b"", [], "later"])
     assert unpack(b"\1" + grown, "tokyo").operations == [Put("Ak", b"v")]
-    with pytest.raises(StoreError, match="tokyo writes store format 4, and this site reads format 3"):
-        unpack(b"\4" + grown, "tokyo")
+    with pytest.raises(StoreError, match="tokyo writes store format 5, and this site reads format 4"):
+        unpack(b"\5" + grown, "tokyo")
 
 
 def test_the_rows_and_messages_of_format_1_keep_their_meaning():

@@ -246,8 +246,8 @@ PLANTED: Final = (
     Planted(
         "answer-time-out-needs-no-barrier",
         "store/engine/homes/reading.py",
-        "if home is None or client.is_last_attempt or",
-        "if home or client.is_last_attempt or",
+        "if client.is_last_attempt or not any(",
+        "if True or not any(",
         ("exact",),
         ("slow link",),
     ),

@@ -22,7 +22,9 @@ FORMAT: Final = 1
 """The format in which a store writes its messages until a feature needs a newer one."""
 FORMAT_3: Final = 3
 """The format of the operations that sites of 0.1.2 lack. Call `Formats.adopt` with it only where one of them pays."""
-NEWEST_FORMAT: Final = FORMAT_3
+FORMAT_4: Final = 4
+"""The format in which sites vote on a change of homes, which sites of 0.2.0 lack."""
+NEWEST_FORMAT: Final = FORMAT_4
 """The newest format of messages that this release reads."""
 NEVER: Final = 2**63
 """The deadline of a key that has none. It is later than all others."""
@@ -296,13 +298,15 @@ class Forward(_Operation, tag=6):
     scripts: list[bytes] = []
     """Sources for the home's cache."""
     term: tuple[int, Term] | None = None
-    """The version of the table and the term in which alone it may run. Without them, `home` is a site."""
+    """The version of the home's log and the term in which alone it may run. Without them, `home` is a site."""
     needs: list[bytes] = []
     """The scripts that EVALSHA names. A home that lacks one runs nothing, and replies `LACKS_SCRIPT`."""
+    view: int = 0
+    """The `TableHistory.view` by which the request was routed. A home with another view does not run the request."""
 
 
 class ForwardAnswer(_Operation, tag=7):
-    """The reply to a `Forward`, in the same message as its effects; `None` if the request came too late."""
+    """The reply to a `Forward`, in the same message as its effects; `None` if the request has not run."""
 
     to: str
     number: int
@@ -324,6 +328,17 @@ class Table(_Operation, tag=20):
     """The site that took it over."""
     epoch: int = 0
     """The epoch of the batch that carried this version."""
+    logs: dict[str, int] = {}
+    """Of format 4: for each home whose log goes on, the version with which that log has begun."""
+    voters: list[str] = []
+    """Of format 4: the identities that vote on this version."""
+
+
+class TableVote(_Operation, tag=27):
+    """Of format 4: a site is ready for a version of the table, or wants it undone. `TableHistory` explains that."""
+
+    version: int
+    undoes: bool
 
 
 class HomeEntry(_Operation, tag=21):
@@ -416,12 +431,13 @@ Operation: TypeAlias = (
     | Forward
     | ForwardAnswer
     | Table
+    | TableVote
     | PlaceChange
     | Vote
     | ScriptChange
 )
 Signal: TypeAlias = (
-    Publish | SiteProbe | Echo | Forward | ForwardAnswer | Table | PlaceChange | Vote | ScriptChange | bytes
+    Publish | SiteProbe | Echo | Forward | ForwardAnswer | Table | TableVote | PlaceChange | Vote | ScriptChange | bytes
 )
 """An operation that changes no data, or the note of a batch."""
 

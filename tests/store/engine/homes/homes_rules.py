@@ -7,6 +7,7 @@ import sys
 import textwrap
 
 from causalcast.datatypes.comparing.comparison import Comparison
+from causalcast.store.engine.homes.changes import PendingTable, TableHistory
 from causalcast.store.engine.homes.directory import HomeDirectory
 from causalcast.store.engine.homes.parts import Homes
 from causalcast.store.engine.homes.serving import HomeServing
@@ -14,7 +15,7 @@ from causalcast.store.engine.homes.staging import Staging
 from causalcast.store.engine.homes.terms import HomeTerms
 from tests.store.engine.homes.homes_world import SCENARIOS
 
-THREE, FIVE, DISKS, _, TABLES, TWO = SCENARIOS
+THREE, FIVE, DISKS, _, TABLES, TWO, ROWS = SCENARIOS
 RULES = {  # the scenario, and a change to the source that takes the rule out
     "an entry needs a majority": (
         THREE,
@@ -39,7 +40,11 @@ RULES = {  # the scenario, and a change to the source that takes the rule out
         "    log.promised = log.applied.term; terms =",
     ),
     "a new identity waits to vote": (DISKS, HomeDirectory, "_new_voter", "timeline.epoch + 1", "timeline.horizon"),
-    "a table waits for the horizon": (TABLES, HomeDirectory, "enforce", ">= stored.table.epoch", ">= -9"),
+    "a table waits for the horizon": (TABLES, HomeDirectory, "enforce", "timeline.horizon", "timeline.horizon + 9"),
+    "a table needs a majority": (ROWS, PendingTable, "is_accepted", "self.is_majority(self.ready)", "True"),
+    "undoing needs a majority": (ROWS, TableHistory, "count", "each.is_majority(each.undoing)", "each.undoing"),
+    "a changing key is closed": (ROWS, TableHistory, "agrees_on", "== home", "!= 0"),
+    "a request runs only in its view": (ROWS, HomeServing, "_is_misrouted", "request.view != directory.view", "False"),
     "only entries remove expired keys": (THREE, HomeServing, "expires", "self._directory.is_direct(home)", "True"),
     "comparisons know of entries": (FIVE, Comparison, "record_late", "Written(names,", "Written((),"),
 }

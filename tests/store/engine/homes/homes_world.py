@@ -19,11 +19,13 @@ from causalcast.model import Roster
 from causalcast.runtime.hosts.state import StateTable
 from causalcast.store.config import Config
 from causalcast.store.data.exchange.digests import Digests
-from causalcast.store.data.operations import NEWEST_FORMAT, Echo, SiteProbe, key_of
+from causalcast.store.data.operations import NEWEST_FORMAT, Echo, Put, SiteProbe, Write, key_of
 from causalcast.store.data.replication.replica import SiteReplica
 from causalcast.store.engine.access.acl import Users
 from causalcast.store.engine.client import Block, Client, Wait
 from causalcast.store.engine.engine import Engine
+from causalcast.store.engine.homes.changes import CHANGING
+from causalcast.store.engine.homes.staging import requested_operations
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import NULL_ARRAY, encode, words
 from harness.linearizability import Call, judge
@@ -33,6 +35,8 @@ from tests.store.engine import internals
 from tests.store.world import changed
 
 STEP_S, STEPS, STEPS_PER_TICK = 0.01, 400, 5
+GREETING_STEPS = 30
+"""In so many steps the sites learn each other's formats and clocks, so that the first change is voted on."""
 TTL_MS = 1500
 LIVES = 4
 ROSTER = Roster([name + (f"+{life:08x}" if life else "") for name in "abcde" for life in range(LIVES)])
@@ -44,6 +48,7 @@ SCENARIOS = {  # sites, lengths of the list (the first at the start), faults
     "5 sites, new tables, lost disks": (5, (3, 4, 5), (*ROUGH, "heal", "table", "new disk")),
     "3 sites, tables of one or three": (3, (1, 3), (*ROUGH, "heal", "table", "table")),
     "2 sites, one home": (2, (1,), (*ROUGH, "hand over", "table")),
+    "3 sites, rows that change": (3, (3, 1), ("cut", "heal", "heal", "claim", "crash", "row", "row", "undo")),
 }
 OTHER_WRITES = "del K;pexpire K T;persist K;incr plain;flushdb"
 """With those of some `GROUPS`: in another database, on keys that gain and lose a home. Sites must end equal."""
@@ -277,6 +282,11 @@ class Site:
         return {n: (db.plain(key_of(n)), db.deadlines.get(n)) for db in self.engine.databases[:2] for n in db.values}
 
 
+def _undecided_keys(terms):
+    operations = [each for staged in terms.log.staged.values() for each in requested_operations(staged.entry)]
+    return {key_of(each.name)[:2] for each in operations if isinstance(each, Put | Write)}
+
+
 class Run:
     def __init__(self, seed, scenario):
         self.rng = random.Random(f"{scenario} {seed}")
@@ -305,6 +315,8 @@ class Run:
             self._add(name, self.sites.get("a"))
         rate, busy, slow = rng.choice((0.02, 0.05, 0.1)), rng.choice((0.2, 0.6)), rng.choice((0.1, 0.3))
         try:
+            for _ in range(GREETING_STEPS if "row" in self._faults else 0):
+                await self._step()
             for step in range(STEPS):
                 if step % 10 == 0:
                     self.slow = {pair for pair in itertools.product(self.logs, self.sites) if rng.random() < slow}
@@ -336,6 +348,19 @@ class Run:
         await asyncio.sleep(STEP_S)
         if self.errors:
             raise self.errors[0]
+        for key in (b"h:", b"k"):
+            self._require_one_rule(key)
+
+    def _require_one_rule(self, key):
+        """All sites at which a key is open give it one log, and no other log may still write it."""
+        directories = [site.engine.homes.directory for site in self.sites.values() if site.up]
+        rules = set()
+        for directory in directories:
+            if (home := directory.of(key)) != CHANGING:
+                rules.add(directory.current[home].log.id if home else None)
+                for terms in directory.current.values():
+                    require(terms.log.id.home == home or key not in _undecided_keys(terms), f"an entry may write {key}")
+        require(len(rules) <= 1, f"{key} is open under {rules}")
 
     # Clients
 
@@ -401,6 +426,16 @@ class Run:
             listed = [",".join(rng.sample(list(self.sites), rng.choice(self._lengths))) for _ in range(2)]
             homes = [(b"h:*", listed[0]), (b"[kl]", rng.choice(listed))][: rng.choice((1, 2, 2))]
             internals.send_table_of_homes(site.engine, homes, self.flags, "a")
+        elif kind == "row":  # one pattern changes its home, while the log of the other goes on
+            rows = dict(directory.listed)
+            pattern = rng.choice((b"h:*", b"[kl]", b"[kl]"))
+            rows[pattern] = rng.choice([self.flags[0][1], *rows.values(), rng.choice(list(self.sites))])
+            if rng.random() < 0.4:
+                rows.pop(b"[kl]", None)
+            internals.send_table_of_homes(site.engine, list(rows.items()), self.flags, "a")
+        elif kind == "undo":
+            for pattern, home in itertools.product((b"h:*", b"[kl]"), (self.flags[0][1], *self.sites, None)):
+                self.counts["versions to undo"] += len(directory.undo(pattern, home))
         elif terms := directory.current.get(directory.of(b"h:")):
             if kind == "hand over":
                 terms.offer(rng.choice(list(self.sites)))

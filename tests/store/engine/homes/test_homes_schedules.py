@@ -20,6 +20,10 @@ QUICKLY_MISSED = {  # the first seed that misses it
     "deadlines move with the home": 2,
     "those who suspect claim": 0,
     "only entries remove expired keys": 2,
+    "a table needs a majority": 3,
+    "undoing needs a majority": 10,
+    "a changing key is closed": 0,
+    "a request runs only in its view": 10,
 }
 
 

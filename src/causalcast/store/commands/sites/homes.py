@@ -46,7 +46,7 @@ def _homes(client: Client, _args: Arguments) -> Reply:
         {
             b"pattern": pattern,
             b"sites": home.encode(),
-            b"home": None if directory.changing or not home else directory.site_of(home).encode(),
+            b"home": None if not home or directory.is_closed(home) else directory.site_of(home).encode(),
             b"term": directory.term_number(home),
             b"reachable": int(not home or asking.reachable(home)),
         }
@@ -99,10 +99,28 @@ async def _advice(engine: Engine) -> Reply:
 
 async def _change(engine: Engine, pattern: bytes, home: str | None) -> Reply:
     directory = engine.homes.directory
-    await change_table(engine, partial(directory.change, pattern, home))
+    if not await _undo(engine, pattern, home):
+        await change_table(engine, partial(directory.change, pattern, home))
     if dict(directory.listed).get(pattern) != home:
         raise ReplyError("ERR another site has changed the table at the same time; see CAUSAL HOMES, and repeat")
     return "OK"
+
+
+async def _undo(engine: Engine, pattern: bytes, home: str | None) -> bool:
+    """Have a pending change undone, if a command gives a pattern its old row. Returns whether that has worked.
+
+    Raises `ReplyError` if no majority answers.
+    """
+    directory = engine.homes.directory
+    if not (directory.changing and engine.sites.has_room_to_remove()):
+        return False
+    with engine.writer.step():
+        engine.pass_backlog(not engine.sites.has_room())
+        versions = directory.undo(pattern, home)
+        engine.homes.advance(forced=True)
+    if not await poll_until(lambda: not any(map(directory.is_pending, versions)), deadline=time.monotonic() + CHANGE_S):
+        raise ReplyError("TIMEOUT the change is undone once a majority of all sites agrees")
+    return bool(versions) and dict(directory.listed).get(pattern) == home
 
 
 async def change_table(engine: Engine, send: Callable[[], None]) -> None:
@@ -115,13 +133,16 @@ async def change_table(engine: Engine, send: Callable[[], None]) -> None:
     with engine.writer.step():
         send()
     if not await poll_until(lambda: not engine.homes.directory.changing, deadline=time.monotonic() + CHANGE_S):
-        raise ReplyError("TIMEOUT the change takes effect once every site has it; until then homed writes wait")
+        raise ReplyError(
+            "TIMEOUT the change takes effect once every site has it; until then writes to the keys that it moves wait. "
+            "To undo it, give a pattern its old row again"
+        )
 
 
 async def _require_answers(engine: Engine) -> None:
     """Raise `ReplyError` if a connected site does not answer.
 
-    A change stops all homes until every site has it. A site that hangs keeps its connections for a while, so only a
+    A change closes its keys until every site has it. A site that hangs keeps its connections for a while, so only a
     round trip shows that the change would end.
     """
     if engine.formats.lagging(EXACT_FORMAT):
@@ -153,7 +174,7 @@ def _handover(client: Client, args: Arguments) -> Reply:
     if engine.formats.lagging(TABLE_FORMAT):
         engine.formats.require(TABLE_FORMAT, "CAUSAL HANDOVER")
     engine.peers.require_members([successor])
-    if directory.changing or (directory.patterns and not directory.table):
+    if (directory.changing and not directory.current) or (directory.patterns and not directory.table):
         raise ReplyError("TRYAGAIN the table of homes is changing")
     if args[3:]:
         if (named := directory.terms_of_pattern(args[3])) is None:
@@ -195,6 +216,7 @@ async def delete_all(client: Client, databases: list[Database], chosen: Callable
                 raise ReplyError("TIMEOUT the table of homes is changing; some keys are left")
             staged: dict[str, Arguments] = {}
             await poll_until(engine.sites.has_room_to_remove, every_s=0.005)
+            view = directory.view
             with engine.writer.step():
                 engine.pass_backlog(not engine.sites.has_room())
                 for key in keys[at : at + FLUSHED_AT_ONCE]:
@@ -207,7 +229,7 @@ async def delete_all(client: Client, databases: list[Database], chosen: Callable
                         db.delete(key)
             for home, args in staged.items():
                 try:
-                    request = Forward(home, 0, 0, db.number, False, [b"allkeys", b"+del"], [args], None)
+                    request = Forward(home, 0, 0, db.number, False, [b"allkeys", b"+del"], [args], None, view=view)
                     reply = (await engine.homes.asking.ask(client, request)).reply or b""
                 except (NotRunError, UnansweredError) as error:
                     raise ReplyError(f"LOADING some keys are left, since {error}") from None

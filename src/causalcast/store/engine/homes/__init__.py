@@ -6,15 +6,15 @@ At a client's site, `routing` finds the home of a request, and `forwarding` deci
 
 In an exact store, `reading` lets a read see all earlier writes, and `key_uses` says which prefixes can be freed.
 
-`directory` keeps the table of homes, and `patterns` orders its rows. `terms` is the protocol of a home, and `handover`
-moves a home. `witnesses` keeps a restored site from voting. `contention` finds keys that lack a home, and
-`library_homes` knows those of common libraries. `parts` makes all of these.
+`directory` keeps the table of homes, `patterns` orders its rows, and `changes` decides on its versions. `terms` is the
+protocol of a home, and `handover` moves a home. `witnesses` keeps a restored site from voting. `contention` finds keys
+that lack a home, and `library_homes` knows those of common libraries. `parts` makes all of these.
 
 Every voter votes for every entry. Votes of only a majority would save messages, but one slow disk would then delay
 each write.
 
 A new table of homes waits for the timeline's horizon, in place of Raft's joint consensus. That needs every site. But
-it also covers keys that were ordinary a moment ago, and each version of the table can begin with empty logs.
+it also covers keys that were ordinary a moment ago, and a new list of sites can begin with an empty log.
 
 A restarted voter waits for one of the sites that it could reach last. No rule can tell a restored snapshot from a
 crash without the sites to which the voter has talked. Waiting for all of them would stop a home whenever one site is

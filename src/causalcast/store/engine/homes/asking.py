@@ -13,7 +13,8 @@ import msgspec
 
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward, ForwardAnswer
 from causalcast.store.engine.group import patience
-from causalcast.store.engine.homes.directory import CHANGING, HomeDirectory, is_staged
+from causalcast.store.engine.homes.changes import CHANGING
+from causalcast.store.engine.homes.directory import HomeDirectory, is_staged
 from causalcast.store.engine.homes.pending import PendingRequest, PendingRequests
 from causalcast.store.engine.homes.serving import HomeServing, is_replay
 from causalcast.store.engine.homes.staging import WaitingRequest
@@ -79,11 +80,11 @@ class HomeAsking:
     def reachable(self, home: str) -> bool:
         """Whether a request for a home can be sent now. If the table has no such home any more, `ask` finds another."""
         directory = self._directory
-        if directory.changing:
+        if directory.is_closed(home):
             return False
         present = self._peers.reachable_names()
         if (terms := directory.current.get(home)) is None:
-            return directory.table is not None or home in present
+            return directory.table is not None or home in present or home == CHANGING
         if terms.term is None:
             return False
         leader = terms.term.site
@@ -103,7 +104,7 @@ class HomeAsking:
     def expected(self, home: str) -> bool:
         """Whether requests wait for a home: it is `awaited`, or only on its way to a site that can be reached."""
         directory = self._directory
-        if self.awaited(home) or directory.changing:
+        if self.awaited(home) or directory.is_closed(home):
             return True
         return directory.site_of(home) in self._peers.reachable_names()
 
@@ -126,7 +127,7 @@ class HomeAsking:
 
     def absence(self, home: str) -> str:
         """Return why nothing can be sent to a home."""
-        if self._directory.changing:
+        if self._directory.is_closed(home):
             return "the table of homes is changing, which needs every site; nothing was written"
         if is_staged(home):
             return f"the home of this key needs a majority of {home}; nothing was written"
@@ -211,16 +212,19 @@ class HomeAsking:
         If its keys have no home any more, the request runs here and its answer is returned.
         """
         directory = self._directory
-        if directory.table is None:
+        if directory.table is None and not directory.view:
             return None
         steps = [(find(args), args) for args in request.commands]
         homes = directory.written_homes(steps)
-        if request.term is None or request.term[0] == directory.in_force:
+        terms = directory.current.get(request.home)
+        is_same_log = request.term is None or (terms is not None and request.term[0] == terms.log.id.version)
+        if is_same_log and request.view == directory.view:
             undeclared = not homes and any(entry.runs_scripts for entry, _ in steps)
             if request.home in (directory.current if undeclared else homes):
                 return None
         request.term = None
         request.more = []
+        request.view = directory.view
         if homes:
             request.home = min(homes)
             return None

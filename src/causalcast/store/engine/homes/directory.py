@@ -1,9 +1,8 @@
 """This module keeps the one table of homes, and says for each home which site acts as it.
 
 A *home* is a list of sites, written `paris,london,tokyo`; patterns with the same list share it. A new version of the
-table stops all homes at each site that delivers it. It comes *into force* once the timeline's horizon has passed it:
-every site then has all that was written under earlier versions, and so has every site that hears from this one. Each
-version therefore begins with empty logs. Of concurrent versions the highest wins.
+table closes the keys whose home it changes, until it comes *into force* or is undone: see `changes`. Of concurrent
+versions the highest wins.
 
 Without a table, which needs format 2, each site goes by its own `--home`, as the first release did.
 """
@@ -18,15 +17,17 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast import member_name
-from causalcast.store.data.operations import LogId, Table, Term, Vote
+from causalcast.store.data.operations import FORMAT_4, LogId, Table, TableVote, Term, Vote
+from causalcast.store.engine.homes.changes import CHANGING, StoredTables, TableHistory
+from causalcast.store.engine.homes.contents import decode_content
 from causalcast.store.engine.homes.patterns import (
     EVERY_KEY,
     EXACT_FORMAT,
     FREE,
     TABLE_FORMAT,
     Patterns,
-    during_change,
     format_of,
+    home_in,
     with_row,
 )
 from causalcast.store.engine.homes.terms import HomeLog, HomeTerms, sites_of
@@ -47,8 +48,6 @@ logger = logging.getLogger("causalcast")
 
 MAX_TABLE_BYTES: Final = 128 * 1024
 MAX_LISTED: Final = 9
-CHANGING: Final = "none, while the table of homes changes"
-"""The home of all homed keys while a table is not in force. No list of sites is spelt so."""
 GRACE_MS: Final = 2000
 """How long after its start a site keeps quiet about listed sites that have not joined."""
 _TABLE_ROW: Final = "!homes"
@@ -73,7 +72,8 @@ def check_home(home: str) -> str:
 def stored_homes(rows: Mapping[str, bytes]) -> Patterns:
     """Return the table of homes in the rows of a site that does not run."""
     row = rows.get(_TABLE_ROW)
-    return msgspec.msgpack.decode(row, type=_StoredTable).table.homes if row else []
+    table = msgspec.msgpack.decode(row, type=StoredTables).table if row else None
+    return table.homes if table else []
 
 
 def replaced(sites: Sequence[str], old: str, new: str) -> list[str]:
@@ -88,25 +88,10 @@ def is_staged(home: str | None) -> bool:
     return home is not None and "," in home
 
 
-class _StoredTable(msgspec.Struct, array_like=True):
-    """The row in which a site keeps the table of homes."""
-
-    table: Table
-    in_force: int
-    """The version that last came into force here, or 0."""
-    closed: list[bytes]
-    """While a table is not in force: the patterns of the version in force and of all later ones. Nobody writes their
-    keys."""
-    voter: tuple[str, int]
-    """The identity whose rows these are, and the epoch that the horizon must pass before it votes."""
-    still_free: list[bytes] = []
-    """The patterns of `closed` that are free in all those versions. Their keys are written meanwhile."""
-
-
 class HomeDirectory:
     """The table of homes at one site, the state of each home's protocol, and their rows.
 
-    Invariant: this site votes and leads only in the logs in `current`, which is empty while the table changes.
+    Invariant: this site votes and leads only in the logs in `current`.
     """
 
     def __init__(
@@ -129,21 +114,33 @@ class HomeDirectory:
         self.flags = list(flags)
         """The patterns and homes of this site's `--home`."""
         self.patterns: Patterns = []
-        """The patterns with their homes, as `of` goes by them now."""
+        """The patterns of all versions with their homes. A row that changes or has stopped has `CHANGING`."""
+        self.table: Table | None = None
+        """The newest table."""
+        self.changing = False
+        """Whether some version is pending."""
+        self.view = 0
+        """See `TableHistory.view`."""
         self.exact_home: str | None = None
-        """The home of `EVERY_KEY` if it has several core.sites, or may have while the table changes. See `patterns`."""
+        """The home of `EVERY_KEY` if it has several sites, or may have while the table changes. See `patterns`."""
         self.is_one_home = False
-        """Whether the table is in force, and every key belongs to `exact_home`."""
+        """Whether every key belongs to `exact_home`, and none is closed."""
         self.announced: dict[str, Patterns] = {}
-        """The `--home` of other core.sites, by identity."""
+        """The `--home` of other sites, by identity."""
         self.logs: dict[LogId, HomeTerms] = {}
-        """The state of each home, by version and list of core.sites. It includes versions that are not in force."""
+        """The state of each home, by version and list of sites. It includes versions that are not in force."""
         self.current: dict[str, HomeTerms] = {}
-        """By home, its state in the newest table; empty unless that table is in force."""
+        """By home, the state of each log that is in force and that no pending version ends."""
         self.ending = False
         """The site is being stopped, and takes over no home."""
         self._started = core.replica.now
-        self._stored: _StoredTable | None = None
+        self._history = TableHistory()
+        self._rows: Patterns = []
+        """The rows of the version in force, or else those that `--home` gives."""
+        self._voter: tuple[str, int] | None = None
+        """See `StoredTables.voter`. A site that has never had a table has none."""
+        self._are_flags_undone = False
+        """A change that `--home` has made was undone, so this process does not make it again."""
         self._warned: set[object] = set()
         self._load()
 
@@ -154,15 +151,18 @@ class HomeDirectory:
         for name in [each for each in rows if each.startswith(_LOG_ROW)]:
             self._open(msgspec.msgpack.decode(rows[name], type=HomeLog))
         if row := rows.get(_TABLE_ROW):
-            self._stored = msgspec.msgpack.decode(row, type=_StoredTable)
-            if self._stored.voter[0] != replica.identity:
-                self._stored.voter = self._new_voter()
+            stored = msgspec.msgpack.decode(row, type=StoredTables)
+            self._history = stored.read_history()
+            self._voter = stored.voter
+            if stored.voter[0] != replica.identity:
+                self._voter = self._new_voter()
                 self._save()
         elif self.flags and not replica.timeline.seen and not self._sites.others():
             # The founder's table is in force at once, and joiners copy it.
             replica.raise_format(format_of(self.flags))
             table = Table(self._next_version(), self.flags, self.flags, self._name)
-            self._stored = _StoredTable(table, table.version, [], (replica.identity, replica.timeline.horizon))
+            self._history = TableHistory(table, [], table.version)
+            self._voter = replica.identity, replica.timeline.horizon
             self._save()
         self._arrange()
 
@@ -177,7 +177,11 @@ class HomeDirectory:
         return identity, timeline.horizon if identity == self._name else timeline.epoch + 1
 
     def _save(self) -> None:
-        self._replica.store_later(_TABLE_ROW, partial(msgspec.msgpack.encode, self._stored))
+        self._replica.store_later(_TABLE_ROW, self._dump)
+
+    def _dump(self) -> bytes:
+        assert self._voter is not None
+        return msgspec.msgpack.encode(StoredTables.of(self._history, self._voter, self._rows))
 
     def _save_log(self, log: HomeLog) -> None:
         """Have a log's row written with the open batch, or deleted if the log has ended."""
@@ -189,7 +193,7 @@ class HomeDirectory:
         self.logs[log.id] = terms
         return terms
 
-    def _send_vote(self, vote: Vote) -> None:
+    def _send_vote(self, vote: Vote | TableVote) -> None:
         """Add a vote to the batch. Some client waits for every vote, so none waits for the pace of syncs."""
         self._replica.emit(vote)
         self._sites.expedite()
@@ -201,23 +205,39 @@ class HomeDirectory:
         """
         return self.logs.get(log) or self._open(HomeLog(log, Term(0, sites_of(log.home)[0])))
 
+    def has_ended(self, log: LogId) -> bool:
+        """Return whether none of a log's entries will be decided any more."""
+        return self._history.has_ended(log)
+
     def _arrange(self) -> None:
-        """Compute `patterns` and `current` from the stored table."""
-        stored = self._stored
-        self.current = {}
-        if stored is None:
-            self.patterns = [(pattern, sites_of(home)[0]) for pattern, home in self.flags]
-        elif self.changing:
-            self.patterns = [(pattern, FREE if pattern in stored.still_free else CHANGING) for pattern in stored.closed]
-        else:
-            self.patterns = stored.table.homes
-            self.current = {home: self.terms(LogId(stored.in_force, home)) for _, home in self.patterns if home}
+        """Compute from the history all that requests go by."""
+        history = self._history
+        tables = history.tables
+        self.table = tables[-1] if tables else None
+        self.changing = bool(history.pending)
+        self.view = history.view()
+        self.current = {
+            home: self.terms(log) for home, log in history.open_logs(self._replica.timeline.horizon).items()
+        }
+        self._rows = history.base.homes if history.base else [(each, sites_of(home)[0]) for each, home in self.flags]
+        self.patterns = self._rows_during_change() if self.changing else self._rows
         home = dict(self.patterns).get(EVERY_KEY)
         self.exact_home = home if is_staged(home) and self._replica.format >= EXACT_FORMAT else None
-        self.is_one_home = not self.changing and {each for _, each in self.patterns} == {self.exact_home}
-        self._admit_votes()
+        homes = {each for _, each in self.patterns}
+        self.is_one_home = homes == {self.exact_home} and CHANGING not in homes
+        self.admit_votes()
 
-    def _admit_votes(self) -> None:
+    def _rows_during_change(self) -> Patterns:
+        """Return the rows of all versions, those in force first."""
+        versions = [dict(reversed(each.table.homes)) for each in self._history.pending]
+        rows: dict[bytes, str] = {}
+        for pattern, home in self._rows:
+            stays = all(each.get(pattern) == home for each in versions) and (home == FREE or home in self.current)
+            rows.setdefault(pattern, home if stays else CHANGING)
+        added = dict.fromkeys(pattern for each in versions for pattern in each if pattern not in rows)
+        return [*rows.items(), *((pattern, CHANGING) for pattern in added)]
+
+    def admit_votes(self) -> None:
         """Tell each log whether this site votes in it, and whether it would take the home over."""
         for log, terms in self.logs.items():
             abstains = self._is_new or (bool(self._witnesses.awaited) and not terms.single)
@@ -225,14 +245,9 @@ class HomeDirectory:
             terms.willing = not self.ending
 
     @property
-    def table(self) -> Table | None:
-        """The newest table."""
-        return self._stored.table if self._stored else None
-
-    @property
     def listed(self) -> Patterns:
         """The patterns with their whole lists of sites: those of the newest table, or else those of `--home`."""
-        return self._stored.table.homes if self._stored else self.flags
+        return self.table.homes if self.table else self.flags
 
     def all_patterns(self) -> list[bytes]:
         """Return the patterns that have a home now, and those that the newest table gives one."""
@@ -242,17 +257,16 @@ class HomeDirectory:
     @property
     def in_force(self) -> int:
         """The version that last came into force here, or 0."""
-        return self._stored.in_force if self._stored else 0
+        return self._history.in_force
 
-    @property
-    def changing(self) -> bool:
-        """Whether the newest table is not in force yet."""
-        return self._stored is not None and self._stored.in_force != self._stored.table.version
+    def is_closed(self, home: str) -> bool:
+        """Return whether the keys of a home wait for the end of a change. That holds for the home `CHANGING` too."""
+        return self.changing and home not in self.current
 
     @property
     def _is_new(self) -> bool:
         """Whether this site has joined too lately to vote."""
-        return self._stored is not None and self._replica.timeline.horizon < self._stored.voter[1]
+        return self._voter is not None and self._replica.timeline.horizon < self._voter[1]
 
     @property
     def awaits_horizon(self) -> bool:
@@ -279,11 +293,25 @@ class HomeDirectory:
         return [home for _, home in self.table.homes] if self.table else []
 
     def of(self, key: bytes) -> str | None:
-        """Return the home of a key: that of the first pattern that matches. A free pattern gives none."""
-        for pattern, home in self.patterns:
-            if matcher(pattern)(key):
-                return home or None
-        return None
+        """Return the home of a key, or `CHANGING` if the key is closed."""
+        home = home_in(self._rows, key)
+        if self.changing and ((home and home not in self.current) or not self._history.agrees_on(key, home)):
+            return CHANGING
+        return home
+
+    def is_exact(self, key: bytes) -> bool:
+        """Return whether a key belongs to `exact_home`, or may do so before or after a change."""
+        return self.exact_home is not None and self.of(key) in (self.exact_home, CHANGING)
+
+    def open_patterns(self, home: str) -> list[bytes]:
+        """Return the patterns of a home that no pending version changes."""
+        return [pattern for pattern, listed in self.patterns if listed == home]
+
+    def pattern_of(self, key: bytes) -> bytes | None:
+        """Return the pattern that gives a key its home, or `None` if the key has none or is closed."""
+        if self.of(key) in (None, CHANGING):
+            return None
+        return next(pattern for pattern, _ in self._rows if matcher(pattern)(key))
 
     def stages(self, key: bytes) -> bool:
         """Whether only entries may write a key."""
@@ -306,8 +334,10 @@ class HomeDirectory:
         return self.current[home].log.promised.number if home in self.current else 0
 
     def terms_of_pattern(self, pattern: bytes) -> HomeTerms | None:
-        """Return the terms of a pattern's home, or `None` if the pattern has none. A table must be in force."""
+        """Return the terms of a pattern's home, or `None` if it has none. Raises `ReplyError` if it is closed."""
         home = dict(reversed(self.patterns)).get(pattern)  # of equal patterns the first counts
+        if home == CHANGING:
+            raise ReplyError("TRYAGAIN the table of homes is changing")
         return self.current[home] if home else None
 
     def own_terms(self) -> list[HomeTerms]:
@@ -318,7 +348,7 @@ class HomeDirectory:
         """Return the homes of what a command or transaction may write.
 
         In an exact store, messages and changes of the scripts' cache belong to the exact home too. Beside a write they
-        go where that write goes, so that a transaction on free keys can publish.
+        go where that write goes, so that a transaction on free keys can publish. With a closed key, all waits.
         """
         keys = [key for entry, args in steps if entry.replicates for key in entry.keys(args)]
         homes = {home for key in keys if (home := self.of(key))}
@@ -327,7 +357,7 @@ class HomeDirectory:
                 is_ordered = entry.name in _SCRIPT_CHANGES or (entry.name in _MESSAGES and self.of(args[1]))
                 if self.writes_whole_home(entry) or (is_ordered and not keys):
                     homes.add(self.exact_home)
-        return homes
+        return {CHANGING} if CHANGING in homes else homes
 
     def writes_whole_home(self, entry: Command) -> bool:
         """Whether a command that names no key writes what only the exact home may: functions, or all its keys."""
@@ -345,7 +375,7 @@ class HomeDirectory:
 
     def is_direct(self, home: str) -> bool:
         """Whether this site may now write the keys of a home as it writes ordinary ones."""
-        if self._stored is None:
+        if self.table is None:
             return home == self._name
         terms = self.current.get(home)
         return terms is not None and terms.single and terms.leads
@@ -353,35 +383,82 @@ class HomeDirectory:
     # Changes
 
     def take(self, table: Table) -> None:
-        """Take a version of the table, from another site or from this one.
+        """Take a version of the table, from another site or from this one, and close the keys that it changes."""
+        self._voter = self._voter or self._new_voter()
+        self._history.take(table)
+        self._follow_history()
 
-        All homes stop until `enforce` lets them go on.
-        """
-        stored = self._stored
-        if stored is None:
-            stored = _StoredTable(table, 0, [], self._new_voter())
-            self._stored = stored
-        elif table.version > stored.table.version:
-            stored.table = table
-        stored.closed, stored.still_free = during_change(self.patterns, table.homes)
+    def count(self, vote: TableVote, voter: str) -> None:
+        """Take the vote of the site of that identity on a version."""
+        if not self.changing:
+            return
+        newest = self.table
+        self._history.count(vote, voter)
+        self._save()
+        if self._history.view() != self.view:
+            self._follow_history()
+            self._are_flags_undone |= bool(newest and self.table and newest.flags != self.table.flags)
+            logger.info("a change of homes is undone; the homes are: %s", _listed(self.listed))
+
+    def _vote(self, vote: TableVote) -> None:
+        self._send_vote(vote)
+        self.count(vote, self._replica.identity)
+
+    def _follow_history(self) -> None:
+        """Drop the logs that have ended, and have requests go by the history as it is now."""
+        for log in [each for each in self.logs if self._history.has_ended(each)]:
+            self._save_log(self.logs.pop(log).log)
         self._save()
         self._arrange()
         self._configure()
 
     def enforce(self) -> None:
-        """Put the newest table into force, and let this site vote, if the horizon allows it."""
-        stored = self._stored
-        if stored and self.changing and self._replica.timeline.horizon >= stored.table.epoch:
-            stored.in_force = stored.table.version
-            stored.closed = []
-            stored.still_free = []
-            for log in [each for each in self.logs if each.version < stored.in_force]:
-                self._save_log(self.logs.pop(log).log)
-            self._save()
-            self._arrange()
-            self._configure()
-            logger.info("the homes are now: %s", _listed(self.patterns))
-        self._admit_votes()
+        """Send this site's votes on pending versions, and put the highest that is accepted and drained into force.
+
+        The horizon may also have let this site vote in logs.
+        """
+        self.admit_votes()
+        if not self.changing:
+            return
+        horizon = self._replica.timeline.horizon
+        if not self._witnesses.awaited:  # a restored disk may have forgotten a vote
+            for vote in list(self._history.due_votes(self._replica.identity, horizon)):
+                self._vote(vote)
+        table = next(filter(self._is_drained, self._history.accepted(horizon)), None)
+        if table is None:
+            if self._history.open_logs(horizon) != {home: terms.log.id for home, terms in self.current.items()}:
+                self._follow_history()
+            return
+        # Others apply the writes of a batch before its votes, but must apply the entries that these decide first.
+        self._writer.close_batch()
+        if self._replica.context is None:
+            self._history.put_into_force(table)
+            self._follow_history()
+            logger.info("the homes are now: %s", _listed(table.homes))
+
+    def _is_drained(self, table: Table) -> bool:
+        """Return whether the logs that outlast a version have no undecided entry that may write a key which it moves.
+
+        The author of an entry that is two epochs later has had the version, and has left such keys alone.
+        """
+        logs = [self.logs[log].log for log in self._history.logs_from(table) if log in self.logs]
+        epochs = (decode_content(staged.entry.content).epoch for log in logs for staged in log.staged.values())
+        return all(epoch >= table.epoch + 2 for epoch in epochs)
+
+    def undo(self, pattern: bytes, home: str | None) -> list[int]:
+        """Ask all sites to undo the pending versions that take a row of the version in force away, and return these.
+
+        `pattern` and `home` are as for `change`.
+        """
+        horizon = self._replica.timeline.horizon
+        versions = [] if self._witnesses.awaited else self._history.undoable(pattern, home, horizon)
+        for version in versions:
+            self._vote(TableVote(version, undoes=True))
+        return versions
+
+    def is_pending(self, version: int) -> bool:
+        """Return whether a version is neither in force, nor undone, nor overtaken."""
+        return any(each.table.version == version for each in self._history.pending)
 
     def change(self, pattern: bytes, home: str | None) -> None:
         """Send a table in which a pattern has that home or is `FREE`, or with `None` no row. Raises `ReplyError`."""
@@ -393,7 +470,9 @@ class HomeDirectory:
             homes = dict(with_row(list(homes.items()), pattern, home))
         elif homes.pop(pattern, None) is None:
             raise ReplyError(f"ERR '{shown(pattern)}' is no pattern of the table; CAUSAL HOMES lists them")
-        self._send_changed(homes)
+        # By a new log an operator mends a home that has no leader, and brings a single home back to its site.
+        is_away = home is not None and not is_staged(home) and self.site_of(home) != home
+        self._send_changed(homes, home if is_away or self._history.has_row(pattern, home) else None)
 
     def replace_site(self, old: str, new: str) -> None:
         """Send a table in which one site stands for another in all lists. Raises `ReplyError`."""
@@ -434,27 +513,42 @@ class HomeDirectory:
             )
         return homes
 
-    def _send_changed(self, homes: dict[bytes, str]) -> None:
+    def _send_changed(self, homes: dict[bytes, str], renewed: str | None = None) -> None:
         if len(msgspec.msgpack.encode(list(homes.items()))) > MAX_TABLE_BYTES:
             raise ReplyError(f"ERR the table of homes has at most {MAX_TABLE_BYTES} bytes; use fewer, wider patterns")
         self._formats.require(format_of(list(homes.items())), "this table of homes")
         table = self.table or Table(0, self.flags, self.flags, self._name)
-        self._send(list(homes.items()), table.flags, table.seeder)
+        self._send(list(homes.items()), table.flags, table.seeder, renewed)
 
-    def _send(self, homes: Patterns, flags: Patterns, seeder: str) -> None:
+    def _send(self, homes: Patterns, flags: Patterns, seeder: str, renewed: str | None = None) -> None:
         """Send a new version of the table, and take it.
 
-        `seeder` is the site whose `--home` has made the first version.
+        `seeder` is the site whose `--home` has made the first version, and `renewed` a home that gets a new log.
         """
         self._writer.make_way()
-        table = Table(self._next_version(), homes, flags, seeder, self._replica.begin().epoch)
+        others = self._sites.others()
+        table = Table(self._next_version(), homes, flags, seeder)
+        # Format 4 ends the way back to 0.2.0, so a first table that only repeats `--home` does without it.
+        if (self.table or not self.flags) and others and self._formats.adopt(FORMAT_4):
+            table.voters = [self._replica.identity, *others]
+            going_on = {home for _, home in homes if home != renewed and self._may_go_on(home)}
+            table.logs = {home: terms.log.id.version for home, terms in self.current.items() if home in going_on}
+        table.epoch = self._replica.begin().epoch
         self._replica.emit(table)
         self.take(table)
 
+    def _may_go_on(self, home: str) -> bool:
+        """Return whether a home can keep its log: the log is open, and the sites that it needs have not left."""
+        if (terms := self.current.get(home)) is None:
+            return False
+        members = set(self._peers.member_names())
+        if terms.single:
+            return terms.term is not None and terms.term.site in members
+        return terms.is_majority(members)
+
     def _next_version(self) -> int:
         """Return a version above all that this site knows. Its low bits tell concurrent versions of two sites apart."""
-        count = self.table.version >> 32 if self.table else 0
-        return count + 1 << 32 | zlib.crc32(self._replica.identity.encode())
+        return (self._history.highest >> 32) + 1 << 32 | zlib.crc32(self._replica.identity.encode())
 
     # The command line
 
@@ -462,7 +556,7 @@ class HomeDirectory:
         """Make a table of `--home` if there is none, or if all sites were restarted with the same other flags."""
         table = self.table
         others = self._sites.others()
-        if self.ending or not all(each in self.announced for each in others):
+        if self.ending or self._are_flags_undone or not all(each in self.announced for each in others):
             return
         flags = {self._name: self.flags, **{member_name(each): self.announced[each] for each in others}}
         if table is None:

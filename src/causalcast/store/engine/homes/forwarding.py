@@ -18,6 +18,7 @@ from causalcast.store.data.types.list_values import List
 from causalcast.store.data.types.sorted_set_values import SortedSet
 from causalcast.store.engine.access.first_commands import FIRST_COMMANDS
 from causalcast.store.engine.client import Block, Wait
+from causalcast.store.engine.homes.changes import CHANGING
 from causalcast.store.engine.homes.versions import KeyVersion
 from causalcast.store.engine.remote.pops import POPS, takes
 from causalcast.store.engine.remote.requests import drop, send_with_scripts
@@ -109,6 +110,7 @@ class HomeForwarding:
             if not self._runner.end_transaction(client):
                 return NULL_ARRAY
         request = self._requests.build(client, home, commands, watched)
+        request.view = self._directory.view
         self._tracking.asks(client, request)
         if block and claim:
             self._waiting.claims.setdefault(claim, set()).add(client.id)
@@ -130,14 +132,15 @@ class HomeForwarding:
             return {}
         terms = self._directory.current[home]
         return {
-            name: KeyVersion(terms.log.id, terms.log.applied, phase).dump()
+            name: KeyVersion(terms.log.id, terms.log.applied, phase, self._directory.view).dump()
             for name, phase in client.watched.items()
             if self._directory.of(key_of(name)) == home
         }
 
     def _require_portable(self, home: str, steps: list[tuple[Command, Arguments]]) -> None:
         """Raise `ReplyError` if a transaction has a command about the connection or the server that a home refuses."""
-        allowed = ("select", "unwatch", "script|flush") if home == self._directory.exact_home else ()
+        exact_home = self._directory.exact_home
+        allowed = ("select", "unwatch", "script|flush") if exact_home and home in (exact_home, CHANGING) else ()
         if any(entry.local and entry.name not in allowed for entry, _ in steps):
             raise ReplyError(f"ERR a transaction that runs at {home} cannot change the connection or the server")
 

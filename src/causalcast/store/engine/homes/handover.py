@@ -65,7 +65,7 @@ class HomeHandover:
         directory = self._directory
         limit = time.monotonic() + RESIGN_S
         directory.ending = True
-        directory.enforce()
+        directory.admit_votes()
         with contextlib.suppress(CausalcastError):  # the group has ended
             if directory.table:
                 with self._writer.step():

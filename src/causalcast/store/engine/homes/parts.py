@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from causalcast import Tag, member_name
-from causalcast.store.data.operations import EntryVote, Forward, ForwardAnswer, LogId, SiteProbe, Table, Vote
+from causalcast.store.data.operations import EntryVote, Forward, ForwardAnswer, LogId, SiteProbe, Table, TableVote, Vote
 from causalcast.store.engine.group import patience
 from causalcast.store.engine.homes.asking import HomeAsking
 from causalcast.store.engine.homes.contention import Contention
@@ -89,7 +89,9 @@ class Homes:
         directory = self.directory
         homes = {home for _, home in (directory.table.homes if directory.table else directory.patterns) if home}
         return {
-            "homes_here": sum(directory.site_of(home) == self._name and not directory.changing for home in homes),
+            "homes_here": sum(
+                directory.site_of(home) == self._name and not directory.is_closed(home) for home in homes
+            ),
             "homes_unreachable": sum(not self.asking.reachable(home) for home in homes),
             "homes_settled": int(directory.is_settled),
             "missing_homes": as_field("; ".join(self.contention.missing_homes())),
@@ -105,13 +107,12 @@ class Homes:
         if request.term is None:
             return bool(self.directory.in_force) and not is_replay(request)
         version, term = request.term
-        if version < self.directory.in_force:
-            return True
-        return self.directory.terms(LogId(version, request.home)).log.applied.term > term
+        log = LogId(version, request.home)
+        return self.directory.has_ended(log) or self.directory.terms(log).log.applied.term > term
 
     # Messages and time
 
-    def hear(self, operation: Forward | ForwardAnswer | Table | Vote, tag: Tag, wall_ms: int) -> None:
+    def hear(self, operation: Forward | ForwardAnswer | Table | TableVote | Vote, tag: Tag, wall_ms: int) -> None:
         """Take an operation of another site that concerns homes. Call `advance` after those of a batch."""
         self._pending.last_tag = tag
         if isinstance(operation, Forward):
@@ -120,7 +121,11 @@ class Homes:
             if operation.to == self._replica.identity:
                 self._pending.answered(operation, wall_ms)
         elif isinstance(operation, Table):
+            self._due = True
             self.directory.take(operation)
+        elif isinstance(operation, TableVote):
+            self._due = True
+            self.directory.count(operation, tag.origin)
         elif not self._is_late(operation):
             self._due = True
             self.directory.enforce()
@@ -202,24 +207,33 @@ class Homes:
     def advance(self, *, forced: bool = False) -> None:
         """Vote, apply the entries that are decided, begin the terms that are won, and send the next entries.
 
-        Unless `forced`, it does nothing if nothing has arrived since the last call.
+        Unless `forced`, it does nothing if nothing has arrived since the last call, and the table is not changing.
         """
-        if not (self._due or forced):
-            return
         directory = self.directory
+        if not (self._due or forced or directory.changing):
+            return
         self._due = False
+        self._advance_logs()
+        if directory.changing:
+            directory.enforce()
+            self._advance_logs()
+        self.serving.propose()
+        for request, future in self._pending.by_number.values():
+            if not future.done() and self._is_void(request):
+                future.set_result(None)
+
+    def _advance_logs(self) -> None:
+        """Decide the entries of each log, and let a leader begin its term or take up patterns that it has gained."""
+        directory = self.directory
         for log in sorted(directory.logs):
             terms = directory.logs[log]
             self._decide(terms)
             if terms.may_begin:
                 logger.info("%s becomes the home of %s", self._name, directory.shown(log.home))
                 self._statistics.events["home_failovers"] += terms.log.applied.term.site not in {"", self._name}
+            if terms.may_begin or (terms.votes and terms.may_append and self.staging.has_foreign_deadlines(log.home)):
                 self.staging.begin(terms)
                 self._decide(terms)
-        self.serving.propose()
-        for request, future in self._pending.by_number.values():
-            if not future.done() and self._is_void(request):
-                future.set_result(None)
 
     def _decide(self, terms: HomeTerms) -> None:
         """Send a home's due votes, apply its decided entries, and hand their answers to this site's requests."""

@@ -28,6 +28,14 @@ def format_of(rows: Patterns) -> int:
     return EXACT_FORMAT if is_newer else TABLE_FORMAT
 
 
+def home_in(rows: Patterns, key: bytes) -> str | None:
+    """Return the home of a key: that of the first pattern that matches. A free pattern gives none."""
+    for pattern, home in rows:
+        if matcher(pattern)(key):
+            return home or None
+    return None
+
+
 def with_row(rows: Patterns, pattern: bytes, home: str) -> Patterns:
     """Return the rows in which a pattern has that home, or is `FREE`. A pattern that is there keeps its position.
 
@@ -46,7 +54,7 @@ def with_row(rows: Patterns, pattern: bytes, home: str) -> Patterns:
 
 
 def during_change(old: Patterns, new: Patterns) -> tuple[list[bytes], list[bytes]]:
-    """Return the patterns by which a site goes between two tables, in their order, and those of them that stay free.
+    """Return the patterns by which a site of 0.2.0 goes between two tables, and those of them that stay free.
 
     A key is free by the result only if it is free by both tables.
     """

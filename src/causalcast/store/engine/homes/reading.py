@@ -29,6 +29,7 @@ from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.engine.client import Wait
 from causalcast.store.engine.group import patience
 from causalcast.store.engine.homes.asking import RETRIED_SHARE
+from causalcast.store.engine.homes.changes import CHANGING
 from causalcast.store.engine.remote import calls
 from causalcast.store.errors import ReplyError, StaleReadError
 from causalcast.store.resp import NULL_ARRAY
@@ -122,7 +123,7 @@ class ExactReads:
         """Whether a request's outcome depends on what this site has applied of the exact home's entries."""
         directory = self._directory
         home = directory.exact_home
-        if entry.name == "exec" and any(directory.of(key_of(name)) == home for name in client.watched):
+        if entry.name == "exec" and any(directory.is_exact(key_of(name)) for name in client.watched):
             is_checked_by_leader = home and home in directory.written_homes(steps) and self._checks_versions(home)
             if not is_checked_by_leader:
                 return True
@@ -138,7 +139,7 @@ class ExactReads:
         if entry.name in _FUNCTION_CALLS or _sorts_by_other_keys(entry, args):
             return True
         if keys := entry.keys(args):
-            return any(self._directory.of(key) == self._directory.exact_home for key in keys)
+            return any(map(self._directory.is_exact, keys))
         return entry.name in _READ_WITHOUT_KEYS
 
     def require_fresh(self, entry: Command, args: Arguments) -> None:
@@ -171,8 +172,7 @@ class ExactReads:
         A site that lags or is cut off would call a full queue empty. So the command passes a barrier, and runs once
         more if one of its keys may serve it then.
         """
-        home = self._directory.exact_home
-        if home is None or client.is_last_attempt or all(self._directory.of(key) != home for key in block.keys):
+        if client.is_last_attempt or not any(map(self._directory.is_exact, block.keys)):
             return NULL_ARRAY
         client.is_last_attempt = True
 
@@ -216,7 +216,7 @@ class ExactReads:
         except TimeoutError:
             if self._next is asyncio.current_task():
                 self._next = None
-            if self._directory.changing:
+            if self._directory.exact_home == CHANGING:
                 return "the table of homes is changing, which needs every site; nothing was written"
             return f"an exact read needs a majority of {self._directory.exact_home}; nothing was written"
         return ""

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from causalcast.store.engine.homes.changes import CHANGING
 from causalcast.store.engine.homes.patterns import EVERY_KEY
 from causalcast.store.errors import ElsewhereError, ReplyError
 
@@ -46,7 +47,7 @@ class HomeRouter:
             raise ElsewhereError(EVERY_KEY, exact_home)
         for key in entry.keys(args):
             if (home := self._directory.of(key)) and not self._is_here(home):
-                raise ElsewhereError(key, home)
+                raise ElsewhereError(key, home, is_closed=home == CHANGING)
 
     def route(self, client: Client, steps: list[tuple[Command, Arguments]], met: str | None = None) -> Reply:
         """Return `None` if a command or transaction is to run here, and else the wait for its home. Raises
@@ -56,7 +57,7 @@ class HomeRouter:
         """
         homes = self._directory.written_homes(steps)
         if met:
-            homes.add(met)
+            homes = {CHANGING} if CHANGING in (met, *homes) else {met, *homes}
         if all(map(self._is_here, homes)):
             return None
         if len(homes) > 1:

@@ -134,7 +134,8 @@ class HomeServing:
             if request.home != self._name or is_outdated:
                 return
         else:
-            terms = directory.current.get(request.home)
+            # A log that a pending version has stopped may go on after all, so its requests must not be dropped.
+            terms = directory.logs.get(LogId(request.term[0], request.home))
             if not terms or not terms.leads:
                 return
             names_current_term = request.term == (terms.log.id.version, terms.log.promised)
@@ -150,15 +151,16 @@ class HomeServing:
         """Run a request, all or nothing, and add its answer to the batch.
 
         A request that comes after its last moment gets an answer without a reply, since its client may have given up.
+        So does one that was routed by other tables than this site has, since its keys may be closed or elsewhere.
         """
         (request, origin, tried) = waiting
         self._scripts.hurried = not tried
         try:
             with self._runner.atomic():
-                late = self._replica.now > request.not_after_ms
-                self._reply(
-                    ForwardAnswer(origin, request.number, None, None, []) if late else self.answer(request, origin)
-                )
+                if self._replica.now > request.not_after_ms or self._is_misrouted(request):
+                    self._reply(ForwardAnswer(origin, request.number, None, None, []))
+                else:
+                    self._reply(self.answer(request, origin))
         except ReplyError as error:
             self._reply(ForwardAnswer(origin, request.number, encode(error), None, []))
         except OverrunError as overrun:
@@ -171,6 +173,10 @@ class HomeServing:
             self._reply(ForwardAnswer(origin, request.number, encode(refusal), None, []))
         finally:
             self._scripts.hurried = False
+
+    def _is_misrouted(self, request: Forward) -> bool:
+        directory = self._directory
+        return request.term is not None and (request.view != directory.view or directory.is_closed(request.home))
 
     def _reply(self, answer: ForwardAnswer) -> None:
         """Add an answer to the batch.

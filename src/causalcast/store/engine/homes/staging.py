@@ -5,7 +5,7 @@ applies them once a majority has the entry, with the timestamp of the entry's ba
 nothing is concurrent with an entry, and one that is dropped leaves no trace.
 
 A successor's first entry moves the deadlines from its predecessor's clock to its own, if round trips have shown that
-these differ.
+these differ. So does the leader of a log that goes on, once a change of the table has given it patterns.
 """
 
 from __future__ import annotations
@@ -42,11 +42,11 @@ from causalcast.store.data.operations import (
 from causalcast.store.data.replication.replica import BATCH_BYTES
 from causalcast.store.data.types.values import Value
 from causalcast.store.engine.homes.clocks import HomeClocks
+from causalcast.store.engine.homes.contents import EntryContent, decode_content
 from causalcast.store.engine.homes.directory import is_staged
 from causalcast.store.engine.homes.library_homes import preset_advice
 from causalcast.store.engine.homes.versions import RecentWrites, load_version
 from causalcast.store.errors import AbortError, TooLargeError, shown
-from causalcast.store.patterns import matcher
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -76,31 +76,15 @@ class WaitingRequest(NamedTuple):
     """The request's scripts have passed a trial, so they may take long."""
 
 
-class _Content(msgspec.Struct, array_like=True):
-    """What an entry carries: the timestamp of its batch, its author's time of day, and the operations."""
-
-    origin: str
-    counter: int
-    clock: int
-    epoch: int
-    wall_ms: int
-    operations: msgspec.Raw
-    patterns: list[bytes] = []
-    """In the first entry of a term, the patterns of its home. A site that applies it may have a newer table already."""
-
-
 class _RollBack(Exception):  # noqa: N818 - no error
     """Raised to take back the writes of an entry that has been recorded."""
 
     pass
 
 
-_decode_content: Final = msgspec.msgpack.Decoder(_Content).decode
-
-
 def requested_operations(entry: HomeEntry) -> list[Operation]:
-    """Return the operations of the requests in an entry. The first entry of a term only moves deadlines."""
-    content = _decode_content(entry.content)
+    """Return the operations of the requests in an entry. An entry with `patterns` only moves deadlines."""
+    content = decode_content(entry.content)
     return [] if content.patterns else unpack_operations(content.operations)
 
 
@@ -155,7 +139,7 @@ class Staging:
         """Take a round trip to the site of that identity, which ends now. See `clocks`."""
         if not self._clocks.knows(origin):
             entries = (staged.entry for terms in self._directory.logs.values() for staged in terms.log.staged.values())
-            authors = [_decode_content(each.content).origin for each in entries]
+            authors = [decode_content(each.content).origin for each in entries]
             self._clocks.forget_all_but([*self._sites.others(), *authors])
         if self._clocks.measure(origin, sent_ms, their_ms) and self._directory.table:
             self._clocks.save()
@@ -166,7 +150,9 @@ class Staging:
         if (version := load_version(seen)) is None:
             return db.digest(name) != seen
         terms = self._directory.current.get(self.home or "")
-        if terms is None or terms.log.id != version.log or db.phase(name) != version.phase:
+        if terms is None or terms.log.id != version.log or self._directory.view != version.view:
+            return True
+        if db.phase(name) != version.phase:
             return True
         if self._flushed_now or name in self._written_now:
             return True
@@ -174,19 +160,25 @@ class Staging:
 
     # Making
 
+    def has_foreign_deadlines(self, home: str) -> bool:
+        """Return whether some pattern of a home is not yet known to have its deadlines by this site's clock."""
+        identity = self._replica.identity
+        return any(self._clocks.master_of(pattern) != identity for pattern in self._directory.open_patterns(home))
+
     def begin(self, terms: HomeTerms) -> None:
-        """Send the first entry of this site's term.
+        """Send the entry by which this site takes up a home's patterns, which is also the first of its term.
 
         It follows the highest entry here, whether that is decided or not.
         """
         self._writer.make_way()
+        patterns = self._directory.open_patterns(terms.log.id.home)
         if terms.single:
-            self._move_deadlines(terms.log.id.home, None)
-            terms.append(self._content(terms, self._replica.mark()))
+            self._move_deadlines(patterns, None)
+            terms.append(self._content(self._replica.mark(), patterns))
             return
         chain = terms.chain(terms.highest)
-        with self._entry(terms, chain):
-            self._move_deadlines(terms.log.id.home, _decode_content(chain[-1].content).origin if chain else None)
+        with self._entry(terms, chain, patterns):
+            self._move_deadlines(patterns, decode_content(chain[-1].content).origin if chain else None)
 
     def append(
         self, terms: HomeTerms, inbox: Inbox, run: Callable[[WaitingRequest], object], make_room: Callable[[], None]
@@ -194,20 +186,22 @@ class Staging:
         """Send an entry with as much of an inbox as fits. `make_room` may evict keys, and `run` runs one request."""
         batch = self._replica.batch
         self._writer.make_way()
-        with self._entry(terms, []):
+        with self._entry(terms, [], []):
             mark = self._replica.mark()
             make_room()
             self.require_own(mark)
             full = len(batch) + BATCH_BYTES // 2
             while inbox.expired and len(batch) < full:
                 name, _ = inbox.expired.popitem()
+                if not self._owns(name):  # the table has changed meanwhile
+                    continue
                 self._databases.of(name).remove_expired(key_of(name))
                 self._databases.of(name).remove_expired_fields(key_of(name), self._replica.now, STEP_ELEMENTS)
             while inbox.requests and len(batch) < full + BATCH_BYTES // 4:
                 run(inbox.requests.popleft())
 
     @contextlib.contextmanager
-    def _entry(self, terms: HomeTerms, ancestors: list[HomeEntry]) -> Iterator[None]:
+    def _entry(self, terms: HomeTerms, ancestors: list[HomeEntry], patterns: list[bytes]) -> Iterator[None]:
         """Return a block whose operations are sent as an entry instead of taking effect.
 
         The block sees the effects of the undecided `ancestors`, which are rolled back with it.
@@ -219,14 +213,14 @@ class Staging:
         try:
             with contextlib.suppress(_RollBack), self._atomic():
                 for entry in ancestors:
-                    self._write(_decode_content(entry.content))
+                    self._write(decode_content(entry.content))
                 replica.emit(_RESERVE)
                 mark = replica.mark()
                 yield
                 with contextlib.suppress(TooLargeError):
                     for at in range(waiting, len(delayed)):
                         replica.emit(delayed[at][1])
-                content = self._content(terms, mark)
+                content = self._content(mark, patterns)
                 raise _RollBack
         finally:
             self.home = None
@@ -234,13 +228,12 @@ class Staging:
             self._flushed_now = False
         terms.append(content)
 
-    def _content(self, terms: HomeTerms, mark: tuple[int, int]) -> bytes:
+    def _content(self, mark: tuple[int, int], patterns: list[bytes]) -> bytes:
         """Return the content of an entry with the operations behind `mark` in the open batch."""
         replica = self._replica
         batch = self._replica.begin()
         timestamp = batch.origin, batch.counter, batch.clock, batch.epoch
-        patterns = [each for each, home in self._directory.patterns if home == terms.log.id.home and not terms.leads]
-        return msgspec.msgpack.encode(_Content(*timestamp, replica.now, msgspec.Raw(replica.since(mark)), patterns))
+        return msgspec.msgpack.encode(EntryContent(*timestamp, replica.now, msgspec.Raw(replica.since(mark)), patterns))
 
     def require_own(self, mark: tuple[int, int]) -> None:
         """Raise `AbortError` if an entry is being made, and another home's key or an ordinary one was written.
@@ -290,8 +283,8 @@ class Staging:
             self._replica.emit(ScriptChange(source))
         return self.is_exact
 
-    def _move_deadlines(self, home: str, master: str | None) -> None:
-        """Make the time to go of a home's keys at least what it was by the clock of their last home.
+    def _move_deadlines(self, patterns: list[bytes], master: str | None) -> None:
+        """Make the time to go of the keys of `patterns` at least what it was by the clock of their last home.
 
         So a lock does not end early when its home moves. `master` is the author of the last undecided entry, if there
         is one.
@@ -300,11 +293,10 @@ class Staging:
         clocks = self._clocks
         nearest: list[tuple[int, Name, int, tuple[bytes, ...]]] = []
         """Deadline, key, the difference of the clocks, and the field if it is that of one."""
-        patterns = [pattern for pattern, _ in self._directory.patterns]
         by_origin: dict[str, set[bytes]] = {}
-        for pattern, listed in self._directory.patterns:
+        for pattern in patterns:
             origin = master or clocks.master_of(pattern)
-            if listed == home and origin and origin != replica.identity:
+            if origin and origin != replica.identity:
                 by_origin.setdefault(origin, set()).add(pattern)
         for origin, own in by_origin.items():
             lead = clocks.lead(origin)
@@ -313,7 +305,7 @@ class Staging:
             far = masters_now + DRIFT * abs(lead)
             for db in self._databases[:DATABASES] if lead else ():
                 for at, name, field in _deadlines_between(db, passed, far):
-                    if next((each for each in patterns if matcher(each)(key_of(name))), None) in own:
+                    if self._directory.pattern_of(key_of(name)) in own:
                         nearest.append((at, name, lead, field))
         if len(nearest) > MAX_MOVED_DEADLINES:
             logger.warning("of %d deadlines, only the nearest are moved to the clock of %s", len(nearest), self._name)
@@ -341,7 +333,7 @@ class Staging:
         self, entry: HomeEntry, change_scripts: Callable[[ScriptChange], None]
     ) -> tuple[int, list[ForwardAnswer]]:
         """Apply a decided entry; returns its author's time, and the answers for this site."""
-        content = _decode_content(entry.content)
+        content = decode_content(entry.content)
         answers = []
         names = []
         flushed = []
@@ -371,7 +363,7 @@ class Staging:
             self._recent[entry.log] = RecentWrites(entry.parent)
         return self._recent[entry.log]
 
-    def _write(self, content: _Content) -> list[Operation]:
+    def _write(self, content: EntryContent) -> list[Operation]:
         """Apply the writes of an entry to the key space, and return all its operations."""
         keyspace = self._replica.keyspace
         operations = unpack_operations(content.operations)

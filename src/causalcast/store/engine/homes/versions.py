@@ -29,6 +29,8 @@ class KeyVersion(msgspec.Struct, array_like=True):
     applied: Position
     phase: int
     """The key's `Database.phase`. A key can expire without a write."""
+    view: int
+    """The site's `TableHistory.view`. Under another, the key may have been written outside the log."""
 
     def dump(self) -> bytes:
         """Return the form in which the version travels."""

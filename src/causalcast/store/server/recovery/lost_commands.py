@@ -67,7 +67,13 @@ def _shown(operations: list[Operation]) -> Iterator[tuple[int | None, Iterable[A
             case ops.Publish() | ops.Forward() | ops.ForwardAnswer() | ops.ScriptChange():
                 pass  # messages and scripts are not stored, and the writes of a request are operations of their own
             case (
-                ops.SiteProbe() | ops.Echo() | ops.EntryVote() | ops.Fence() | ops.HomeSuspicion() | ops.HandoverOffer()
+                ops.SiteProbe()
+                | ops.Echo()
+                | ops.TableVote()
+                | ops.EntryVote()
+                | ops.Fence()
+                | ops.HomeSuspicion()
+                | ops.HandoverOffer()
             ):
                 pass  # no client has asked for these
             case _:
