@@ -1,6 +1,6 @@
 """The audit of a queue: its cost on DuckDB beside plain queries, and how it grows on Spark.
 
-    python -m benchmarks.bench_queues [--only local|engines|monitor|spark] [--sizes EVENTS,...]
+    python -m benchmarks.bench_queues [--only local|engines|spark] [--sizes EVENTS,...]
 
 On Spark, a standalone cluster runs the executors, so that the driver's memory is the driver's alone: the peak resident
 size of its Python process plus that of its JVM. CPU time is that of the driver, the executors and their Python workers.
@@ -9,9 +9,7 @@ size of its Python process plus that of its JVM. CPU time is that of the driver,
 from __future__ import annotations
 
 import argparse
-import contextlib
 import json
-import os
 import resource
 import subprocess
 import sys
@@ -23,10 +21,10 @@ from typing import TYPE_CHECKING, Any, Final
 import duckdb
 
 from benchmarks.audit_blocks import peak_mib
-from benchmarks.queue_logs import MAPPING, PLAIN_QUERIES, lost_among, write_logs
+from benchmarks.queue_logs import MAPPING, PLAIN_QUERIES, descendants_cpu, lost_among, write_logs
 from benchmarks.report import Case, write
 from benchmarks.spark_cluster import cluster
-from causalcast.audit import monitor_queue, run_audit
+from causalcast.audit import run_audit
 from causalcast.audit.engine.session import spark_session
 from harness.processes import SyncChild
 
@@ -37,8 +35,6 @@ MILLION: Final = 1_000_000
 SIZES: Final = (5 * MILLION, 50 * MILLION)
 SMALL: Final = 5_000
 SMALL_ROUNDS: Final = 5
-MONITORED_FILES: Final = 12
-LINES_IN_A_FILE: Final = 40_000
 _AS_A_BROADCAST: Final = {
     "fields": {"process": ["grp", "process"], "event": "kind", "id": "id", "topic": "topic", "time": "time"},
     "events": {"broadcast": "publish", "deliver": "handle"},
@@ -91,21 +87,6 @@ def check(counts: dict[str, int], events: int) -> None:
         raise SystemExit(f"{lost_among(events)} messages were lost, and the audit found {counts}")
 
 
-def descendants_cpu() -> float:
-    """Return the CPU seconds so far of this process and of all below it, ended ones included."""
-    parents: dict[int, int] = {}
-    ticks: dict[int, int] = {}
-    for path in Path("/proc").glob("[0-9]*/stat"):
-        with contextlib.suppress(OSError):
-            fields = path.read_text().rpartition(")")[2].split()
-            parents[int(path.parent.name)] = int(fields[1])
-            ticks[int(path.parent.name)] = sum(map(int, fields[11:15]))
-    family = {os.getpid()}
-    while more := {pid for pid, parent in parents.items() if parent in family} - family:
-        family |= more
-    return sum(ticks[pid] for pid in family) / os.sysconf("SC_CLK_TCK")
-
-
 def against_the_local_engine(logs: Path, events: int) -> Case:
     """Compare the audit in Spark's local mode, with the start of its JVM, to that on the local engine."""
     write_logs(logs, events)
@@ -118,32 +99,6 @@ def against_the_local_engine(logs: Path, events: int) -> Case:
         seconds = descendants_cpu() - before
     figures = {"cpu_seconds": seconds, "peer_cpu_seconds": local, "ratio_to_peer": seconds / local, "jobs": jobs}
     return Case(f"{events / MILLION:g} M events on Spark, beside the local engine", figures)
-
-
-def monitor_cases(folder: Path) -> Iterator[Case]:
-    """Feed the monitor one file of JSON lines for each micro-batch. The first two files warm Spark up."""
-    events = MONITORED_FILES * LINES_IN_A_FILE
-    write_logs(folder / "all", events, form="json")
-    lines = [line for file in sorted(folder.glob("all/*")) for line in file.read_bytes().splitlines(keepends=True)]
-    with spark_session(None) as session:
-        session.conf.set("spark.sql.shuffle.partitions", 2)
-        for order in ("none", "key"):
-            (logs := folder / order).mkdir()
-            mapping = MAPPING | {"promise": {"order": order, "groups": ["mail", "pay"]}}
-            findings = monitor_queue(session.readStream.text(str(logs)), mapping, grace=7)
-            query = findings.writeStream.start(f"{logs}-found", "json", checkpointLocation=f"{logs}-checkpoint")
-            spent = []
-            for number in range(MONITORED_FILES):
-                (folder / "next").write_bytes(b"".join(lines[number * LINES_IN_A_FILE :][:LINES_IN_A_FILE]))
-                (folder / "next").rename(logs / f"{number}.log")
-                query.processAllAvailable()
-                spent.append(descendants_cpu())
-            query.stop()
-            lost = session.read.json(f"{logs}-found").where("kind = 'lost'").count()
-            if lost < lost_among(events) - 3:  # those at both ends are not judged
-                raise SystemExit(f"{lost_among(events)} messages were lost, and the monitor found {lost}")
-            rate = (MONITORED_FILES - 2) * LINES_IN_A_FILE / (spent[-1] - spent[1])
-            yield Case(f"order: {order}", {"events_per_cpu_second": rate})
 
 
 def drive(logs: str, events: int, master: str) -> None:
@@ -179,7 +134,7 @@ def spark_cases(folder: Path, sizes: list[int]) -> Iterator[Case]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", choices=["local", "engines", "monitor", "spark"])
+    parser.add_argument("--only", choices=["local", "engines", "spark"])
     parser.add_argument("--sizes", type=lambda text: list(map(int, text.split(","))), default=list(SIZES))
     parser.add_argument("--drive", nargs=3, help=argparse.SUPPRESS)
     given = parser.parse_args()
@@ -193,8 +148,6 @@ def main() -> None:
             write("queues", [*cases, against_a_broadcast(folder / "small")])
         if given.only in (None, "engines"):
             write("queues_on_both_engines", [against_the_local_engine(folder / "engines", 3 * MILLION)])
-        if given.only in (None, "monitor"):
-            write("queue_monitor", list(monitor_cases(folder / "monitor")))
         if given.only in (None, "spark"):
             write("queues_on_spark", list(spark_cases(folder, given.sizes)))
 

@@ -42,10 +42,14 @@ def worker(sock: socket, authenticated: bool) -> int:
     """Serve one connection as PySpark does; return whether the process has to end."""
     if not authenticated:
         _load()
+    modules = len(sys.modules)
     try:
         code: int = _worker(sock, authenticated)
     except ConnectionError:
         return 1
+    if len(sys.modules) > modules:  # the monitor's tasks import pandas, whose objects would slow every collection
+        gc.collect()
+        gc.freeze()
     return code
 
 

@@ -1,8 +1,8 @@
 """The monitor as a query of Structured Streaming. Spark reads the lines, shuffles the arrivals and keeps the windows.
 
-Spark's watermark plays no part in any verdict. It runs on the time of the micro-batches, a day behind, so that no row
-is ever late. It serves only to have Spark make one step without rows after the last step with rows, which tells the
-windows that the source was read to its end.
+Spark's watermark plays no part in any verdict. A stream from Kafka has one, on the time of the micro-batches and a day
+behind, so that no row is ever late. It serves only to have Spark make one step without rows after the last step with
+rows, which tells the windows that each partition was read to its end.
 """
 
 from __future__ import annotations
@@ -97,13 +97,14 @@ def cases_and_status(lines: DataFrame, mapping: LogMapping, terms: MonitorTerms,
     arrivals = log_rows(lines, mapping, *stored).mapInArrow(
         partial(_read, mapping, terms), "bucket int, arrival binary"
     )
-    if not timers:
+    timeout = "ProcessingTimeTimeout" if timers else "NoTimeout"
+    if stored and not timers:
         arrivals = arrivals.selectExpr("*", "current_timestamp() AS step").withWatermark("step", "1 day")
+        timeout = "EventTimeTimeout"
 
     def judge(key: tuple[int], blocks: Iterable[Any], state: Any) -> Iterator[Any]:
-        return _judge(terms, timers, int(key[0]), blocks, state)
+        return _judge(terms, timeout, int(key[0]), blocks, state)
 
-    timeout = "ProcessingTimeTimeout" if timers else "EventTimeTimeout"
     step: Any = judge
     cases = arrivals.groupBy("bucket").applyInPandasWithState(step, "json string", "window binary", "append", timeout)
     return cases.select(from_json("json", from_arrow_schema(CASES)).alias("row")).select("row.*")
@@ -148,7 +149,7 @@ def _as_batch(maker: ArrivalMaker) -> pa.RecordBatch:
     return pa.record_batch({"bucket": pa.array(range(len(arrivals)), pa.int32()), "arrival": arrivals})
 
 
-def _judge(terms: MonitorTerms, timers: bool, bucket: int, blocks: Iterable[Any], state: Any) -> Iterator[Any]:
+def _judge(terms: MonitorTerms, timeout: str, bucket: int, blocks: Iterable[Any], state: Any) -> Iterator[Any]:
     """Make one step of a bucket's window, and yield its cases as JSON in data frames of pandas."""
     import pandas as pd  # noqa: PLC0415 - only Spark needs it
 
@@ -162,9 +163,9 @@ def _judge(terms: MonitorTerms, timers: bool, bucket: int, blocks: Iterable[Any]
     cases += window.step(bucket, arrivals, now, terms)
     cases.append(notice(STATUS, msgspec.json.encode(window.status(bucket)).decode(), now))
     state.update((window.saved(),))
-    if timers:
+    if timeout == "ProcessingTimeTimeout":
         state.setTimeoutDuration(1)
-    elif arrivals:
+    elif timeout == "EventTimeTimeout" and arrivals:
         state.setTimeoutTimestamp(state.getCurrentWatermarkMs() + 1)
     for first in range(0, len(cases), _CASES_AT_ONCE):
         yield pd.DataFrame({"json": [msgspec.json.encode(case).decode() for case in cases[first:][:_CASES_AT_ONCE]]})

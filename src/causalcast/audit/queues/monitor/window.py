@@ -143,6 +143,7 @@ class _Step:
         self._frontiers = {group: frontier for group, frontier in window.frontiers if group is not None}
         self._published_until = window.progress.frontier(None)
         self._furthest = max(self._frontiers.values(), default=0)
+        self._lines = 0
 
     def run(self, new: pa.Table, quiet_groups: Sequence[str]) -> list[Case]:
         """Judge what is due, put the rest back into the window, and return the findings."""
@@ -167,11 +168,16 @@ class _Step:
         """Define `held` with the new lines, and the small tables. A new line wakes the remembered lines of its id."""
         database = self._database
         database.put("new", new)
-        database.put("old", self._stored("held", _HELD))
+        old = self._stored("held", _HELD)
+        database.put("old", old)
+        self._lines = len(new) + len(old)
         database.view(
             "every", "SELECT *, false AS is_new FROM old UNION ALL SELECT *, NULL, false, false, false, true FROM new"
         )
-        database.keep("named", checks.named("every") if self._terms.checks.has_offsets else "FROM every")
+        if self._terms.checks.has_offsets:
+            database.keep("named", checks.named("every"))
+        else:
+            database.view("named", "FROM every")
         database.view(
             "held",
             """
@@ -235,11 +241,12 @@ class _Step:
     def _forced_until(self) -> int:
         """Return the time up to which lines must go for the rest to be within `MOST_WAITING`, or -1."""
         # A line without a group may come to be held once for each group.
-        copies = f"CASE WHEN coalesce(grp, owed_to) IS NULL THEN {max(len(self._frontiers), 1)} ELSE 1 END"
-        if self._database.value(f"SELECT coalesce(sum({copies}), 0) FROM held WHERE NOT is_judged") <= MOST_WAITING:
+        most_copies = max(len(self._frontiers), 1)
+        if self._lines * most_copies <= MOST_WAITING:
             return -1
+        copies = f"CASE WHEN coalesce(grp, owed_to) IS NULL THEN {most_copies} ELSE 1 END"
         until: int = self._database.value(f"""
-            SELECT max(micros) FROM (
+            SELECT coalesce(max(micros), -1) FROM (
                 SELECT micros, sum({copies}) OVER (ORDER BY micros DESC) AS newer FROM held WHERE NOT is_judged
             ) WHERE newer > {MOST_WAITING}
         """)
