@@ -281,6 +281,52 @@ class LoggedPeriod:
 
 
 @dataclass(frozen=True, slots=True)
+class OwnLine:
+    """A line of a pod's log, whether or not the mapping knows it."""
+
+    file: str
+    line: int
+    text: str
+    is_later: bool
+    """Whether the line follows the pod's last event up to the moment of its scene."""
+
+
+@dataclass(frozen=True, slots=True)
+class QueueScene:
+    """An incident or a doubt about a log, with the times of its first and last message, or 0 without times."""
+
+    sentence: str
+    group: str
+    first_ns: int
+    last_ns: int
+    process: str | None
+    """The pod to look at, if the logs single one out. `lines` are its own around the time `moment_ns`."""
+    moment_ns: int
+    lines: tuple[OwnLine, ...] = ()
+    """They are read only for a page, and only from text files."""
+
+
+@dataclass(frozen=True, slots=True)
+class PodLife:
+    """The times of a consumer's first and last event."""
+
+    process: str
+    first_ns: int
+    last_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class GroupFlow:
+    """A group's messages over time, and the first of its `pod_count` pods."""
+
+    group: str
+    messages: TimeSeries
+    """The columns `published`, and `handled` for those of them that were ever acknowledged or dead-lettered."""
+    pods: tuple[PodLife, ...]
+    pod_count: int
+
+
+@dataclass(frozen=True, slots=True)
 class QueueReport:
     """The part of a result that only the audit of a queue has."""
 
@@ -305,6 +351,9 @@ class QueueReport:
     incidents: tuple[str, ...] = ()
     """A sentence on each of the largest groups of like findings."""
     logs: tuple[LoggedPeriod, ...] = ()
+    scenes: tuple[QueueScene, ...] = ()
+    """Where and when each incident was, and each doubt about a stretch of time."""
+    flows: tuple[GroupFlow, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,8 +41,8 @@ def orders(number: int = 300, *, lost=(), slow: dict | None = None, clock: float
         (orders(lost=range(200, 300)), mapping(grace=None), "100 messages of billing since 22:16:40 are unfinished"),
         (orders(lost=range(100, 150), clock=-7200), mapping(grace=5), r"the clock of the log of billing-0 .* is -2 h"),
         (orders(clock=7200), mapping(grace=5), r"is \+2 h"),
-        (orders(lost=range(1, 99, 2)), mapping(grace=None), "until 22:14:59, where the log of billing-1 .* begins"),
-        (orders(lost=range(201, 300, 2)), mapping(grace=None), "since 22:16:39, where the log of billing-1 .* ends"),
+        (orders(lost=range(1, 99, 2)), mapping(grace=None), "until 22:14:59, where .* the log of billing-1 .* begin"),
+        (orders(lost=range(201, 300, 2)), mapping(grace=None), "since 22:16:39, where .* the log of billing-1 .* end"),
         (orders()[:120] + orders()[100:], mapping(), "lines are repeated with their times, as at rows:122"),
     ],
 )
@@ -76,6 +76,16 @@ def test_one_slow_message_hides_no_loss_and_the_incident_names_what_the_losses_s
     )
 
 
+def test_a_log_that_ends_well_before_the_losses_begin_is_not_blamed_for_them() -> None:
+    logs = orders(600, lost=range(151, 600, 4))
+    for each in logs[:160]:
+        each["process"] = each["process"].replace("billing-0", "billing-old")
+
+    result = run_audit(logs, mapping=mapping(grace=None))
+
+    assert (result.verdict, result.queue.undecided_counts) == ("fail", {})
+
+
 def test_a_message_that_is_handled_or_still_retried_after_the_grace_is_overdue() -> None:
     retries = story(*(f"{n} billing-0 retried m20" for n in range(21, 300, 3)))
     logs = sorted(orders(lost=[20], slow={10: 50, 30: 5}) + retries, key=lambda each: each["time"])
@@ -100,22 +110,43 @@ def test_an_unrelated_line_removes_no_finding(grace: float | None, unrelated: st
     )
 
 
-@pytest.mark.parametrize("seed", range(examples(gate=1, full=20)))
+def unrelated_rows(run: queue_runs.PlantedRun, chance: random.Random) -> list[dict]:
+    """Return lines of other topics and groups: within the run, long before it, and in bulk for weeks after it."""
+    first, last = (run.logs["time"][at].as_py() for at in (0, -1))
+    times = [chance.randrange(first, last), first - 10**11, *(last + n * 10**7 for n in range(chance.choice([1, 300])))]
+    rows = [{"process": "shop", "event": "published", "topic": "unread", "id": "x", "time": times[0]}]
+    for number, time in enumerate(times):
+        message = {"topic": "reports", "id": f"r{number}"}
+        rows.append(message | {"process": "cron", "event": "published", "time": time})
+        rows.append(message | {"process": "pdf", "group": "pdf", "event": "acknowledged", "time": time + 60_000})
+    return [*rows, {"process": "billing-0", "event": "heartbeat", "time": last + 10**9}]
+
+
+@pytest.mark.parametrize("repetition", range(examples(gate=1, full=20)))
 @pytest.mark.parametrize("fault", [None, *queue_runs.FAULTS])
-def test_a_simulated_run_passes_only_if_healthy_however_it_is_split_into_files(tmp_path: Path, seed, fault) -> None:
-    run = queue_runs.simulate(seed, fault)
+def test_a_simulated_run_passes_only_if_healthy_and_neither_its_files_nor_unrelated_lines_change_that(
+    tmp_path: Path, repetition: int, fault: str | None
+) -> None:
+    chance = random.Random(f"{repetition} {fault}")
+    run = queue_runs.simulate(chance.randrange(10**6), fault, groups=chance.randint(1, 2))
+    is_shared = chance.random() < 0.3
     files = {}
-    chance = random.Random(seed)
     for row in run.logs.to_pylist():
-        files.setdefault(row["process"], [[]])[-1].append(row)
+        parts = files.setdefault("all" if is_shared else row["process"], [[]])
+        parts[-1].append(row)
         if chance.random() < 0.003:
-            files[row["process"]].append([])
+            parts.append([])
     for process, parts in files.items():
         for number, rows in enumerate(filter(None, parts)):
             write(tmp_path / f"{process}-{number}.log", rows)
 
-    whole = run_audit(run.logs, mapping=queue_runs.MAPPING)
+    whole = run_audit(run.logs.to_pylist(), mapping=queue_runs.MAPPING)
     split = run_audit(tmp_path, mapping=queue_runs.MAPPING)
+    more = run_audit(run.logs.to_pylist() + unrelated_rows(run, chance), mapping=queue_runs.MAPPING)
 
     assert (whole.verdict == "pass") == (fault is None)
-    assert (split.verdict, split.counts, split.queue.incidents) == (whole.verdict, whole.counts, whole.queue.incidents)
+    assert (split.queue.incidents, split.queue.flows) == (whole.queue.incidents, whole.queue.flows)
+    for other in (split, more):
+        assert (other.verdict, other.counts) == (whole.verdict, whole.counts)
+        assert [each.message for each in other.lost] == [each.message for each in whole.lost]
+    assert more.queue.doubts == whole.queue.doubts

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import shutil
 from functools import cache
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -12,12 +14,12 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
 from causalcast.audit.report import render_report
+from tests.audit.local import run_audit
 from tests.audit.results import FAIL, PASS, RESULTS
 from tests.browser import chromium
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
     from selenium.webdriver import Chrome
     from selenium.webdriver.remote.webelement import WebElement
@@ -277,3 +279,40 @@ def test_a_chart_tells_a_pointer_what_a_slice_holds(reader: Reader) -> None:
     assert told == "from 0: median 3 ms, 99 % 9 ms"
     assert reader.one(".chart").get_attribute("aria-label").startswith("Latency over time: median from 3 ms")
     assert FAIL.timeline is None
+
+
+@pytest.mark.parametrize(("dark", "width"), [(False, 1280), (True, 380)])
+def test_an_incident_of_a_queue_is_marked_on_its_chart_above_the_last_words_of_its_pod(
+    reader: Reader, tmp_path: Path, dark: bool, width: int
+) -> None:
+    example = Path(__file__).parents[3] / "examples" / "audit" / "incident"
+    logs = shutil.copytree(example / "logs", tmp_path / "logs")
+    hostile = "<img src=x onerror=alert(1)>\x1b[2J"
+    with (logs / "billing-2.log").open("a") as log:
+        log.write(f"{hostile}\n")
+    (logs / "billing-1.log").rename(logs / "<b>&pod.log")
+    result = run_audit(logs, mapping=example / "mapping.toml", out=tmp_path / "out", report=True)
+    shutil.copy(tmp_path / "out" / "report.html", reader.path)
+
+    reader.look(dark=dark, width=width)
+
+    def boxes(selector: str) -> list[dict]:
+        return reader.script(f"return [...document.querySelectorAll('{selector}')].map(e => e.getBoundingClientRect())")
+
+    def texts(selector: str) -> list[str]:
+        return reader.script(f"return [...document.querySelectorAll('{selector}')].map(e => e.textContent)")
+
+    assert reader.one("header .sentence").text == result.queue.incidents[0]
+    assert texts(".flow .time") == [f"09:{minute:02d}:00" for minute in range(7, 13)]
+    assert [text.partition(":")[0] for text in texts(".flow .life")] == ["billing-0", "<b>&pod", "billing-2"]
+    (incident,) = boxes(".flow .incident")
+    ticks = [box["left"] + box["width"] / 2 for box in boxes(".flow .time")]
+    assert ticks[2] < boxes(".flow .life")[2]["right"] < incident["left"] < ticks[3] < incident["right"] < ticks[4]
+    assert boxes(".flow .unhandled")[0]["height"] > 10
+    later = texts(".own .later td")
+    assert "OutOfMemoryError" in later[1]
+    assert later[-1].startswith("<img src=x onerror=alert(1)>")
+    assert reader.one(".own .later").is_displayed()
+    assert reader.script("return document.documentElement.scrollWidth") <= width
+    assert reader.script(CONTRASTS)[0][0] >= 4.5
+    assert (reader.console, reader.requests) == ([], {reader.path.as_uri()})

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from causalcast.audit.queues.reading import LocatedPiece
     from causalcast.audit.queues.topic import TopicSnapshot
 
+STRAY: Final = 0.01
+"""The share of the lines at each end of the logs whose times do not decide how time is sliced."""
 _PIECES: Final = pa.schema([("piece", pa.int64()), ("file", pa.int32()), ("lines_before", pa.int64())])
 
 
@@ -66,10 +68,9 @@ def judge(
 ) -> tuple[LogExtent, list[LogDoubt]]:
     """Run all checks. `buckets` has the rows that were read, and afterwards all cases.
 
-    The database must have `writers` and `readers`. It gets `totals`, `lag`, `limits`, `case_counts`, `first_cases` and
-    `first_losses`.
+    The database must have the sums of `stages.read`. It gets `totals`, `lag`, `limits` and the later stages' sums.
     """
-    extent = _measure(database, places.date_shift)
+    extent, scales = _measure(database, places.date_shift)
     files, pieces = _files_and_pieces(places.pieces, topic)
     line = "line + lines_before" if places.has_lines else "CASE WHEN piece < 0 THEN line ELSE 0 END"
     if backward := [each.receipt.piece for each in places.pieces if each.receipt.file in places.newest_first]:
@@ -92,7 +93,9 @@ def judge(
     subscriptions = _subscriptions(database, buckets, plan)
     database.put("subscriptions", subscriptions)
     routes = RowBlock("routes", checks.stated_routes(terms.promise))
-    plan = replace(plan, tables=(*plan.tables, RowBlock("subscriptions", subscriptions), routes))
+    plan = replace(
+        plan, tables=(*plan.tables, RowBlock("subscriptions", subscriptions), routes, RowBlock("scales", scales))
+    )
     put_blocks(database, buckets.run("Checking the messages", partial(stages.deliver, plan)))
 
     edges = find_edges(database, terms, extent, grace)
@@ -105,13 +108,40 @@ def judge(
     return extent, edges.doubts
 
 
-def _measure(database: SqlDatabase, date_shift: int) -> LogExtent:
+def _measure(database: SqlDatabase, date_shift: int) -> tuple[LogExtent, pa.Table]:
+    """Return the extent of the logs, and the table `scales` with the first of each group's periods and their width."""
+    times = ", ".join(f"{dated(name, date_shift)} AS {name}" for name in ("earliest", "latest"))
+    database.keep(
+        "minutes",
+        f"""
+        SELECT * REPLACE ({times}) FROM (
+            SELECT grp, sum(events) AS events, min(earliest) AS earliest, max(latest) AS latest FROM rhythm
+            GROUP BY grp, minute
+        )
+        """,
+    )
     (row,) = database.rows(f"""
-        SELECT coalesce(sum(events), 0) AS events, coalesce(min({dated("earliest", date_shift)}), 0) AS "first",
-            coalesce(max({dated("latest", date_shift)}), 0) AS "last"
-        FROM writers
+        WITH bulk AS ({_bulk("(SELECT * REPLACE ('' AS grp) FROM minutes)")})
+        SELECT (SELECT coalesce(sum(events), 0) FROM writers) AS events,
+            coalesce(min(earliest), 0) AS "first", coalesce(max(latest), 0) AS "last",
+            coalesce(min(CASE WHEN latest >= since - length THEN earliest END), 0) AS usual_first,
+            coalesce(max(CASE WHEN earliest <= since + 2 * length THEN latest END), 0) AS usual_last
+        FROM minutes, bulk
     """)
-    return LogExtent(**row)
+    scales = f"SELECT grp, since, length // {stages.PERIODS} + 1 AS width FROM ({_bulk('minutes')})"
+    return LogExtent(**row), database.table(scales)
+
+
+def _bulk(minutes: str) -> str:
+    """Return the query of the time in which each group has all its lines but the share `STRAY` at either end."""
+    return f"""
+        SELECT grp, min(earliest) AS since, max(latest) - min(earliest) AS length FROM (
+            FROM {minutes} QUALIFY least(
+                sum(events) OVER (PARTITION BY grp ORDER BY earliest),
+                sum(events) OVER (PARTITION BY grp ORDER BY earliest DESC)
+            ) > {STRAY} * sum(events) OVER (PARTITION BY grp)
+        ) GROUP BY grp
+    """
 
 
 def _files_and_pieces(pieces: Sequence[LocatedPiece], topic: TopicSnapshot | None) -> tuple[RowBlock, RowBlock]:
@@ -176,7 +206,7 @@ _TOTALS: Final = """
 def _lag(extent: LogExtent) -> str:
     """Return the time from a message's first line to its handling, by group and by the time of that first line."""
     return f"""
-        SELECT grp AS "group", {extent.first} + nth * {extent.lag_width} AS micros,
+        SELECT grp AS "group", {extent.usual_first} + nth * {extent.lag_width} AS micros,
             CAST(sum(messages) AS BIGINT) AS handled, sum(all_lag) / sum(messages) / 1000 AS mean_ms,
             CAST(max(most_lag) AS DOUBLE) / 1000 AS max_ms
         FROM lags GROUP BY grp, nth

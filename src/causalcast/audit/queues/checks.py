@@ -91,6 +91,8 @@ CASES: Final = pa.schema(
     ]
 )
 """The columns of a case. `docs/audit/queues.md` says what they mean."""
+POSITION: Final = "(partition_id, log_offset)"
+"""The further columns of a case, by which incidents are told."""
 REPORTED: Final = ("violated", "undecided")
 """The statuses of the cases that a user gets as findings."""
 IS_REPORTED: Final = f"status IN {REPORTED}"
@@ -347,6 +349,7 @@ def of_messages(terms: CheckTerms, *, has_grace: bool) -> str:
         kind="kind",
         status=status,
         partition="partition_id",
+        offset="log_offset",
         reason="CASE WHEN kind = 'lost' THEN coalesce(edge, fate) END",
         key="message_key",
         message="id",
@@ -551,7 +554,7 @@ def _agreement(terms: CheckTerms) -> str:
 
 def _is_one_line(first: str, second: str) -> str:
     """Return the condition that two moments are one line, as for the messages of a batch."""
-    return f"({first}.line > 0 AND {first}.file = {second}.file AND {_is_tied(first, second)})"
+    return f"({first}.line <> 0 AND {first}.file = {second}.file AND {_is_tied(first, second)})"
 
 
 def _precedes(terms: CheckTerms, first: str, second: str) -> str:
@@ -642,6 +645,7 @@ def of_gaps(terms: CheckTerms, pairs: str, *, has_grace: bool) -> str:
         partition="earlier.partition_id",
         message=f"{partition} || CAST(earlier.ordinal + 1 AS VARCHAR)",
         other=f"{partition} || CAST(later.ordinal - 1 AS VARCHAR)",
+        offset="earlier.ordinal + 1",
         number="later.ordinal - earlier.ordinal - 1",
         micros="later.done.micros",
         evidence="[earlier.done, later.done]",
@@ -700,9 +704,10 @@ def case_columns(  # noqa: PLR0913 - one for each column
     other: str = NO_TEXT,
     number: str = "1",
     partition: str = NO_TEXT,
+    offset: str = "CAST(NULL AS BIGINT)",
 ) -> str:
-    """Return the columns of a case, and its `partition_id`, given the expression for each."""
+    """Return the columns of a case, and its `POSITION`, given the expression for each."""
     return f"""
         {kind} AS kind, {status} AS status, {reason} AS reason, grp AS "group", topic, {key} AS "key",
         {message} AS message, {other} AS other, CAST({number} AS BIGINT) AS "count", {micros} AS micros,
-        {evidence} AS evidence, {partition} AS partition_id"""
+        {evidence} AS evidence, {partition} AS partition_id, {offset} AS log_offset"""

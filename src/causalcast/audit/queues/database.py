@@ -7,6 +7,7 @@ import tempfile
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
+import pyarrow as pa
 
 from causalcast.audit.errors import AuditError
 from causalcast.extras import require
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     import duckdb
-    import pyarrow as pa
 
 _BATCH_ROWS: Final = 1_000_000
 
@@ -32,6 +32,10 @@ class SqlDatabase:
         self._connection.register("arriving", table.__arrow_c_stream__())
         self.keep(name, "FROM arriving")
         self._connection.unregister("arriving")
+
+    def put_text(self, name: str, text: str) -> None:
+        """Name a table with the one value `text`, so that a query can use text of the logs without containing it."""
+        self.put(name, pa.table({"text": [text]}))
 
     def view(self, name: str, query: str) -> None:
         """Name a query, which runs whenever the name is used."""

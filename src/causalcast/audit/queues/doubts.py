@@ -12,7 +12,7 @@ from causalcast.audit.queues.checks import MICROS, stated_routes
 from causalcast.audit.report.words import clock_time, count, plural
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterator, Mapping
 
     from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.queues.checks import CheckTerms
@@ -134,31 +134,33 @@ class Doubts:
         of_event = f"{event} in {'[patterns]' if self.mapping.patterns else '[events]'}"
         return of_event if lane == "topic" else f"{lane} ({self.mapping.spelled(lane)}) in [fields] or {of_event}"
 
-    def of_logs(self, doubts: Sequence[LogDoubt]) -> Iterator[str]:
-        """Yield a sentence for each log that seems damaged, and for each backlog that the lags do not explain."""
-        for kind, group, process, micros, messages in doubts[:MOST_DOUBTS]:
-            log = f"the log of {process} ({self.files.get(process or '')})"
-            missing = f"{plural(messages, 'message')} of {group}"
-            if kind == "clock":
-                yield (
-                    f"the clock of {log} is {micros / MICROS / 3600:+g} h from the publisher's: "
-                    "log the time zone, or map a time in UTC in [fields]"
-                )
-            elif kind == "late-start":
-                yield (
-                    f"{missing} are missing until {clock_time(micros)}, where {log} begins: "
-                    "add its rotated files, or set grace in [options] if the pod was new"
-                )
-            elif kind == "early-end":
-                yield (
-                    f"{missing} are missing since {clock_time(micros)}, where {log} ends: "
-                    "fetch the rest of that log, or set grace in [options] if the pod has stopped"
-                )
-            else:
-                yield (
-                    f"{missing} since {clock_time(micros)} are unfinished, far more than its lags explain: "
-                    "it has stopped or its logs end early; to call them lost, set grace in [options]"
-                )
+    def of_log(self, doubt: LogDoubt) -> str:
+        """Return the sentence on a log that seems damaged, or on a backlog that the lags do not explain."""
+        kind, group, process, micros, messages = doubt
+        log = f"the log of {process} ({self.files.get(process or '')})"
+        missing = f"{plural(messages, 'message')} of {group}"
+        if kind == "clock":
+            return (
+                f"the clock of {log} is {micros / MICROS / 3600:+g} h from the publisher's: "
+                "log the time zone, or map a time in UTC in [fields]"
+            )
+        if kind == "late-start":
+            return (
+                f"{missing} are missing until {clock_time(micros)}, where the events in {log} begin: "
+                "add its rotated files, or set grace in [options] if the pod was new"
+            )
+        if kind == "early-end":
+            return (
+                f"{missing} are missing since {clock_time(micros)}, where the events in {log} end: "
+                "fetch the rest of that log, or set grace in [options] if the pod has stopped"
+            )
+        return (
+            f"{missing} since {clock_time(micros)} are unfinished, far more than its lags explain: "
+            "it has stopped or its logs end early; to call them lost, set grace in [options]"
+        )
+
+    def of_repetitions(self) -> Iterator[str]:
+        """Yield a sentence for each file in which a block of lines seems to be repeated."""
         for row in self.database.rows(f"""
             SELECT evidence[-1].file AS file, min(evidence[-1].line) AS line FROM first_cases
             WHERE kind = 'duplicate' AND status = 'undecided' GROUP BY ALL ORDER BY file LIMIT {MOST_DOUBTS}

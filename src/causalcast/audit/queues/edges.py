@@ -26,6 +26,8 @@ RAGGED: Final = 0.02
 """The share of a group's time by which logs that were cut together may begin or end apart."""
 SLOWDOWN: Final = 1.5
 """The factor by which the messages at the end of the logs may be slower than those before."""
+SPARED: Final = 5
+"""The most messages that a pod's share lets one expect between the end of its log and the first missing message."""
 _HOUR: Final = 3600 * MICROS
 _CLOCK_ERROR: Final = 60 * MICROS
 """How near to whole hours a consumer's least lag must be to be taken for a difference between time zones."""
@@ -188,7 +190,7 @@ class _GroupLogs:
             begins = span.first_handled - span.least_lag
             before = [each for each in judged if each.earliest < begins]
             after = [each for each in judged if each.latest > span.latest]
-            if begins > opens and _is_a_share(before, judged[len(before) :]):
+            if begins > opens and _is_a_share(before[::-1], judged[len(before) :]):
                 found.append(LogDoubt("late-start", self.name, span.process, begins, _unfinished(before)))
             if span.latest < closes and _is_a_share(after, judged[: len(judged) - len(after)]):
                 last_sure = span.latest - (span.most_lag - span.least_lag)
@@ -211,9 +213,16 @@ class _GroupLogs:
             expected += period.owed * sum(number for lag, number in lag_counts if lag - behind >= age) / handled
             seen += period.unfinished
             if seen > expected + 5 * math.sqrt(expected) + 3:
-                since = next(each.earliest for each in at_the_end if each.unfinished)
-                return [LogDoubt("backlog", self.name, None, since, _unfinished(at_the_end))]
+                backlog = _from_the_rise(at_the_end)
+                return [LogDoubt("backlog", self.name, None, backlog[0].earliest, _unfinished(backlog))]
         return []
+
+
+def _from_the_rise(periods: Sequence[Period]) -> Sequence[Period]:
+    """Return the periods from that on at which many messages begin to be unfinished, and not just a few slow ones."""
+    threshold = _unfinished(periods) / sum(each.owed for each in periods) / 2
+    excess = list(itertools.accumulate(each.unfinished - threshold * each.owed for each in reversed(periods)))
+    return periods[-1 - excess.index(max(excess)) :]
 
 
 def _fit(doubt: LogDoubt) -> tuple[int, int]:
@@ -226,10 +235,15 @@ def _unfinished(periods: Sequence[Period]) -> int:
 
 
 def _is_a_share(absent: Sequence[Period], present: Sequence[Period]) -> bool:
-    """Return whether messages are missing as one pod's share would be: all the time in `absent`, and hardly else."""
+    """Return whether messages are missing as one pod's share would be: at once and all the time, but only in `absent`.
+
+    `absent` is sorted from the end of the pod's log outwards.
+    """
     if len(absent) < 3 or not present:
         return False
     cuts = [len(absent) * part // 3 for part in range(4)]
     thirds = [absent[first:end] for first, end in itertools.pairwise(cuts)]
     rates = [_unfinished(some) / sum(each.owed for each in some) for some in (*thirds, present)]
-    return min(rates[:3]) > max(4 * rates[3], max(rates[:3]) / 4)
+    is_steady = min(rates[:3]) > max(4 * rates[3], max(rates[:3]) / 4)
+    spared = sum(each.owed for each in itertools.takewhile(lambda each: not each.unfinished, absent))
+    return is_steady and spared * max(rates[:3]) <= SPARED

@@ -71,14 +71,14 @@ def with_lag(database: SqlDatabase, groups: Sequence[GroupTotals], extent: LogEx
     """)
     slices: dict[str, dict[int, Mapping[str, Any]]] = {}
     for row in rows:
-        slices.setdefault(row["group"], {})[(row["micros"] - extent.first) // extent.lag_width] = row
+        slices.setdefault(row["group"], {})[(row["micros"] - extent.usual_first) // extent.lag_width] = row
 
     def timeline(mine: Mapping[int, Mapping[str, Any]]) -> TimeSeries:
         columns = {
             name: tuple(mine[index][name] if index in mine else None for index in range(LAG_SLICES))
             for name in ("mean_ms", "max_ms")
         }
-        start = extent.first * _NANOSECONDS_IN_A_MICROSECOND
+        start = extent.usual_first * _NANOSECONDS_IN_A_MICROSECOND
         return TimeSeries(start, extent.lag_width * _NANOSECONDS_IN_A_MICROSECOND, columns)
 
     return tuple(replace(each, lag=timeline(slices[each.group])) if each.group in slices else each for each in groups)

@@ -1,25 +1,41 @@
-"""The text of the lines that prove findings, read again from the logs. The checks carry only files and lines."""
+"""The text of lines, read again from the logs: those that prove findings, and a pod's own around an incident.
+
+The checks carry only files and lines.
+"""
 
 from __future__ import annotations
 
 import bisect
+import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+import pyarrow.compute as pc
+
 from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.unwrapping import from_responses
+from causalcast.audit.queues.dates import dated_nanoseconds
+from causalcast.audit.queues.reading import Receipt, read_spans
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import MAX_TEXT, Facts
 from causalcast.audit.reading.text import whole_lines
+from causalcast.audit.result import OwnLine
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.queues.reading import LocatedPiece
-    from causalcast.audit.result import QueueFinding
+    from causalcast.audit.result import QueueFinding, QueueScene
 
 MOST_SPANS: Final = 32
 """The most spans that are read again. A line in any further span is shown by its fields."""
+LINES_BEFORE: Final = 6
+LINES_AFTER: Final = 10
+"""The pod's own lines that are shown before and after the moment of an incident."""
+SEARCHED_LINES: Final = 5000
+"""How far to each side of that moment a file that several processes share is searched for the pod's lines."""
+_TEXT_FORMS: Final = ("lines", "csv", "responses")
 
 
 def quoted(
@@ -28,7 +44,7 @@ def quoted(
     """Return findings whose evidence has its text. A piece's number is its index in `spans`."""
     of_file: dict[str, list[LocatedPiece]] = {}
     for piece in pieces:
-        if spans[piece.receipt.piece].file.form in ("lines", "csv", "responses"):
+        if spans[piece.receipt.piece].file.form in _TEXT_FORMS:
             of_file.setdefault(piece.receipt.file, []).append(piece)
     wanted: dict[int, tuple[LocatedPiece, set[int]]] = {}
     for line in (line for finding in findings for line in finding.evidence):
@@ -39,11 +55,61 @@ def quoted(
     texts: dict[tuple[str, int | None], str] = {}
     for number, (piece, lines) in list(wanted.items())[:MOST_SPANS]:
         for at, text in _texts(spans[number], piece.lines_before, lines):
-            texts[piece.receipt.file, at] = text
+            texts[piece.receipt.file, at] = text.lstrip()
     return tuple(
         replace(each, evidence=tuple(replace(line, text=texts.get((line.file, line.line))) for line in each.evidence))
         for each in findings
     )
+
+
+def with_own_lines(
+    scene: QueueScene, mapping: LogMapping, pieces: Sequence[LocatedPiece], spans: Sequence[reader.FileSpan], shift: int
+) -> QueueScene:
+    """Return a scene with the lines of its pod around its moment. That reads one span of the logs twice.
+
+    In a file of several processes, a line that is no event is the pod's if it has the pod's name, or is indented below
+    a line of the pod, as a stack trace is. `shift` is the result of `date_shift`.
+    """
+    process = scene.process or ""
+    starts = [
+        (dated_nanoseconds(period[0], shift), index)
+        for index, piece in enumerate(pieces)
+        if (period := piece.receipt.tally.periods.get(process)) and spans[piece.receipt.piece].file.form in _TEXT_FORMS
+    ]
+    if not starts:
+        return scene
+    moment = scene.moment_ns + 999  # the checks know only microseconds
+    _, index = max((each for each in starts if each[0] <= moment), default=min(starts))
+    (number, file, tally), lines_before = pieces[index]
+    times: dict[int, int] = {}
+    event_lines: set[int] = set()
+    for rows in read_spans(mapping, [(number, spans[number])]):
+        if not isinstance(rows, Receipt):
+            event_lines.update(pc.add(rows["line"], lines_before).to_pylist())
+            own = rows.filter(pc.equal(rows["process"], process))
+            times.update(zip(pc.add(own["line"], lines_before).to_pylist(), own["micros"].to_pylist(), strict=True))
+    direction = -1 if tally.backward > tally.forward else 1  # an export may have its newest line first
+    so_far = [
+        (micros, line * direction)
+        for line, micros in times.items()
+        if 0 < dated_nanoseconds(micros * 1000, shift) <= moment
+    ]
+    anchor = direction * (max(so_far)[1] if so_far else min(line * direction for line in times) - 1)
+    has_file_alone = tally.periods.keys() | tally.bystanders == {process}
+    name = re.compile(rf"(?<![\w-]){re.escape(process)}(?![\w-])")
+    searched = range(max(anchor - SEARCHED_LINES, lines_before) + 1, anchor + SEARCHED_LINES)
+    lines: list[OwnLine] = []
+    is_own = False
+    for line, text in _texts(spans[number], lines_before, set(searched)):
+        if line in event_lines:
+            is_own = line in times
+        else:
+            is_own = has_file_alone or bool(name.search(text)) or (is_own and text[:1].isspace())
+        if is_own and text:
+            lines.append(OwnLine(file, line, text, (line - anchor) * direction > 0))
+    lines = lines[::direction]
+    earlier = sum(not each.is_later for each in lines)
+    return replace(scene, lines=tuple(lines[max(earlier - LINES_BEFORE, 0) : earlier + LINES_AFTER]))
 
 
 def _texts(span: reader.FileSpan, lines_before: int, wanted: set[int]) -> Iterator[tuple[int, str]]:
@@ -62,6 +128,6 @@ def _texts(span: reader.FileSpan, lines_before: int, wanted: set[int]) -> Iterat
         lines = data.split(b"\n") if waiting[-1] <= last else []
         while waiting and waiting[-1] <= last:
             number = waiting.pop()
-            yield number, lines[number - lines_before - before - 1][:MAX_TEXT].decode(errors="replace").strip()
+            yield number, lines[number - lines_before - before - 1][:MAX_TEXT].decode(errors="replace").rstrip()
         if not waiting:
             return

@@ -70,7 +70,7 @@ class QueueAudit:
     def run(self, session: SparkSession | None, out: Path | None, *, report: bool) -> AuditResult:
         """Judge on Spark, or in this process without a session, and write the outputs. Raises as `run_audit` does."""
         with self._engine(session) as engine, duck_database() as database:
-            result, cases = self._judge(engine, session, database)
+            result, cases = self._judge(engine, session, database, for_page=report and out is not None)
             if out is not None:
                 if report:
                     from causalcast.audit.report import write_report  # noqa: PLC0415 - slow to import
@@ -85,7 +85,7 @@ class QueueAudit:
         from causalcast.audit.engine.spark import as_frame, running  # noqa: PLC0415 - needs PySpark
 
         with running(session, None, self.say) as engine, duck_database() as database:
-            result, kept = self._judge(engine, session, database)
+            result, kept = self._judge(engine, session, database, for_page=False)
             cases = engine.to_frame(stages.cases_of, kept, checks.CASES)
             tables = {name: as_frame(session, database.table(query)) for name, query in SUMMARIES.items()}
         tables["findings"] = cases.where(checks.IS_REPORTED)
@@ -103,7 +103,7 @@ class QueueAudit:
             yield engine
 
     def _judge(
-        self, engine: StageEngine, session: SparkSession | None, database: SqlDatabase
+        self, engine: StageEngine, session: SparkSession | None, database: SqlDatabase, *, for_page: bool
     ) -> tuple[AuditResult, Tasks]:
         """Return the result, and the tasks that have all cases."""
         if self.record is not None and "offset" not in self.mapping.fields:
@@ -118,6 +118,7 @@ class QueueAudit:
         buckets = Buckets(engine, count, read.kept, all_cores=session is None)
         del read  # the local engine keeps each stage's rows in memory for as long as they have a name
         logs = Logs(self.names, receipts, source.has_lines, source.spans, self.inputs.unread, source.is_kafka, topic)
+        logs = replace(logs, wants_own_lines=for_page)
         return verdict.judge(database, buckets, self.mapping, logs, self.grace), buckets.tasks
 
     def _source(self, session: SparkSession | None) -> _Source:

@@ -34,7 +34,7 @@ SLICE_ROWS: Final = 250_000
 """The items of one lane that one task sorts. Slices by offset have at most so many, slices by time about so many."""
 LAG_SLICES: Final = 60
 PERIODS: Final = 480
-"""The slices of time in which missing messages are counted."""
+"""The slices of a group's usual time in which its missing messages are counted."""
 SAMPLE: Final = 50
 """The most findings of one kind and status in a result."""
 IN_ORDER: Final = 'micros, "group", topic, message, other'
@@ -58,11 +58,19 @@ class LogExtent:
     events: int
     first: int
     last: int
+    usual_first: int
+    usual_last: int
+    """These two leave out a few lines whose times lie far from all others."""
 
     @property
     def lag_width(self) -> int:
         """The microseconds in one slice of the table `lag`."""
-        return (self.last - self.first) // LAG_SLICES + 1
+        return (self.usual_last - self.usual_first) // LAG_SLICES + 1
+
+    def slice_of(self, time: str) -> str:
+        """Return the expression for the slice of a time: -1 or `LAG_SLICES` outside the usual time."""
+        from_one = f"({time} - {self.usual_first - self.lag_width}) // {self.lag_width}"
+        return f"least(greatest({from_one}, 0), {LAG_SLICES + 1}) - 1"
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +98,9 @@ class StagePlan:
         """The expressions that name an item's slice of its lane."""
         width = self.slice_rows
         if check.ordinal != "offset":
-            width = (self.extent.last - self.extent.first) // (self.extent.events // self.slice_rows + 1) + 1
+            width = (self.extent.usual_last - self.extent.usual_first) // (
+                self.extent.events // self.slice_rows + 1
+            ) + 1
         return f"topic, grp, lane, ordinal // {width}"
 
 
@@ -124,6 +134,9 @@ _SUMMARIES: Final = {
             count(CASE WHEN id IS NULL AND event <> 'subscribed' THEN 1 END) AS without_id,
             min(nullif(micros, 0)) AS earliest, max(micros) AS latest
         FROM read GROUP BY ALL""",
+    "rhythm": """
+        SELECT grp, micros >> 26 AS minute, count(*) AS events, min(micros) AS earliest, max(micros) AS latest
+        FROM read WHERE micros > 0 GROUP BY ALL""",
     "readers": f"""
         SELECT topic, grp, partition_id, min(log_offset) AS first_offset,
             max(CASE WHEN event IN ('acknowledged', 'dead_lettered') THEN log_offset END) AS last_handled
@@ -134,7 +147,7 @@ _SUMMARIES: Final = {
 def read(
     source: Callable[[Any], Iterable[pa.Table | Receipt]], buckets: int, task: Any
 ) -> Iterator[Receipt | RowBlock | Keep]:
-    """Read a task's pieces. Rows are kept by id. The driver gets the receipts, `writers` and `readers`."""
+    """Read a task's pieces. Rows are kept by id. The driver gets the receipts and the `_SUMMARIES`."""
     gathered = [ROWS.empty_table()]
     for each in source(task):
         if isinstance(each, Receipt):
@@ -203,7 +216,8 @@ def deliver(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Keep
             yield from _scattered(database, check.name, check.items, plan.slice_of(check), plan.buckets)
         yield RowBlock("beginnings", database.table(_BEGINNINGS))
         yield RowBlock("lags", database.table(_lags(plan.extent)))
-        yield RowBlock("periods", database.table(_periods(plan.extent)))
+        yield RowBlock("periods", database.table(_PERIODS))
+        yield RowBlock("flow", database.table(_flow(plan.extent)))
         yield RowBlock("lag_counts", database.table(_LAG_COUNTS))
         yield RowBlock("servers", database.table(_SERVERS))
 
@@ -226,13 +240,24 @@ def _sums(terms: CheckTerms) -> str:
     """
 
 
-def _periods(extent: LogExtent) -> str:
-    """Return how many published messages each group was owed, and left unfinished, in each slice of time."""
+_PERIODS: Final = f"""
+    SELECT grp, least(greatest((born - since) // width + {PERIODS}, 0), {3 * PERIODS}) AS nth,
+        min(born) AS earliest, max(born) AS latest, count(*) AS owed,
+        count(CASE WHEN is_missing AND last_retry IS DISTINCT FROM last_seen THEN 1 END) AS unfinished
+    FROM deliveries JOIN scales USING (grp) WHERE published.micros > 0 AND NOT is_aborted GROUP BY ALL
+"""
+"""How many published messages each group was owed, and left unfinished, in each slice of time.
+
+The slices are those of the group's row in `scales`, so that no line about another group changes them.
+"""
+
+
+def _flow(extent: LogExtent) -> str:
+    """Return how many messages each group was owed and has finished, by the time of their first line."""
     return f"""
-        SELECT grp, (born - {extent.first}) // {(extent.last - extent.first) // PERIODS + 1} AS nth,
-            min(born) AS earliest, max(born) AS latest, count(*) AS owed,
-            count(CASE WHEN is_missing AND last_retry IS DISTINCT FROM last_seen THEN 1 END) AS unfinished
-        FROM deliveries WHERE published.micros > 0 AND grp IS NOT NULL GROUP BY ALL
+        SELECT grp, {extent.slice_of("born")} AS nth, count(*) AS owed,
+            count(CASE WHEN NOT is_missing THEN 1 END) AS finished
+        FROM deliveries WHERE born > 0 AND grp IS NOT NULL AND NOT is_aborted GROUP BY ALL
     """
 
 
@@ -243,7 +268,8 @@ _LAG_COUNTS: Final = """
 """
 """A histogram of the lags, with four bins for each doubling."""
 _SERVERS: Final = """
-    SELECT grp, topic, partition_id, handled.process AS process, min(born) AS earliest, max(born) AS latest
+    SELECT grp, topic, partition_id, handled.process AS process, min(born) AS earliest, max(born) AS latest,
+        min(handled.micros) AS first_handled, max(handled.micros) AS last_handled
     FROM deliveries WHERE handled IS NOT NULL AND partition_id IS NOT NULL GROUP BY ALL
 """
 _BEGINNINGS: Final = "SELECT grp, min(nullif(micros, 0)) AS began FROM events GROUP BY grp"
@@ -253,7 +279,7 @@ def _lags(extent: LogExtent) -> str:
     """Return the time from a message's first line to its handling, by consumer and by the time of that first line."""
     return f"""
         SELECT grp, handled.process AS process, published IS NOT NULL AS is_published,
-            (born - {extent.first}) // {extent.lag_width} AS nth, count(*) AS messages,
+            {extent.slice_of("born")} AS nth, count(*) AS messages,
             min(born) AS earliest, max(born) AS latest, min(handled.micros) AS first_handled,
             min(handled.micros - born) AS least_lag,
             max(handled.micros - born) AS most_lag, CAST(sum(handled.micros - born) AS DOUBLE) AS all_lag
@@ -313,24 +339,30 @@ def conclude(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock | Kee
             yield RowBlock(name, database.table(query))
         yield RowBlock("clusters", database.table(_clusters(plan.extent)))
         yield Keep(
-            blocks[0].bucket, RowBlock("cases", database.table("SELECT * EXCLUDE (partition_id) FROM all_cases"))
+            blocks[0].bucket, RowBlock("cases", database.table(f"SELECT * EXCLUDE {checks.POSITION} FROM all_cases"))
         )
 
 
 def _clusters(extent: LogExtent) -> str:
-    """Return the findings by slices of time, with the least and the most of each thing that they may share."""
-    shared = {
-        "partition": "partition_id",
-        "key": '"key"',
-        "process": "CASE WHEN evidence[-1].event <> 'published' AND other IS NULL THEN evidence[-1].process END",
-    }
+    """Return the findings by partition and slice of time, with the least and the most of what else they may share.
+
+    `unseen` counts the lost messages at known offsets that no consumer's line shows. `in_gaps` have no line at all.
+    """
+    is_gap = "kind = 'lost' AND other IS NOT NULL"
+    is_seen = f"evidence[-1].event NOT IN {checks.OF_PUBLISHER} AND NOT ({is_gap})"
+    shared = {"key": '"key"', "process": f"CASE WHEN {is_seen} THEN evidence[-1].process END"}
     ranges = (
         f"min(coalesce({value}, '')) AS least_{name}, max(coalesce({value}, '')) AS most_{name}"
         for name, value in shared.items()
     )
+    counted = {"cases": "true", "in_gaps": is_gap, "unseen": f"kind = 'lost' AND log_offset >= 0 AND NOT ({is_seen})"}
+    sums = (
+        f'CAST(sum(CASE WHEN {where} THEN "count" ELSE 0 END) AS BIGINT) AS {name}' for name, where in counted.items()
+    )
     return f"""
-        SELECT kind, "group", topic, (micros - {extent.first}) // {extent.lag_width} AS nth,
-            CAST(sum("count") AS BIGINT) AS cases, min(micros) AS earliest, max(micros) AS latest, {", ".join(ranges)}
+        SELECT kind, "group", topic, partition_id, {extent.slice_of("micros")} AS nth, {", ".join((*sums, *ranges))},
+            min(micros) AS earliest, max(micros) AS latest,
+            min(log_offset) AS first_offset, max(log_offset + "count" - 1) AS last_offset
         FROM all_cases WHERE status = 'violated' GROUP BY ALL
     """
 

@@ -15,9 +15,9 @@ from causalcast.audit.mapping.extraction import joined
 from causalcast.audit.queues import batch, findings, reading
 from causalcast.audit.queues.checks import MICROS, CheckTerms
 from causalcast.audit.queues.dates import date_shift, dated_nanoseconds
-from causalcast.audit.queues.doubts import Doubts
-from causalcast.audit.queues.incidents import incidents
-from causalcast.audit.queues.quoting import quoted
+from causalcast.audit.queues.doubts import MOST_DOUBTS, Doubts
+from causalcast.audit.queues.incidents import IncidentTeller
+from causalcast.audit.queues.quoting import quoted, with_own_lines
 from causalcast.audit.reading.quarantine import bad_rows
 from causalcast.audit.report.words import count, plural
 from causalcast.audit.result import QUEUE_LOSS, AuditResult, LoggedPeriod, ProcessSummary, QueueFinding, QueueReport
@@ -62,6 +62,8 @@ class Logs:
     """Whether the lines are records of Kafka. Those of one process may then lie in several partitions at once."""
     topic: TopicSnapshot | None = None
     """The topic that is the record of what was published."""
+    wants_own_lines: bool = False
+    """Whether to read the lines around each incident again, as a page shows them."""
 
 
 def judge(
@@ -110,7 +112,8 @@ def judge(
     sample = findings.sample(database, terms.promise, "violated", violated)
     number_sure = len(sample)
     sample += findings.sample(database, terms.promise, "undecided", undecided)
-    shown = quoted(sample, pieces, logs.spans) if logs.spans and mapping.preset != "opentelemetry" else tuple(sample)
+    has_text = bool(logs.spans) and mapping.preset != "opentelemetry"
+    shown = quoted(sample, pieces, logs.spans) if has_text else tuple(sample)
     as_read = [(each.receipt.file, each.receipt.tally.facts) for each in pieces]
     bad = bad_rows(_without_torn_lines(pieces) if logs.spans else as_read)
     torn = sum(facts.bad for _, facts in as_read) - bad.count
@@ -125,10 +128,18 @@ def judge(
     (overall,) = database.rows(_OVERALL)
     logged = _logged_periods(pieces, shift)
     doubts = Doubts(database, mapping, terms, {each.process: each.file for each in logged})
+    on_logs = {each: doubts.of_log(each) for each in of_logs[:MOST_DOUBTS]}
+    teller = IncidentTeller(database, extent, terms.tolerance, shift)
+    incidents = teller.incidents() if violated else []
+    scenes = [*incidents, *(teller.doubt(each, text) for each, text in on_logs.items() if each.kind != "clock")]
+    if logs.wants_own_lines and has_text:
+        scenes = [with_own_lines(scene, mapping, pieces, logs.spans, shift) for scene in scenes]
     report = QueueReport(
         compared=doubts.compared(),
-        doubts=(*account.doubts(), *doubts.of_logs(of_logs), *doubts.of_checks(seen, undecided)),
-        incidents=incidents(database, extent.first, extent.last) if violated else (),
+        doubts=(*account.doubts(), *on_logs.values(), *doubts.of_repetitions(), *doubts.of_checks(seen, undecided)),
+        incidents=tuple(each.sentence for each in incidents),
+        scenes=tuple(scenes),
+        flows=teller.flows(scenes, [each.group for each in totals]),
         logs=logged[:MOST_LOGS],
         delivery=terms.promise.delivery,
         order=terms.promise.order,

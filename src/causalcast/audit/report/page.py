@@ -19,9 +19,10 @@ from markupsafe import Markup, escape
 
 from causalcast.audit.report import queue as queue_report
 from causalcast.audit.report.charts import CHARTS, draw_chart
+from causalcast.audit.report.flow import draw_flow
 from causalcast.audit.report.groups import FindingsOfKind, group_findings
 from causalcast.audit.report.picture import SVG_DARK, SVG_LIGHT, SVG_STYLE, draw_svg, draw_text, visible
-from causalcast.audit.report.words import clip, count, elapsed, excuses, percent, plural, quantity, verdict
+from causalcast.audit.report.words import clip, clock_time, count, elapsed, excuses, percent, plural, quantity, verdict
 from causalcast.audit.result import EXCUSES, MOST_LOST
 from causalcast.version import __version__
 from causalcast.whole_files import replacing
@@ -130,6 +131,7 @@ def _render_queue(result: AuditResult, queue: QueueReport, limits: _Limits) -> s
         verdict=verdict(result),
         sentence=queue_report.sentence(result, queue),
         headlines=queue_report.headlines(result, queue),
+        flows=[(flow, queue_report.scenes_of(queue, flow.group)) for flow in queue.flows],
         logs=[queue_report.log_cells(each) for each in queue.logs[: limits.listed]],
         headings=queue_report.HEADINGS,
         rows=[queue_report.group_cells(group, queue) for group in queue.groups],
@@ -178,6 +180,8 @@ def _environment(text: int) -> Environment:
         svg=_svg,
         drawn=_drawn,
         chart=lambda chart, timeline: Markup(draw_chart(chart, timeline)),
+        flow=lambda flow, scenes: Markup(draw_flow(flow, scenes)),
+        clock=lambda nanoseconds: clock_time(nanoseconds // 1000),
         data=_data,
         figures=_figures,
     )

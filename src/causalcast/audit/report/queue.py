@@ -15,7 +15,15 @@ from causalcast.audit.result import QueueFinding
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from causalcast.audit.result import AuditResult, Finding, GroupTotals, LoggedPeriod, LogLine, QueueReport
+    from causalcast.audit.result import (
+        AuditResult,
+        Finding,
+        GroupTotals,
+        LoggedPeriod,
+        LogLine,
+        QueueReport,
+        QueueScene,
+    )
 
 GROUPS_SHOWN: Final = 20
 FINDINGS_SHOWN: Final = 2
@@ -56,6 +64,11 @@ def headlines(result: AuditResult, queue: QueueReport) -> list[str]:
     checks = (("order", "order"), ("one_at_a_time", "one at a time"))
     more = "".join(f", and {count(compared[name])} for {words}" for name, words in checks if name in compared)
     return [f"Pass: {count(loss)} of {count(compared['deliveries'])} deliveries were judged for loss{more}."]
+
+
+def scenes_of(queue: QueueReport, group: str) -> dict[int, QueueScene]:
+    """Return a group's scenes that have a time, by their numbers among all scenes."""
+    return {number: each for number, each in enumerate(queue.scenes, start=1) if each.group == group and each.first_ns}
 
 
 def log_cells(period: LoggedPeriod) -> tuple[str, ...]:

@@ -48,7 +48,7 @@ has given its lines on the next topics, which are held like any other.
 """
 _REPORTED: Final = pa.schema([checks.CASES.field(name) for name in ("kind", "status", "group", "topic", "message")])
 _MEMBERSHIPS: Final = pa.schema([("process", pa.string()), ("grp", pa.string())])
-_AS_CASES: Final = "SELECT * EXCLUDE (partition_id)"
+_AS_CASES: Final = f"SELECT * EXCLUDE {checks.POSITION}"
 _LIMITS: Final = checks.LIMITS.append(pa.field("frontier", pa.int64()))
 
 
