@@ -44,7 +44,7 @@ class LoggedLine(NamedTuple):
     @property
     def parsed(self) -> dict[str, Any] | None:
         """The line's fields, if it is JSON."""
-        return json.loads(self.text) if self.text.startswith('{"') else None
+        return json.loads(self.text) if self.text.startswith('{"') and self.text.endswith("}") else None
 
 
 Log = Sequence[LoggedLine]

@@ -19,7 +19,7 @@ VERBS = {"published": "Published", "received": "Received", "acknowledged": "Fini
 class Application(NamedTuple):
     log: list[LoggedLine]
     mapping: Any
-    counts: dict[str, int] | None = None
+    counts: dict[str, int]
 
 
 def orders(form) -> list[LoggedLine]:
@@ -98,4 +98,8 @@ APPLICATIONS = {
     "broadcast": Application(
         chat(), {"patterns": {"broadcast": "sent {id}", "deliver": "got {id}"}}, {"causal-order": 1}
     ),
+    **{
+        preset: Application(recorded(f"{preset}-killed", f"{preset}-next"), preset, {"lost": 1})
+        for preset in ("celery", "rq", "dramatiq", "sidekiq")
+    },
 }

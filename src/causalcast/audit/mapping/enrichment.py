@@ -1,18 +1,21 @@
-"""The step between parsing and extraction: records get the fields that a mapping's patterns or preset find."""
+"""The step between unwrapping and extraction: records get the fields that a mapping's patterns or preset find."""
 
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.patterns import EVENT, EVERY_LINE, TIME, fields_of
-from causalcast.audit.mapping.records import RecordChunk, searched_text
+from causalcast.audit.mapping.presets import is_of_preset
+from causalcast.audit.mapping.records import searched_text, without_colours
 from causalcast.audit.mapping.spans import span_records
+from causalcast.audit.mapping.times import is_newest_first
+from causalcast.audit.mapping.workers import WORKERS, JobTally, WorkerLines, may_be_about_a_job
 
 if TYPE_CHECKING:
     from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.mapping.records import Record
+    from causalcast.audit.mapping.records import Record, RecordChunk
 
 _ANY_DAY: Final = "1970-01-02"
 """The date of a time that has none, as RQ logs it. Midnight of the day before would be 0, which means no time."""
@@ -23,21 +26,33 @@ class Enricher:
 
     def __init__(self, mapping: LogMapping) -> None:
         self._mapping = mapping
-        self._event_of = {pattern.text: pattern.event for pattern in mapping.patterns}
-        self._own_patterns = mapping.patterns
+        of_preset = [pattern for pattern in mapping.patterns if is_of_preset(mapping.preset, pattern.text)]
+        self._worker = WorkerLines(mapping.preset, of_preset) if mapping.preset in WORKERS else None
+        self._own_patterns = tuple(pattern for pattern in mapping.patterns if pattern not in of_preset)
         self._of_every_line = tuple(pattern for pattern in self._own_patterns if pattern.event == EVERY_LINE)
-        self._being_retried: set[str | None] = set()
+        self.jobs = JobTally() if self._worker is None else self._worker.tally
 
     def enriched(self, some: RecordChunk) -> RecordChunk:
         """Return records with the fields of patterns; for OpenTelemetry, the records of their spans."""
         if self._mapping.preset == "opentelemetry":
-            return _spans_of(some)
+            return self._spans_of(some)
         if not self._mapping.patterns and TIME not in self._mapping.paths():
             return some
-        return replace(some, records=list(map(self._with_fields, some.records, some.texts)))
+        records = list(map(self._with_fields, some.records, some.texts))
+        if self._worker is None:
+            return replace(some, records=list(records))
+        events = [record for record in records if EVENT in record]
+        times = [
+            record[ENVELOPE].time if ENVELOPE in record else record.get(TIME) for record in events[:1] + events[-1:]
+        ]
+        self._worker.settle(events[::-1] if is_newest_first(times) else events)
+        return replace(some, records=list(records), broken=[row for row in some.broken if may_be_about_a_job(row[2])])
 
-    def _with_fields(self, record: Record, text: bytes | str | None) -> Record:
-        fields = fields_of(searched_text(record, text), self._mapping.patterns)
+    def _with_fields(self, record: Record, text: bytes | str | None) -> dict[str, Any]:
+        line = searched_text(record, text)
+        fields = fields_of(line, self._own_patterns) if self._own_patterns or self._worker is None else {}
+        if self._worker is not None and EVENT not in fields:
+            fields |= self._worker.fields_of(without_colours(line))
         entry = record.get(ENVELOPE)
         # A pattern may name parts of the envelope too.
         is_settled = entry is not None and (EVENT in fields or entry.has_several_lines)
@@ -45,8 +60,6 @@ class Enricher:
             around = fields_of(entry.text, patterns)
             around.pop(TIME, None)
             fields = around | fields
-        if self._mapping.preset == "dramatiq" and self._acknowledges_a_retry(fields):
-            del fields[EVENT]
         for name in (TIME, "time"):
             if name in fields and fields[name][2:3] == ":":
                 if entry is not None and entry.time is not None:
@@ -55,21 +68,9 @@ class Enricher:
                     fields[name] = f"{_ANY_DAY} {fields[name]}"
         return {**record, **fields}
 
-    def _acknowledges_a_retry(self, fields: dict[str, str]) -> bool:
-        """Dramatiq retries a message by publishing it again and acknowledging the attempt that failed."""
-        event = self._event_of.get(fields.get(EVENT, ""))
-        message = fields.get("id")
-        if event == "retried":
-            self._being_retried.add(message)
-        elif event == "acknowledged" and message in self._being_retried:
-            self._being_retried.remove(message)
-            return True
-        return False
-
-
-def _spans_of(some: RecordChunk) -> RecordChunk:
-    spans = replace(some, records=[], lines=[], texts=[], is_wrapped=False)
-    for line, export in zip(some.lines, some.records, strict=True):
-        for record in span_records(export):
-            spans.add(line, record, None)
-    return spans
+    def _spans_of(self, some: RecordChunk) -> RecordChunk:
+        spans = replace(some, records=[], lines=[], texts=[], is_wrapped=False)
+        for line, export in zip(some.lines, some.records, strict=True):
+            for record in span_records(export):
+                spans.add(line, record, None)
+        return spans

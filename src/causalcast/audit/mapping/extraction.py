@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
@@ -18,10 +19,12 @@ from causalcast.audit.mapping.enrichment import Enricher
 from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.envelopes.prefixes import pod_in
 from causalcast.audit.mapping.file import FILE, FOLDER, PLACEHOLDER
+from causalcast.audit.mapping.patterns import VALUE
 from causalcast.audit.mapping.ranges import RANGE_FIELDS, range_lengths, spread_ranges, unfit_ranges
-from causalcast.audit.mapping.records import from_rows, rows_of, values_at
+from causalcast.audit.mapping.records import from_rows, rows_of, values_at, without_colours
 from causalcast.audit.mapping.times import nanoseconds
 from causalcast.audit.mapping.unwrapping import Unwrapper
+from causalcast.audit.mapping.workers import JobTally
 from causalcast.audit.reading import rotation
 from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
 from causalcast.audit.reading.values import Unfit, name_of, number_of, shown
@@ -50,6 +53,8 @@ _NAME_FIELDS: Final = ("process", "id", "topic", "peer", "group", "key", "partit
 MOST_WORDS: Final = 200
 """The most unmapped events, and processes of skipped lines, that a tally tells apart."""
 _MOST_KEYS: Final = 12
+_ERROR: Final = re.compile(r"(?<![A-Z_])(?:ERROR|CRITICAL|FATAL)\b")
+_LONGEST_SHAPE: Final = 120
 _PLAIN: Final = {str, type(None)}
 
 
@@ -80,6 +85,9 @@ class SpanTally:
     is_exported: bool = False
     """Whether the lines are the result of a search. `forward` and `backward` then go by the collector's times."""
     pages: list[ResponsePage] = field(default_factory=list)
+    errors: Counter[str] = field(default_factory=Counter)
+    """The skipped lines that have the level of an error, by their text without its values."""
+    jobs: JobTally = field(default_factory=JobTally)
 
 
 class Extractor:
@@ -93,6 +101,7 @@ class Extractor:
         self.mapping = mapping
         self._unwrapper = Unwrapper()
         self._enricher = Enricher(mapping)
+        self.tally.jobs = self._enricher.jobs
         self._is_wrapped = False
         self._pod = pod_in(rotation.log_of(path))
         self._schema = EVENTS if mapping.promise is None else QUEUE_ROWS
@@ -263,7 +272,10 @@ class Extractor:
         others = [index for index, value in enumerate(values) if value not in codes]
         for index in (index for index in others if values[index] is None):
             tally.keys = tally.keys or keys_of(some.records[index])
-            if mapping.mention.search(text := some.text(index)):
+            text = some.text(index)
+            if len(tally.errors) < MOST_WORDS and (shape := _shape_of_error(text)):
+                tally.errors[shape] += 1
+            if mapping.mention.search(text):
                 tally.mention = tally.mention or some.lines[index]
                 if mapping.assignment.search(text):
                     reason = f"it seems to be an event, but {_has_no(mapping.spelled('event'), some.records[index])}"
@@ -370,6 +382,15 @@ def keys_of(record: Record) -> list[str]:
     """Return the first paths of a record, two levels deep."""
     inner = {key: value if isinstance(value, dict) else () for key, value in record.items() if key != ENVELOPE}
     return [path for key, keys in inner.items() for path in [f"{key}.{k}" for k in keys] or [str(key)]][:_MOST_KEYS]
+
+
+def _shape_of_error(line: str) -> str | None:
+    """Return a line from its level on, with `*` for each value, if that level is one of an error."""
+    has_the_word = "ERROR" in line or "CRITICAL" in line or "FATAL" in line  # far quicker than the expression
+    if not has_the_word or (level := _ERROR.search(line, endpos=_LONGEST_SHAPE)) is None:
+        return None
+    rest = without_colours(line[level.start() :][: 2 * _LONGEST_SHAPE])
+    return _printable(VALUE.sub("*", rest)[:_LONGEST_SHAPE].strip())
 
 
 def _has_no(spelled: str, record: Record) -> str:

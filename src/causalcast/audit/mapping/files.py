@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast.audit.mapping import records
+from causalcast.audit.mapping.enrichment import Enricher
 from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.file import FILE, FOLDER
-from causalcast.audit.mapping.patterns import EVENT, TIMESTAMP, fields_of
-from causalcast.audit.mapping.unwrapping import from_responses, holds_responses
+from causalcast.audit.mapping.patterns import EVENT, TIMESTAMP
+from causalcast.audit.mapping.unwrapping import Unwrapper, from_responses, holds_responses
 from causalcast.audit.reading import parquet_rows, reader, rotation
 from causalcast.audit.reading.formats import HEAD, LOG_NAME, head_of, partition_in, sniff
 from causalcast.audit.reading.quarantine import Facts
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
 _NO_LOG: Final = re.compile(r".*\.(toml|md|rst|py|sh|ya?ml|html)", re.IGNORECASE | re.DOTALL)
 """The names of files that are no logs, although they may quote one."""
 _PARSERS: Final = {"lines": records.from_lines, "document": records.from_document, "responses": from_responses}
+_BY_NEIGHBOURS: Final = ("rq", "dramatiq")
+"""Presets whose lines are settled by their neighbours, which a chunk should have too if the newest come first."""
 _TIME_WITHIN: Final = 80
 """Characters at the start of a line within which a log of plain text has its time."""
 
@@ -71,7 +74,7 @@ def examine(mapping: LogMapping | None, entry: ListedFile) -> Sniffed:
         table = mapping is not None and records.header_in(lines, mapping) is not None
         form = "csv" if table else "lines"
         if not (events or _NO_LOG.fullmatch(entry.path)):
-            events = table or any(map(partial(_seems_an_event, mapping), lines))
+            events = table or _has_events(mapping, lines)
     partition = tuple(partition_in(entry.path)) if entry.partition is None else entry.partition
     file = msgspec.structs.replace(sniffed.file, form=form, partition=partition)
     return replace(sniffed, file=file, events=events or form == "parquet", foreign=False, resembles=False)
@@ -107,12 +110,15 @@ def identity_of(file: File, mapping: LogMapping) -> str:
     return blake2b(b"\n".join([log, *head.splitlines()[:first]]), digest_size=12).hexdigest()
 
 
-def _seems_an_event(mapping: LogMapping | None, line: str) -> bool:
+def _has_events(mapping: LogMapping | None, lines: Sequence[str]) -> bool:
     if mapping is None:
-        return len(records.opened(line)) > 2 or TIMESTAMP.search(line, endpos=_TIME_WITHIN) is not None
+        return any(len(records.opened(line)) > 2 or TIMESTAMP.search(line, endpos=_TIME_WITHIN) for line in lines)
     if mapping.preset == "opentelemetry":
-        return '"resourceSpans"' in line
-    return EVENT in fields_of(line, mapping.patterns) or mapping.assignment.search(line) is not None
+        return any('"resourceSpans"' in line for line in lines)
+    some = Unwrapper().unwrapped(records.from_texts([line.encode(errors="replace") for line in lines]))
+    has_matches = any(EVENT in record for record in Enricher(mapping).enriched(some).records)
+    own_lines = (some.text(index) for index in range(len(some.lines)))
+    return has_matches or any(map(mapping.assignment.search, (*lines, *own_lines)))
 
 
 def records_in(span: reader.FileSpan, mapping: LogMapping) -> Iterator[records.RecordChunk]:
@@ -139,7 +145,8 @@ def events_in(span: reader.FileSpan, extractor: Extractor) -> Iterator[pa.Table]
     """
     mapping = extractor.mapping
     if span.file.form != "parquet":
-        yield from map(extractor.events, records_in(span, mapping))
+        chunks = records_in(span, mapping)
+        yield from map(extractor.events, records.joined_chunks(chunks) if mapping.preset in _BY_NEIGHBOURS else chunks)
         return
     with reader.located(span.file.path, span):
         for table in parquet_rows.tables_of(span.file, span.first, span.last, partial(is_used, mapping)):

@@ -20,6 +20,8 @@ SEARCHED: Final = 4096
 _CLOCK: Final = r"\d\d:\d\d:\d\d(?:[.,]\d+)?"
 TIMESTAMP: Final = re.compile(rf"\d{{4}}[-/]\d\d[-/]\d\d[T ]{_CLOCK}(?: ?(?:Z\b|UTC|[+-]\d\d:?\d\d\b))?|\b{_CLOCK}")
 COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
+VALUE: Final = re.compile(r"(?<![\w-])(?=[\w.-]{0,80}?\d)\w(?:[\w.-]|(?<=\d)[:/](?=\d))*(?<=\w)")
+"""A word with a digit in it, which is taken to vary from line to line."""
 _NAMED_GROUP: Final = re.compile(r"\(\?P?<(?=[^\W\d])")
 _TEMPLATE_PART: Final = re.compile(r"(\{[^\W\d]\w*\}|\*|\s+)")
 _WORD_CHARACTER: Final = re.compile(r"\w")

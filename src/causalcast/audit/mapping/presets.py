@@ -4,49 +4,54 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-_CELERY_TASK: Final = "Task {topic}[{id}]"
-_RQ_LINE: Final = r"(?:Worker \S+: |\d\d:\d\d:\d\d )(?P<topic>[^\s:]+): "
+_TASK: Final = r"(?P<topic>[^\s\[]+)\[(?P<id>[^\s\]]+)\]"
+_JOB: Final = r"(?P<id>[\w-]+)"
+_MESSAGE: Final = r"'(?P<id>[^']+)'"
 
+# The patterns of a worker match the start of a line's message, as `workers` finds it. The first that matches counts.
 PRESETS: Final[dict[str, dict[str, dict[str, Any]]]] = {
     "celery": {
         "patterns": {
-            "received": [f"{_CELERY_TASK} received", "Received task: {topic}[{id}]"],
-            "acknowledged": f"{_CELERY_TASK} succeeded in",
-            "retried": [f"{_CELERY_TASK} retry:", f"{_CELERY_TASK} reject requeue=True"],
+            "received": [rf"Task {_TASK} received", rf"Received task: {_TASK}"],
+            "acknowledged": rf"Task {_TASK} succeeded (?:in|before)",
+            "retried": rf"Task {_TASK} (?:retry:(?: Retry in (?P<delay>\d+(?:\.\d+)?)s)?|reject requeue=True)",
             "dead_lettered": [
-                r"Task (?P<topic>[^\s\[]+)\[(?P<id>[^\s\]]+)\] (?:raised|INTERNAL ERROR|ignored|reject)",
-                "Discarding revoked task: {topic}[{id}]",
-                "Hard time limit * exceeded for {topic}[{id}]",
+                rf"Task {_TASK} (?:raised|INTERNAL ERROR|ignored|reject)",
+                rf"Discarding (?:revoked|expired) task: {_TASK}",
+                rf"Hard time limit \S+ exceeded for {_TASK}",
+                # Of an unregistered task, only the headers on a later line of the error have the id.
+                r"(?m)^\{(?=.*'lang': )(?=.*?'task': '(?P<topic>[^']+)')(?=.*?'id': '(?P<id>[^']+)')",
             ],
         },
     },
     "rq": {
         "patterns": {
-            # The first pattern that matches counts, and the line of a finished job looks like that of a new one.
-            "acknowledged": _RQ_LINE + r"Job OK \((?P<id>[\w-]+)\)\s*$",
-            "received": _RQ_LINE + r"[\w.<>]+\(.*\) \((?P<id>[\w-]+)\)\s*$",
-            "retried": ["Job {id}: enqueued for retry", "Job {id}: scheduled for retry"],
-            "dead_lettered": r"[Jj]ob (?P<id>[\w-]+)\]?: exception raised while executing",
+            "acknowledged": rf"(?P<topic>\S+): Job OK \({_JOB}\)\s*$",
+            "received": [rf"(?P<topic>\S+): .* \({_JOB}\)\s*$", r"(?P<topic>\S+): (?P<id>[0-9a-f-]{32,36})\s*$"],
+            "retried": rf"[Jj]ob {_JOB}(?:: (?:enqueued|scheduled) for retry| scheduled to repeat)",
+            "dead_lettered": [
+                rf"\[?[Jj]ob {_JOB}(?:\]?: exception raised| failed \(| stopped by user| has exceeded maximum retry)",
+                rf"StartedJobRegistry cleanup: {_JOB} Moved to FailedJobRegistry",
+            ],
         },
     },
     "sidekiq": {
+        "fields": {"id": "id", "topic": "topic"},
         "patterns": {
-            "received": r"\bjid=(?P<id>\w+)[^{]*: start\s*$",
-            "acknowledged": r"\bjid=(?P<id>\w+)[^{]*: done\s*$",
-            "retried": r"\bjid=(?P<id>\w+)[^{]*: fail\s*$",
-            "every_line": r"\bclass=(?P<topic>\w+(?:::\w+)*)",
+            "received": r"(?P<step>start)\s*$",
+            "acknowledged": r"(?P<step>done)\s*$",
+            "retried": r"(?P<step>fail)\s*$",
+            "dead_lettered": r"Adding dead (?P<topic>\S+) job (?P<id>\w+)",
         },
     },
     "dramatiq": {
         "patterns": {
-            "received": "Received message * with id '{id}'",
-            # A queue whose name ends in .DQ only keeps messages until their delay is over.
-            "acknowledged": r"(?<!\.DQ)\)\] \[DEBUG\] Acknowledging message '(?P<id>[^']+)'",
-            "retried": "Retrying message '{id}' in",
+            "received": rf"Received message .* with id {_MESSAGE}",
+            "acknowledged": rf"Acknowledging message {_MESSAGE}",
+            "retried": rf"Retrying message {_MESSAGE} in (?P<delay>\d+)",
             "dead_lettered": [
-                "Retries exceeded for message '{id}'",
-                "Aborting message '{id}'",
-                "Message '{id}' has exceeded its age limit",
+                rf"(?:Retries exceeded for|Aborting|Rejecting) message {_MESSAGE}",
+                rf"Message {_MESSAGE} has exceeded its age limit",
             ],
         },
         "promise": {"delivery": "at-least-once"},
@@ -83,3 +88,9 @@ LEVELS: Final = {
     "dramatiq": "without --verbose, a worker logs only the messages that fail",
 }
 """What to do where a system's log has no line that its preset knows."""
+
+
+def is_of_preset(preset: str | None, pattern: str) -> bool:
+    """Return whether a pattern is the preset's own, and not one that a mapping file has put over the preset."""
+    given = PRESETS.get(preset or "", {}).get("patterns", {}).values()
+    return any(pattern in some if isinstance(some, list) else pattern == some for some in given)

@@ -34,6 +34,7 @@ Record = Mapping[str, Any]
 
 AT_ONCE: Final = 10_000
 """The most records of a document or a table that are in memory as dictionaries at once."""
+MOST_JOINED: Final = 200_000
 _NOTHING: Final[Record] = {}
 _DECODE: Final = msgspec.json.Decoder(dict[str, Any]).decode
 _ARRAY: Final = re.compile(r'\[\s*\{\s*(?:"|$)')
@@ -135,7 +136,7 @@ def record_of(line: str) -> Any:
 def searched_text(record: Record, text: bytes | str | None) -> str:
     """Return the text in which patterns are looked for: the line, or the texts within a JSON object or a row."""
     line = text.decode(errors="replace") if isinstance(text, bytes) else text
-    if line is None or line.startswith("{"):
+    if line is None or (line.startswith("{") and not line.startswith("{'")):
         return " ".join(value.strip() for value in record.values() if isinstance(value, str)) or line or ""
     return line
 
@@ -200,6 +201,24 @@ def from_texts(lines: Sequence[bytes], before: int = 0) -> RecordChunk:
             else:
                 some.add(number, value, line)
     return some
+
+
+def joined_chunks(chunks: Iterable[RecordChunk]) -> Iterator[RecordChunk]:
+    """Yield the same records in chunks of about `MOST_JOINED`."""
+    whole = None
+    for some in chunks:
+        if whole is None:
+            whole = some
+        else:
+            for name in ("records", "lines", "texts", "broken", "pages"):
+                getattr(whole, name).extend(getattr(some, name))
+            whole.end = some.end
+            whole.is_last = some.is_last
+        if len(whole.lines) >= MOST_JOINED:
+            yield whole
+            whole = None
+    if whole is not None:
+        yield whole
 
 
 def from_document(text: Iterable[bytes]) -> Iterator[RecordChunk]:

@@ -58,6 +58,12 @@ def time_of(value: Any, unit: str | None = None) -> int | None:
     return None
 
 
+def is_newest_first(times: Sequence[Any]) -> bool:
+    """Return whether the first of some times is later than the last."""
+    first, last = (time_of(times[0]), time_of(times[-1])) if times else (None, None)
+    return first is not None and last is not None and first > last
+
+
 def _scaled(number: int | Decimal, unit: str | None) -> int | None:
     if unit is not None:
         return int(number * NANOSECONDS[unit])

@@ -1,6 +1,6 @@
 """The step before any mapping or preset: envelopes are taken apart into process, time and the application's own line.
 
-Afterwards a record is what the application's plain file would have given, with its `CollectedEntry` under the key `ENVELOPE`.
+Afterwards a record is what the application's plain file would have given, with its entry under the key `ENVELOPE`.
 """
 
 from __future__ import annotations

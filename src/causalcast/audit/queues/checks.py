@@ -115,6 +115,8 @@ class CheckTerms:
     """Whether the rows `published` are the records of a Kafka topic, and the table `positions` has the commits."""
     deadline: int | None = None
     """Microseconds from its first line within which a message must be handled: a grace above 0."""
+    retry_delay: int | None = None
+    """The most microseconds for which a retry was put off, where the logs tell."""
     has_aborts: bool = False
     """Whether the mapping has the event `aborted`."""
 
@@ -365,11 +367,14 @@ def of_messages(terms: CheckTerms, *, has_grace: bool) -> str:
 
 def _by_times(terms: CheckTerms, *, has_grace: bool) -> str:
     """Return `suspects` with `edge`, a reason not to judge the loss of a message, and the `fate` of being overdue."""
+    is_waiting = "last_retry = last_seen"
+    if terms.retry_delay is not None:  # Celery logs the receipt of a retry at once, and not when it is due
+        is_waiting = f"last_retry + {terms.retry_delay} > coalesce(judged_until, 0)"
     return f"""
         SELECT s.*, sure_from, sure_until, is_skewed,
             CASE WHEN published IS NULL THEN opens_alone ELSE opens END AS judged_from,
             CASE WHEN published IS NULL THEN closes_alone ELSE closes END AS judged_until,
-            CASE WHEN {"false" if has_grace else "last_retry = last_seen"} THEN 'retry'
+            CASE WHEN {"false" if has_grace else is_waiting} THEN 'retry'
                 WHEN born = 0 THEN NULL
                 WHEN judged_until IS NULL OR {"last_seen" if has_grace else "born"} > judged_until THEN 'end'
                 WHEN born < judged_from THEN 'start' END AS edge,

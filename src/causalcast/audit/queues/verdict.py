@@ -93,6 +93,8 @@ def judge(
         terms = replace(terms, promise=promise, has_publisher=True, has_record=True)
     if grace:
         terms = replace(terms, deadline=round(grace * MICROS))
+    if account.longest_delay is not None:
+        terms = replace(terms, retry_delay=round(account.longest_delay * MICROS))
     shift = 0
     if not mapping.options.time_unit:  # with a unit, small numbers count from some start and not from midnight
         shift = date_shift((receipt.tally for receipt in logs.receipts), listed(logs.names))

@@ -7,7 +7,7 @@ import itertools
 from collections import Counter
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.broadcasts.findings.notes import listed
 from causalcast.audit.broadcasts.logs.faults import LogFinding
@@ -25,6 +25,10 @@ if TYPE_CHECKING:
     from causalcast.audit.broadcasts.mapped.numbering import Odd
     from causalcast.audit.mapping.extraction import SpanTally
     from causalcast.audit.mapping.file import LogMapping
+
+_ERRORS_SHOWN: Final = 10
+_FEW_JOBS: Final = 10
+"""Jobs of which half may well have been running when a log began."""
 
 
 @dataclass(frozen=True)
@@ -80,9 +84,28 @@ class MappingAccount:
                 others = f"the other events are {self._others()}" if any(self._skipped) else "are all logs there?"
                 raise InputUnusable(f"{misfit}: no line has {mapping.words(event)} in {field}; {others}")
 
-    def doubts(self) -> list[str]:
-        """Return the reasons for which the logs can get no pass, whatever their events show."""
-        return list(missing_pages([(self.paths[file], page) for file, _, tally in self.spans for page in tally.pages]))
+    @cached_property
+    def _unbegun(self) -> list[str]:
+        """The jobs of a worker that succeed without a line for their start."""
+        halves = [each for tally in self._tallies for each in tally.jobs.halves.items()]
+        begun = {job for job, event in halves if event == "received"}
+        return list(dict.fromkeys(job for job, event in halves if event != "received" and job not in begun))
+
+    @property
+    def longest_delay(self) -> float | None:
+        """The most seconds for which a worker has put off a retry, or `None` if no line tells of delays."""
+        return max((t.jobs.longest_delay for t in self._tallies if t.jobs.longest_delay is not None), default=None)
+
+    def doubts(self) -> Iterator[str]:
+        """Yield the reasons for which the logs can get no pass, whatever their events show."""
+        yield from missing_pages([(self.paths[file], page) for file, _, tally in self.spans for page in tally.pages])
+        words = _total(tally.words for tally in self._tallies)
+        ends = sum(number for word, number in words.items() if self.mapping.events[word] == "acknowledged")
+        if 2 * len(self._unbegun) > max(ends, _FEW_JOBS):
+            yield (
+                f"{len(self._unbegun):,} of {ends:,} jobs end without a start, so a killed job would not show: "
+                "give the whole logs, or add the line of a start as received in [patterns]"
+            )
 
     def findings(self, odd: Iterable[Odd]) -> Iterator[LogFinding]:
         """Yield findings for files that seem to have unrecognised events, and for unpublished or reused ids."""
@@ -121,6 +144,12 @@ class MappingAccount:
             yield f"Skipped, since the mapping does not name these events: {self._others()}."
         if self._skipped[""]:
             yield f"Skipped as no event: {self._skipped['']} lines."
+        if errors := _total(tally.errors for tally in tallies):
+            shapes = [f"{shape!r} ({number:,})" for shape, number in errors.most_common(_ERRORS_SHOWN)]
+            more = f", and {len(errors) - _ERRORS_SHOWN} more" if len(errors) > _ERRORS_SHOWN else ""
+            yield f"Skipped lines of errors: {', '.join(shapes)}{more}."
+        if self._unbegun:
+            yield f"Jobs that end without a start, as is usual where a log begins: {listed(self._unbegun)}."
         # A preset names all that a system can log, and few logs have it all.
         if not mapping.preset and (unseen := [f"{word!r}{self._close(word)}" for word in self._unseen]):
             yield f"No line has the event {listed(unseen)}."

@@ -1,0 +1,137 @@
+"""The lines of Celery, RQ, Dramatiq and Sidekiq, for their presets.
+
+A line is split into the worker's prefix and its message, and the preset's patterns must match from the message's
+start. So what a job prints, or has among its arguments, is never taken for an event. `WorkerLines.settle` then corrects
+the lines whose meaning depends on their neighbours.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.audit.mapping.patterns import EVENT, SEARCHED, TIME, TIMESTAMP
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast.audit.mapping.patterns import LinePattern
+
+_PREFIXES: Final = {
+    "celery": re.compile(r"\[[^\]]*: [A-Z]+/[^\]]*\] "),
+    "rq": re.compile(r".{0,100}?\bWorker \S+: |(?:\S+[ T])?\d\d:\d\d:\d\d\S* "),
+    "dramatiq": re.compile(r"\[[^\]]*\] \[PID \d+\] \[[^\]]*\] \[[^\]]*\] \[[A-Z]+\] "),
+    "sidekiq": re.compile(r".{0,100}?\bpid=\d+ tid=.*?: "),
+}
+WORKERS: Final = frozenset(_PREFIXES)
+_WITH_ANY_FORMAT: Final = ("celery", "dramatiq")
+"""The workers whose messages are plain enough to be looked for behind a prefix of the user's own."""
+_OF_SIDEKIQ: Final = re.compile(r"\b(jid|class|elapsed)=(\w+(?:::\w+)*)")
+_SIDEKIQ_FIELDS: Final = {"jid": "id", "class": "topic", "elapsed": "elapsed"}
+_TAIL: Final = 512
+"""Characters at the end of a long line that are kept, since the id follows the arguments."""
+_ABOUT_A_JOB: Final = re.compile(
+    r"""Task \S+\[|jid=|Worker \S+: |message '|"(log|MESSAGE|_source|textPayload|line)":"""
+)
+MOST_OPEN_JOBS: Final = 100_000
+"""The most jobs of one span of which only the start or only the end is remembered."""
+UNKNOWN_DELAY: Final = 10.0**9
+"""The seconds for which a retry may wait if its line does not say."""
+
+
+@dataclass(slots=True)
+class JobTally:
+    """What one span of a worker's log shows beside its events."""
+
+    halves: dict[str, str] = field(default_factory=dict)
+    """The jobs with only a start or only an end, and the event of that half."""
+    longest_delay: float | None = None
+    """The most seconds for which a retry was put off, where the worker logs its delays."""
+
+
+def may_be_about_a_job(text: str) -> bool:
+    """Return whether a line that cannot be parsed may be the worker's, and not something that a job has printed."""
+    return _ABOUT_A_JOB.search(text) is not None
+
+
+class WorkerLines:
+    """Reads the lines of one span of a worker's log with the `patterns` of its preset."""
+
+    def __init__(self, preset: str, patterns: Sequence[LinePattern]) -> None:
+        self.tally = JobTally()
+        self._preset = preset
+        self._prefix = _PREFIXES[preset]
+        self._patterns = patterns
+        self._event_of = {pattern.text: pattern.event for pattern in patterns}
+        self._being_retried: set[str] = set()
+        self._logs_elapsed = False
+
+    def fields_of(self, line: str) -> dict[str, str]:
+        """Return the fields of a line without colour codes, with `EVENT` if the line is one."""
+        if len(line) > SEARCHED:
+            line = line[: SEARCHED - _TAIL] + line[-_TAIL:]
+        prefix = self._prefix.match(line)
+        if prefix is None and self._preset not in _WITH_ANY_FORMAT:
+            return {}
+        for pattern in self._patterns:
+            expression = pattern.expression
+            if found := expression.match(line, prefix.end()) if prefix else expression.search(line):
+                break
+        else:
+            return {}
+        before = line[: found.start()]
+        if before.endswith(".DQ)] [DEBUG] "):  # Dramatiq keeps a message in this queue only until its delay is over
+            return {}
+        fields = {name: value for name, value in found.groupdict().items() if value}
+        if self._preset == "sidekiq":
+            fields |= {_SIDEKIQ_FIELDS[key]: value for key, value in _OF_SIDEKIQ.findall(before)}
+        if time := TIMESTAMP.search(before):
+            fields[TIME] = time[0]
+        return fields | {EVENT: pattern.text} if "id" in fields else {}
+
+    def settle(self, records: Sequence[dict[str, Any]]) -> None:
+        """Take `EVENT` from the records that only seem to end a job. They must come from the oldest on."""
+        self._logs_elapsed |= self._preset == "sidekiq" and any("elapsed" in record for record in records)
+        failures: dict[str, dict[str, Any]] = {}
+        for record in records:
+            if (event := self._event_of.get(record.get(EVENT, ""))) is None:
+                continue
+            job = record["id"]
+            if self._logs_elapsed and event in ("acknowledged", "retried") and "elapsed" not in record:
+                del record[EVENT]  # the job itself has logged "done" or "fail"
+            elif event == "retried":
+                self._note_delay(record)
+                if (failure := failures.pop(job, None)) is not None and self._preset == "rq":
+                    del failure[EVENT]  # RQ logs every exception alike, and then the retry
+                elif self._preset in ("rq", "dramatiq"):
+                    self._being_retried.add(job)
+            elif job in self._being_retried and self._ends_a_retried_attempt(event):
+                self._being_retried.remove(job)
+                del record[EVENT]
+            elif event == "dead_lettered":
+                failures[job] = record
+            else:
+                self._pair(job, event)
+                failures.pop(job, None)
+                if self._preset == "rq":
+                    self._being_retried.discard(job)
+
+    def _ends_a_retried_attempt(self, event: str) -> bool:
+        """Dramatiq acknowledges an attempt after it has published the retry. RQ does so with a job that repeats."""
+        return event == "acknowledged" or (event == "dead_lettered" and self._preset == "rq")
+
+    def _note_delay(self, record: dict[str, Any]) -> None:
+        if self._preset not in _WITH_ANY_FORMAT:
+            return
+        seconds = UNKNOWN_DELAY
+        if "delay" in record:
+            seconds = float(record["delay"]) / (1000 if self._preset == "dramatiq" else 1)
+        self.tally.longest_delay = max(self.tally.longest_delay or 0, min(seconds, UNKNOWN_DELAY))
+
+    def _pair(self, job: str, event: str) -> None:
+        halves = self.tally.halves
+        if halves.get(job, event) != event:
+            del halves[job]
+        elif len(halves) < MOST_OPEN_JOBS:
+            halves[job] = event

@@ -1,0 +1,69 @@
+"""The presets on the logs of real workers, which `conformance.test_audit_of_workers` has recorded, and on variants."""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime, timedelta
+
+import pytest
+
+from benchmarks.log_envelopes import write_files
+from tests.audit.local import run_audit
+from tests.audit.mapping.applications import RECORDED
+
+
+def audit(folder, preset: str, change=str, **tables):
+    logs = {f"{name}.log": change((RECORDED / f"{preset}-{name}.log").read_text()) for name in ("killed", "next")}
+    return run_audit(write_files(folder, logs), mapping={"preset": preset, **tables})
+
+
+@pytest.mark.parametrize("preset", ["celery", "rq", "dramatiq", "sidekiq"])
+def test_of_all_that_jobs_do_only_the_kill_is_a_finding(tmp_path, preset: str) -> None:
+    result = audit(tmp_path, preset)
+
+    (group,) = result.queue.groups
+    assert (result.counts, result.queue.doubts, group.handled) == ({"lost": 1}, (), 14)
+    assert (group.dead_lettered, result.queue.edges) == ((3, {}) if preset == "rq" else (2, {"retry": 1}))
+    assert "without a start" not in " ".join(result.notes)
+
+
+def test_a_retry_that_is_long_overdue_is_lost(tmp_path) -> None:
+    result = audit(tmp_path, "celery", lambda log: log.replace("Retry in 180s", "Retry in 0.5s"))
+
+    assert (result.counts, result.queue.edges) == ({"lost": 2}, {})
+
+
+def test_jobs_with_an_end_and_no_start_are_reported_and_too_many_make_no_pass(tmp_path) -> None:
+    one = audit(tmp_path, "celery", lambda log: log.replace("] received", "] came", 1))
+    every = audit(tmp_path, "celery", lambda log: log.replace("] received", "] came"))
+
+    assert re.search(r"Jobs that end without a start, .*: \w{8}-", " ".join(one.notes))
+    assert every.verdict == "inconclusive"
+    assert "14 of 14 jobs end without a start" in every.queue.doubts[0]
+
+
+def test_skipped_errors_are_listed_by_their_shape(tmp_path) -> None:
+    errors = "".join(
+        f"[2026-03-02 09:00:00,000: ERROR/MainProcess] Process 'w-{n}' pid:4{n} exited\n" for n in range(3)
+    )
+
+    result = audit(tmp_path, "celery", lambda log: log + errors)
+
+    assert "Process '*' pid:* exited\" (6)" in " ".join(result.notes)
+
+
+def test_a_format_of_the_users_own_and_further_patterns_are_read(tmp_path) -> None:
+    first = (RECORDED / "celery-next.log").read_text()
+    time = datetime.fromisoformat(re.search(r"\[(.{19}),", first)[1]) - timedelta(seconds=1)
+    write_files(tmp_path, {"web.log": f"{time} Sent shop.work[never-received]\n"})
+
+    result = audit(
+        tmp_path,
+        "celery",
+        lambda log: re.sub(r"(?m)^\[(.{23}): (\w+)/\S+\]", r"\1 \2 celery.app:", log),
+        patterns={"published": "Sent {topic}[{id}]"},
+        options={"grace": 0},
+    )
+
+    assert "never-received" in [each.message for each in result.lost]
+    assert result.queue.groups[0].handled == 14
