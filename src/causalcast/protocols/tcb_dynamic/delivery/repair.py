@@ -10,6 +10,9 @@ A new member sends `Parked` also to the members that have not welcomed it, since
 One member is asked at a time, and another when no answer comes in time. Links are durable, so no request is repeated,
 and the timer stops when nobody is left to ask. A host that knows its links delays the timer while they bring something.
 Without faults nothing is sent. Source: ours.
+
+A `Supply` has up to about 4,000 dots or 4 MiB. A parked member gets broadcasts again with the last `Supply`. From a
+member that it does not know, a returning member accepts only dots whose origins it would accept anyway.
 """
 
 from __future__ import annotations

@@ -6,6 +6,11 @@ the host provides. Marks are causally closed and grow, so pages are in causal or
 
 This one copy serves every absent member, the pasts of late messages that name old dots, and the `Stable` events.
 Memory per page: its mark. Source: ours.
+
+A page has about 1,900 small messages or 2 MiB. The latest 48 pages stay in the graph, or 4 while a member is parked.
+If the store's disk is full, senders wait and the messages of others stay in memory. If its file is damaged, the
+member stops with `JournalError`. A member that is evicted itself loads the unstable messages that the group may lack
+into memory, to report them.
 """
 
 from __future__ import annotations
