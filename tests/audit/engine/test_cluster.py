@@ -1,8 +1,9 @@
-"""The audit and a sweep on a standalone cluster on loopback, under `spark-submit`: one test, as JVMs start slowly."""
+"""Audits, the monitor and a sweep on a standalone cluster under `spark-submit`: one test, as JVMs start slowly."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from typing import TYPE_CHECKING
@@ -14,6 +15,7 @@ from benchmarks.spark_cluster import SPARK, cluster
 from causalcast.lab.experiment import load
 from causalcast.lab.sweeps import grid, summary
 from causalcast.lab.sweeps.task import measure
+from harness.processes import ROOT
 from tests.lab.tiny import write_tiny
 
 if TYPE_CHECKING:
@@ -22,9 +24,10 @@ if TYPE_CHECKING:
 DRIVER = """
 import sys
 from pathlib import Path
-from causalcast.audit import run_audit
+from causalcast.audit import monitor_queue, run_audit
 from causalcast.audit.broadcasts.causality import blocks
 from causalcast.audit.engine.session import spark_session
+from causalcast.audit.queues import stages
 from causalcast.cli import main
 
 whole = run_audit("trace", engine="local")
@@ -39,6 +42,16 @@ assert run_audit("trace", out="out", progress=steps.append) == whole
 Path("trace/late.jsonl").write_text('{"process": "late", "seq": 1, "event": "join"}')
 assert run_audit("trace", out="out", progress=steps.append) == run_audit("trace", engine="local")
 print(steps)
+stages.BUCKET_ROWS = 200
+queue = run_audit("queue/logs", mapping="queue/mapping.toml")
+assert queue == run_audit("queue/logs", mapping="queue/mapping.toml", engine="local")
+assert queue.counts == {"lost": 24}
+with spark_session(None) as session:
+    session.conf.set("spark.sql.shuffle.partitions", 2)
+    findings = monitor_queue(session.readStream.text("queue/logs"), "queue/mapping.toml", grace=5)
+    writer = findings.writeStream.trigger(availableNow=True)
+    writer.start("found", "json", checkpointLocation="checkpoint").awaitTermination()
+    assert session.read.json("found").where("kind = 'lost'").count() == 24
 sys.argv[1:] = ["lab", "run", sys.argv[2], "--out", "sweep"]
 main()
 """
@@ -51,6 +64,9 @@ main()
 def test_a_cluster_with_its_own_configuration_says_what_one_process_says(tmp_path: Path) -> None:
     (tmp_path / "trace").mkdir()
     write_relay(tmp_path / "trace", 130, 5)
+    queue = shutil.copytree(ROOT / "examples" / "audit" / "incident", tmp_path / "queue")
+    with (queue / "logs" / "billing-2.log").open("a") as log:  # the monitor waits for the log of every pod
+        log.write("2026-03-02 09:13:00.000 INFO Billed order 1002 orders-2@0\n")
     experiment = write_tiny(tmp_path, ("repetitions = 2", "repetitions = 1"))
     python = tmp_path / "python"
     # Without Spark's PYTHONPATH the workers take the installed PySpark, which has bytecode.

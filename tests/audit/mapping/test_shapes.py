@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from causalcast.audit import InputUnusable, assert_causal, audit_in_session, pipeline
-from causalcast.audit.broadcasts import intake
+from causalcast.audit.broadcasts import broadcast, intake
 from causalcast.audit.broadcasts.mapped import intake as mapped
 from causalcast.audit.reading import reader, storage
 from tests.audit.local import run_audit
@@ -133,16 +133,20 @@ def test_spark_writes_the_same_files_without_a_shared_folder(tmp_path: Path, lim
     logs = write(tmp_path / "logs" / "all.log", json_lines([*records, records[-1] | {"msg": {"id": "stray"}}]) + '{"to')
     here = run_audit(logs, mapping=MAPPING, out=tmp_path / "local")
 
+    limits(broadcast, MANY_FINDINGS=0)  # so that tasks name the findings, which the driver did above
+
     def unshare(step: str) -> None:
         if step.startswith("Reading"):
             shutil.rmtree(tmp_path / "spark" / ".state", ignore_errors=True)  # as for executors on other machines
 
     assert pipeline.run_audit(logs, mapping=MAPPING, out=tmp_path / "spark", progress=unshare) == here
     one, other = ({f.name: f.read_bytes() for f in (tmp_path / out).glob("[!.]*")} for out in ("local", "spark"))
-    assert one == other
+    findings = [pq.read_table(pa.py_buffer(files.pop("findings.parquet"))).to_pylist() for files in (one, other)]
+    assert (one, findings[0]) == (other, findings[1])
 
 
-def test_a_dataframe_is_mapped_in_the_order_of_its_rows(spark: SparkSession) -> None:
+def test_a_dataframe_is_mapped_in_the_order_of_its_rows(spark: SparkSession, limits) -> None:
+    limits(broadcast, MANY_FINDINGS=0)
     rows, records, _ = run(2)
     schema = "service struct<name:string>, event string, msg struct<id:string,subject:string>, at string"
     frame = spark.createDataFrame(records[:50], schema).union(spark.createDataFrame(records[50:], schema))

@@ -15,11 +15,14 @@ from hypothesis import strategies as st
 
 from causalcast.audit import as_kafka_records, audit_in_session, monitor_queue
 from causalcast.audit.queues.monitor import progress, window
+from tests.audit.conftest import classic_only
 from tests.audit.local import run_audit
+from tests.audit.mapping.logs import write
 from tests.audit.queues.brute_force import cases_in
 from tests.audit.queues.monitors import Monitor
 from tests.audit.queues.runs import GROUPS, LIFETIME, START, Setting, faulty_run, mapping, story
 from tests.effort import examples
+from tests.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -192,9 +195,12 @@ def as_kafka(records: list[dict | str], first_offset: int) -> pa.Table:
     )
 
 
+@pytest.mark.spark
+@pytest.mark.parametrize("session", ["spark", pytest.param("afar", marks=pytest.mark.thorough)])
 def test_on_spark_it_finds_what_the_audit_of_kafkas_rows_finds_once_across_a_restart(
-    spark: SparkSession, tmp_path: Path
+    request: pytest.FixtureRequest, spark: SparkSession, tmp_path: Path, session: str
 ) -> None:
+    spark = request.getfixturevalue(session)
     setting = Setting(has_publisher=False, has_offsets=True)
     first, rest = framed(faulty_run(random.Random(0), setting, messages=500)[1], setting)
     middle = len(rest) * 9 // 10
@@ -221,3 +227,19 @@ def test_on_spark_it_finds_what_the_audit_of_kafkas_rows_finds_once_across_a_res
     assert [(line["file"], line["line"]) for line in unreadable["evidence"]] == [("logs/0", len(parts[0]) - 1)]
     records = as_kafka_records(audit.findings).collect()
     assert len({key for key, _ in records}) == len(expected)
+
+
+@classic_only
+def test_a_checkpoint_that_read_its_source_twice_as_in_0_2_0_gets_advice(spark: SparkSession, tmp_path, caplog) -> None:
+    write(tmp_path / "logs" / "all.log", published([0]))
+    lines = spark.readStream.text(str(tmp_path / "logs"))
+
+    def follow(frame) -> None:
+        writer = frame.writeStream.trigger(availableNow=True).format("noop")
+        writer.start(checkpointLocation=str(tmp_path / "state")).awaitTermination()
+
+    follow(lines.union(lines))
+    with pytest.raises(Exception, match="sources in the checkpoint"):
+        follow(monitor_queue(lines, ONE_GROUP))
+
+    wait_until(lambda: "give the query a new checkpointLocation" in caplog.text)

@@ -72,7 +72,7 @@ class BroadcastAudit:
     ) -> AuditResult:
         """Read and judge the logs, and write all findings to the folder `out`. `kept` is the state folder.
 
-        With `take`, many violations of a trace go to that function instead, as the tasks of `Judged.spelled_out`.
+        With `take`, many violations go to that function instead, as the tasks of `Judged.spelled_out`.
         If an executor cannot use the folder that the engine shares, the audit starts over without a shared folder.
         """
         try:
@@ -184,12 +184,14 @@ class BroadcastAudit:
             result = judged.result(collection, intake.bad, self.crashed, self.names)
             result = replace(_named(result, collection.lost, translation), grouped=grouped)
             if file is not None:
-                writer = engine if number > MANY_FINDINGS else LocalEngine()
-                rows = judged.spelled_out(writer, grouped=grouped)
-                if take is not None and number > MANY_FINDINGS and rows and not grouped:
-                    take(rows)
+                if number > MANY_FINDINGS and any(replay.violations for replay in judged.faulty):
+                    rows = translation.named_tasks(judged.spelled_out(engine, grouped=grouped))
+                    if take is None:
+                        file.add_named(itertools.chain.from_iterable(engine.fetch(rows)))
+                    elif rows:
+                        take(rows)
                 else:
-                    for table in itertools.chain.from_iterable(writer.fetch(rows)):
+                    for table in itertools.chain.from_iterable(judged.spelled_out(LocalEngine(), grouped=grouped)):
                         file.add_rows(table)
                 file.add_plain(carried.findings)
         if out is not None:

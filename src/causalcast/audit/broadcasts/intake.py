@@ -53,6 +53,8 @@ class Translation:
     """Returns findings with the ids, files and lines of the logs."""
     named_table: Callable[[pa.Table], pa.Table] | None = None
     """Does what `named` does, for rows of `findings.parquet`."""
+    named_tasks: Callable[[Tasks], Tasks] = lambda tasks: tasks
+    """Does what `named_table` does, in the engine's tasks, to the output of `Judged.spelled_out`."""
     tables: Callable[[], Iterable[pa.Table]] | None = None
     """Returns all rows, as the reader of traces would."""
 

@@ -13,7 +13,7 @@ from causalcast.audit.broadcasts.findings.outputs import unfinished
 from causalcast.whole_files import put_in_place
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
     from pathlib import Path
     from types import TracebackType
 
@@ -92,6 +92,12 @@ class FindingsFile:
         self._unwritten.append(rows)
         if sum(map(len, self._unwritten)) >= (AT_ONCE if self._named is None else NAMED_AT_ONCE):
             self._write_out()
+
+    def add_named(self, tables: Iterable[pa.Table]) -> None:
+        """Add rows that have their ids and lines already."""
+        self._write_out()
+        for table in tables:
+            self._writer.write_table(table)
 
     def add_plain(self, findings: Sequence[Finding]) -> None:
         """Add findings that have no topic and no rows, such as those of carried clocks."""

@@ -12,7 +12,7 @@ import pyarrow as pa
 from causalcast.audit.broadcasts.intake import Intake, Translation, tasks_of
 from causalcast.audit.broadcasts.mapped import numbering
 from causalcast.audit.broadcasts.mapped.account import MappingAccount
-from causalcast.audit.broadcasts.mapped.naming import Naming, looked_up
+from causalcast.audit.broadcasts.mapped.naming import LoggedNames, Naming
 from causalcast.audit.broadcasts.mapped.ordering import order_in
 from causalcast.audit.engine.progress import step
 from causalcast.audit.errors import InputUnusable
@@ -112,12 +112,14 @@ def _numbered(engine: StageEngine, mapping: LogMapping, read: Output[_PieceTally
     logs = matched.kept
     odd = counted.results + matched.results
     del counted
-    naming = Naming({name for _, _, t in spans for name in t.periods}, partial(looked_up, engine, logs, paths))
+    names = LoggedNames(engine, logs, paths, {name for _, _, tally in spans for name in tally.periods})
+    naming = Naming(names.processes, names.lines_of)
     translation = Translation(
         findings=tuple(account.findings(odd)),
         notes=tuple(account.notes(odd)),
         named=naming.findings,
         named_table=naming.table,
+        named_tasks=names.named_tasks,
         tables=lambda: engine.run("Fetching the events", _traces, logs).results,
     )
     parts = engine.run("Gathering each log", partial(numbering.bundled, paths), logs).kept

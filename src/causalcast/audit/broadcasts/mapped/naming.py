@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias, TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -17,6 +17,8 @@ import pyarrow as pa
 from causalcast.audit.arrays import equal_ranges
 from causalcast.audit.broadcasts.mapped.account import called
 from causalcast.audit.broadcasts.mapped.numbering import numbered
+from causalcast.audit.engine.base import Keep
+from causalcast.audit.engine.depot import store
 from causalcast.audit.events import BROADCAST
 from causalcast.audit.mapping.extraction import codes_of, numbers_of
 from causalcast.audit.report.picture import shorten
@@ -25,12 +27,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
     from causalcast.audit.engine.base import StageEngine, Tasks
+    from causalcast.audit.engine.depot import Stored
     from causalcast.audit.result import Finding
 
+T = TypeVar("T")
 Key: TypeAlias = tuple[str, str, int]
 """A row of a log: the column `seq` or `counter`, the process, and the value. A `counter` finds a broadcast."""
 _Token: TypeAlias = tuple[int, int, Key]
 """The start and the end of some words in a sentence, and the row that they name."""
+_Wanted: TypeAlias = dict[tuple[str, str], np.ndarray]
+"""The values of some keys, by column and process."""
+_Found: TypeAlias = dict[tuple[str, str], pa.Table]
+"""By column and process, a table with the `number` of each key in ascending order, and the fields of its line."""
 
 _TOKEN: Final = re.compile(r":(\d+)\b(?!:\d)|\brow (\d+)(?: of its log)?")
 _ROW: Final = re.compile(r"( again| stable)* \(row ")
@@ -81,11 +89,19 @@ class Naming:
             columns[name] = [getattr(at, name, known) for at, known in zip(first, columns[name], strict=True)]
         return pa.table(columns, schema=findings.schema)
 
+    def keys_in(self, findings: pa.Table) -> set[Key]:
+        """Return the keys that `table` looks up."""
+        tokens = map(self._tokens, findings["process"].to_pylist(), findings["detail"].to_pylist())
+        return self._keys(tokens, (each for name in _NAMES for each in findings[name].unique().to_pylist()))
+
+    def _keys(self, tokens: Iterable[Iterable[_Token]], names: Iterable[str | None]) -> set[Key]:
+        keys = {key for some in tokens for _, _, key in some}
+        return keys | {key for key in map(key_of, names) if key[1] in self.processes}
+
     def _source_lines(
         self, tokens: Iterable[Iterable[_Token]], names: Iterable[str | None]
     ) -> Mapping[Key, SourceLine]:
-        keys = {key for some in tokens for _, _, key in some}
-        keys.update(key for key in map(key_of, names) if key[1] in self.processes)
+        keys = self._keys(tokens, names)
         return self.look_up(keys) if keys else {}
 
     def _tokens(self, process: str | None, text: str) -> Iterator[_Token]:
@@ -134,34 +150,81 @@ def _told(text: str, tokens: Iterable[_Token], source_lines: Mapping[Key, Source
     return "".join([*parts, text[done:]]), first
 
 
-def looked_up(engine: StageEngine, logs: Tasks, paths: Sequence[str], keys: Collection[Key]) -> dict[Key, SourceLine]:
-    """Return the lines of keys in `logs`, which is the kept output of `numbering.identify`."""
-    wanted: dict[tuple[str, str], list[int]] = {}
-    for column, process, number in keys:
-        if number < 2**63:
-            wanted.setdefault((column, process), []).append(number)
-    stage = partial(_find, {key: np.array(numbers, dtype=np.int64) for key, numbers in wanted.items()})
+@dataclass(frozen=True)
+class LoggedNames:
+    """Looks up ids and lines in `logs`, which is the kept output of `numbering.identify` for the files `paths`."""
+
+    engine: StageEngine
+    logs: Tasks
+    paths: Sequence[str]
+    processes: Collection[str]
+
+    def lines_of(self, keys: Collection[Key]) -> dict[Key, SourceLine]:
+        """Return the lines of some keys. That takes one pass over the logs."""
+        return _lines_among(self._found([_wanted(keys)]), self.paths, keys)
+
+    def named_tasks(self, findings: Tasks) -> Tasks:
+        """Do what `Naming.table` does to kept tables of findings, in the engine's tasks."""
+        wanted = self.engine.run("Listing the ids to look up", partial(_list_keys, self.processes), findings).results
+        found = store(self._found(wanted), self.engine.folder)
+        return self.engine.run("Naming the findings", partial(_name, self.processes, self.paths, found), findings).kept
+
+    def _found(self, wanted: Iterable[_Wanted]) -> _Found:
+        numbers = _gathered(pair for some in wanted for pair in some.items())
+        stage = partial(_find, {key: np.unique(np.concatenate(parts)) for key, parts in numbers.items()})
+        tables = _gathered(self.engine.run("Looking up ids and lines", stage, self.logs).results)
+        return {key: pa.concat_tables(parts).sort_by("number") for key, parts in tables.items()}
+
+
+def _gathered(pairs: Iterable[tuple[tuple[str, str], T]]) -> dict[tuple[str, str], list[T]]:
+    gathered: dict[tuple[str, str], list[T]] = {}
+    for key, value in pairs:
+        gathered.setdefault(key, []).append(value)
+    return gathered
+
+
+def _wanted(keys: Iterable[Key]) -> _Wanted:
+    numbers = _gathered(((column, process), number) for column, process, number in keys if number < 2**63)
+    return {key: np.array(some, dtype=np.int64) for key, some in numbers.items()}
+
+
+def _lines_among(found: _Found, paths: Sequence[str], keys: Collection[Key]) -> dict[Key, SourceLine]:
     source_lines = {}
-    for column, table in engine.run("Looking up ids and lines", stage, logs).results:
-        for process, number, file, *rest in zip(*table.to_pydict().values(), strict=True):
-            source_lines[column, process, number] = SourceLine(paths[file], *rest)
+    for (column, process), numbers in _wanted(keys).items():
+        if table := found.get((column, process)):
+            rows = np.searchsorted(numbers_of(table["number"]), numbers).clip(max=len(table) - 1)
+            for number, file, *rest in zip(*table.take(rows).to_pydict().values(), strict=True):
+                source_lines[column, process, number] = SourceLine(paths[file], *rest)
     return source_lines
 
 
-def _find(wanted: Mapping[tuple[str, str], np.ndarray], tables: list[pa.Table]) -> Iterator[tuple[str, pa.Table]]:
-    """The stage that looks up rows. `wanted` has the wanted values by column and process."""
+def _list_keys(processes: Collection[str], tables: list[pa.Table]) -> Iterator[_Wanted]:
+    """The stage that tells which rows some findings name."""
+    return (_wanted(Naming(processes, lambda _: {}).keys_in(table)) for table in tables)
+
+
+def _find(wanted: _Wanted, tables: list[pa.Table]) -> Iterator[tuple[tuple[str, str], pa.Table]]:
+    """The stage that looks up rows. It yields the items of `_Found`."""
     events = numbered(tables)
     process, names = codes_of(events["process"])
     sent = numbers_of(events["event"]) == BROADCAST
     for column in ("seq", "counter"):
         numbers = numbers_of(events[column])
-        chosen = np.zeros(process.size, dtype=bool)
+        lines = events.select([column, "file", "line", "id", "topic"])
+        lines = lines.rename_columns(["number", *lines.column_names[1:]])
         for of_process in equal_ranges(process):
-            chosen[of_process] = np.isin(
-                numbers[of_process], wanted.get((column, names[process[of_process.start]].as_py()), ())
-            )
-        rows = np.flatnonzero(chosen & sent if column == "counter" else chosen)
-        yield column, events.select(["process", column, "file", "line", "id", "topic"]).take(rows)
+            key = (column, names[process[of_process.start]].as_py())
+            chosen = np.isin(numbers[of_process], wanted.get(key, ())) & (sent[of_process] | (column == "seq"))
+            if chosen.any():
+                yield key, lines.take(np.flatnonzero(chosen) + of_process.start)
+
+
+def _name(
+    processes: Collection[str], paths: Sequence[str], found: Stored[_Found], tables: list[pa.Table]
+) -> Iterator[Keep]:
+    """The stage that names the findings of one process."""
+    naming = Naming(processes, partial(_lines_among, found.get(), paths))
+    return (Keep(table["process"][0].as_py(), naming.table(table)) for table in tables)
 
 
 def key_of(name: str | None) -> Key:

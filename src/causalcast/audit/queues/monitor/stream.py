@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import pyarrow as pa
 
+from causalcast.audit.engine.session import is_connect
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping.extraction import SpanTally
 from causalcast.audit.mapping.file import load_mapping
@@ -72,6 +73,10 @@ def monitor_queue(
         raise InputUnusable("the lines are no stream: give a DataFrame of spark.readStream, or call audit_in_session")
     loaded = load_mapping(mapping)
     terms = MonitorTerms.of(loaded, grace, lateness, silence, by_lines=has_kafka_lines(lines))
+    if not is_connect(lines.sparkSession):  # there a listener would keep a connection open
+        from causalcast.audit.queues.monitor.old_checkpoint import CheckpointAdviser  # noqa: PLC0415 - needs PySpark
+
+        lines.sparkSession.streams.addListener(CheckpointAdviser(lines.sparkSession))
     return cases_and_status(lines, loaded, terms, timers=timers).where(f"kind <> '{STATUS}'")
 
 
@@ -90,8 +95,7 @@ def as_kafka_records(findings: DataFrame) -> DataFrame:
 
 def cases_and_status(lines: DataFrame, mapping: LogMapping, terms: MonitorTerms, *, timers: bool) -> DataFrame:
     """Return the findings on a stream, and after each step of each bucket one row of the kind `STATUS`."""
-    from pyspark.sql.functions import from_json  # noqa: PLC0415 - an optional dependency
-    from pyspark.sql.pandas.types import from_arrow_schema  # noqa: PLC0415
+    from pyspark.sql.pandas.types import from_arrow_schema  # noqa: PLC0415 - an optional dependency
 
     stored = [f"unix_micros(CAST(`timestamp` AS TIMESTAMP)) AS {_STORED}"] if has_kafka_lines(lines) else []
     arrivals = log_rows(lines, mapping, *stored).mapInArrow(
@@ -107,7 +111,7 @@ def cases_and_status(lines: DataFrame, mapping: LogMapping, terms: MonitorTerms,
 
     step: Any = judge
     cases = arrivals.groupBy("bucket").applyInPandasWithState(step, "json string", "window binary", "append", timeout)
-    return cases.select(from_json("json", from_arrow_schema(CASES)).alias("row")).select("row.*")
+    return cases.selectExpr(f"from_json(json, '{from_arrow_schema(CASES).simpleString()}') AS row").select("row.*")
 
 
 # ------------------------------------------------------------------------------------------------ on the executors
