@@ -65,7 +65,6 @@ nav:
   - Audit:
       - Audit your logs: audit/index.md
       - Queues and consumer groups: audit/queues.md
-      - Monitoring a queue: audit/monitor.md
       - Logs as they are: audit/mapping.md
       - Verdicts and findings: audit/audit.md
       - Audit rules: audit/audit-rules.md

@@ -3,8 +3,11 @@
 There are three steps:
 - *Indexing* sorts each log, and splits it in two. The small *index* goes to the driver, and has the broadcasts with
   their immediate dependencies. The large *body* stays with the engine, and has the deliveries.
-- The driver builds the *clock* from all indices. The clock says which message happens before which.
-- The *replay* checks each body against the clock.
+- The driver builds the *clock* from all indices. The clock says which message happens before which. It is a
+  matrix of messages by senders for each topic, and one more across topics if that order is asked for.
+- The *replay* checks each body against the clock: logs without faults in bulk, and the others one by one.
+
+No step grows with the square of the number of messages.
 
 No timestamp decides order: happens-before comes from the order of each log's rows alone.
 """

@@ -150,7 +150,7 @@ def submit_arguments() -> dict[str, str]:
 
 
 def settings_for(master: str | None, scratch: Path) -> dict[str, str]:
-    """Return the settings of a new session, where the user's win. `docs/audit/spark.md` gives the reasons."""
+    """Return the settings of a new session, where the user's win."""
     given = submit_arguments() | ({"spark.master": master} if master else {})
     settings = {
         "spark.master": "local[*]",

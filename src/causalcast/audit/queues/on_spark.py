@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 def fetched(session: SparkSession, mapping: LogMapping, files: Sequence[File]) -> DataFrame | None:
     """Return large files that only a Hadoop connector reaches as one DataFrame, which does not tell their lines.
 
-    Returns `None` unless the files are all lines or all Parquet, and Spark reads them as the audit does.
+    Returns `None` unless the files are all lines or all Parquet, and Spark reads them as the audit does. The driver
+    then reads them.
     """
     if sum(file.size for file in files if storage.by_connector(file.path)) <= BY_DRIVER:
         return None

@@ -1,5 +1,7 @@
 """The audit of logs that still grow: the batch checks run on a window of rows, and stable rows are forgotten.
 
+A row that arrives before earlier rows of its process waits a few steps for them.
+
 Each step adds the new rows of every process and judges the window with the same checks as the batch audit. Some
 findings are certain at once, since more rows only add to the past of a message: wrong order, absent causes,
 repeated and altered deliveries, own messages delivered before they were broadcast. The others could still be
