@@ -1,15 +1,21 @@
 """What the simulator sends, and how it judges: the table of commands, the model of merges, and what faults excuse."""
 
+import ast
+import contextlib
+import inspect
 import math
 import random
+from collections import Counter
 
 import pytest
 from msgspec.structs import replace
 
+from causalcast import datatypes
 from causalcast.store import commands as _handlers  # noqa: F401 - the import fills the table
 from causalcast.store.errors import ReplyError
 from causalcast.store.table import every_command, find
-from chaos.sites import mutants
+from causalcast.testing import Cluster
+from chaos.sites import calls, examples, mutants, probes
 from chaos.sites.commands import COUNT_THRESHOLDS, FORMS, GENERIC, NOT_DRAWN, Commands
 from chaos.sites.ledger import LAST_ROUND, Ledger
 from chaos.sites.merges import Change, merged
@@ -66,14 +72,52 @@ def test_a_fault_excuses_only_the_time_until_the_recovery():
     assert ledger.linearizable_until("h:queue:0") == math.inf
     ledger.note_rollback("paris", 0, "restore")
     assert [ledger.linearizable_until(f"h:queue:{name}") for name in (0, LAST_ROUND)] == [7, math.inf]
-    ledger.first_clock_jump_at = 3
+    ledger.clock_jumps.append(3)
     assert [ledger.linearizable_until(f"h:{kind}:0") for kind in ("lock", "counter")] == [3, 7]
+    assert [ledger.linearizable_until(f"h:lock:{name}") for name in (2, LAST_ROUND)] == [7, math.inf]
 
 
 def test_mutants_are_drawn_from_every_area_and_compile():
     for area in mutants.AREAS.values():
         assert all(any(mutants.PRODUCT.glob(pattern)) for pattern in area.files)
         assert all((mutants.ROOT / "tests" / folder).is_dir() for folder in area.tests)
-    for _, mutant in mutants.draw_mutants(["merges", "repair"], 20, 1):
-        assert mutant.wrong != mutant.right
-        compile(mutant.wrong, mutant.file, "exec")
+    for mutant in mutants.draw_mutants(["merges", "repair"], 20, 1):
+        assert mutant.fault.wrong != mutant.fault.right
+        compile(mutant.fault.wrong, mutant.fault.file, "exec")
+
+
+def test_a_probe_changes_no_result_and_counts_only_the_steps_that_its_mutant_would_change(monkeypatch):
+    source = "def clip(low, high, seen):\n    seen.append(low)\n    return high - low if low < high else low == 9"
+    nodes = {ast.unparse(node): node for node in ast.walk(ast.parse(source).body[0]) if hasattr(node, "lineno")}
+    mutated = {"low < high": "low <= high", "high - low": "(low - high)", "low == 9": "low != 9"}
+    mutations = {probes.span_of(nodes[right]): (right, wrong) for right, wrong in mutated.items()}
+    monkeypatch.setattr(probes, "HITS", Counter())
+    names = {}
+    exec(probes.probed(source, mutations), names)
+
+    assert [names["clip"](low, 2, []) for low in (0, 1, 2, 9)] == [2, 1, False, True]
+    assert {**probes.HITS} == {"low < high": 1, "high - low": 2, "low == 9": 2}
+
+
+def test_every_method_of_the_data_types_is_called_and_succeeds():
+    with Cluster(seed=1) as cluster:
+        replica = cluster.replica("paris", journal=False)
+        chance = random.Random(1)
+        for kind in calls.CALLS:
+            succeeded = set()
+            for _ in range(25 * len(calls.calls_of(kind))):
+                with contextlib.suppress(TypeError, LookupError, ValueError):
+                    succeeded.add(calls.make_call(replica, kind, chance))
+            handle = type(getattr(replica, kind)(f"new {kind}"))
+            own = [each for each in handle.__mro__ if each.__module__.startswith("causalcast")]
+            methods = {name for each in own for name, value in vars(each).items() if inspect.isfunction(value)}
+            due = {name for name in methods if name[0] != "_"} - (calls.CALLS.keys() if kind == "map" else set())
+            assert due - succeeded == set(), kind
+    makers = {name for name, value in vars(datatypes.SharedMap).items() if inspect.isfunction(value) and name[0] != "_"}
+    assert makers <= {*calls.CALLS, *(call[0] for call in calls.calls_of("map"))}
+
+
+def test_the_examples_have_the_rows_of_the_manual():
+    rows = examples.rows()
+    assert len(rows) > 40 + examples.MORE_ROWS.count("\n")
+    assert all(row.then and len(row.then) == len(row.gives) for row in rows)

@@ -22,16 +22,27 @@ KNOWN_FAULTS = {}
 """By seed or plan, the kinds of failure that the compiled build shows until the store is mended. Each must show."""
 
 
-LEAST_JUDGED = {"replies judged": 25, "keys compared": 10, "writes that must survive": 10, "emptied stores judged": 1}
+LEAST_JUDGED = {
+    "replies judged": 25,
+    "keys compared": 10,
+    "writes that must survive": 10,
+    "merges judged": 7,
+    "examples judged": 100,
+    "messages judged": 9,
+    "drills judged": 2,
+    "emptied stores judged": 1,
+}
 """What every seed must have judged, whatever its faults excuse."""
 LEAST_JUDGED_BY_FEATURE = {
-    "homes": {"histories judged": 4, "calls judged": 10},
-    "exact": {"watched transactions": 1},
+    "homes": {"histories judged": 4, "calls judged": 10, "calls on locks judged": 1, "drills judged": 4},
+    "exact": {"watched transactions": 1, "watches of a changed key": 1},
+    "streams": {"groups judged": 1, "deliveries judged": 4},
     "strict place": {"sites searched for a strict place": 1},
+    "library": {"calls of the library": 50, "writes of the library that must survive": 20},
 }
-LEAST_JUDGED_BY_SEED = {2: {"groups judged": 1, "outages judged": 1}, 7: {"backups restored": 1}}
+LEAST_JUDGED_BY_SEED = {2: {"outages judged": 1}, 6: {"changes undone": 1}, 7: {"backups restored": 1}}
 """Only some plans have these checks."""
-LEAST_JUDGED_AT_ONCE = {"acknowledged writes": 400, "judged reads": 400, "merges judged": 14, "messages judged": 9}
+LEAST_JUDGED_AT_ONCE = {"acknowledged writes": 400, "judged reads": 400}
 """For some seeds together, since a single one may be mostly an outage, or have no memory left."""
 
 

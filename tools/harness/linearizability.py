@@ -30,6 +30,7 @@ class Call:
     """A token or an element, which no other `acquire` or `push` has."""
     began: float
     ttl_ms: int = 0
+    """For `acquire`; 0 is for ever."""
     after: Call | None = None
     """The call on the same key before it in its pipeline."""
     ended: float = math.inf
@@ -40,7 +41,7 @@ class Call:
         """Return the command for a Redis."""
         value = str(self.value)
         return {
-            "acquire": ["set", self.key, value, "nx", "px", str(self.ttl_ms)],
+            "acquire": ["set", self.key, value, "nx", *(["px", str(self.ttl_ms)] if self.ttl_ms else [])],
             "release": ["eval", RELEASE, "1", self.key, value],
             "push": ["rpush", self.key, value],
             "pop": ["lpop", self.key],
@@ -64,11 +65,12 @@ def _outcomes(call: Call, state: Any) -> Iterator[tuple[int | None, Any]]:
         yield from _queue_outcomes(call, *(state or ((), frozenset())))
     else:
         # A lock may end once its time has passed since it was asked for.
-        for held in (state, None) if state and call.ended >= state[1] else (state,):
+        for held in (state, None) if state and call.ended >= state[1] < math.inf else (state,):
             if call.kind == "release":
                 yield (1, None) if held and held[0] == call.value else (0, held)
             else:
-                yield (0, held) if held else (1, (call.value, call.began + call.ttl_ms * (1 - DRIFT) / 1000))
+                ends = call.began + call.ttl_ms * (1 - DRIFT) / 1000 if call.ttl_ms else math.inf
+                yield (0, held) if held else (1, (call.value, ends))
 
 
 def _queue_outcomes(call: Call, queue: tuple[int, ...], unclaimed: frozenset[int]) -> Iterator[tuple[int | None, Any]]:

@@ -25,7 +25,7 @@ from harness.linearizability import Call, judge
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from chaos.sites.contents import Contents
+    from chaos.sites.contents import Contents, Value
     from chaos.sites.ledger import Ledger
     from chaos.sites.operator import Operator
     from chaos.sites.world import World
@@ -171,7 +171,8 @@ class Checks:
         if failure := check_whole_transactions(self._contents, "the store"):
             ledger.fail(*failure)
         for key, value in self._contents.items():
-            if keys.kind_of(key) in ("limiter", "expiring", "lock") and value.deadline == -1:
+            is_expiring_lock = keys.kind_of(key) == "lock" and ledger.plan.locks_expire
+            if (is_expiring_lock or keys.kind_of(key) in ("limiter", "expiring")) and value.deadline == -1:
                 ledger.fail("expiry", f"{key} has lost its deadline")
             if keys.kind_of(key) == "fields" and -1 in value.more:
                 ledger.fail("expiry", f"a field of {key} has lost its deadline")
@@ -202,8 +203,8 @@ class Checks:
         for at, is_healed in ledger.answers_at:
             ledger.counts["replies judged" if is_healed or at < ledger.first_loss_at else "replies excused"] += 1
         for wrong in ledger.wrong_answers:
-            is_after_loss = wrong.at >= ledger.first_loss_at and not wrong.is_healed
-            if not (is_after_loss or (wrong.rests_on_clocks and wrong.at >= ledger.first_clock_jump_at)):
+            is_after_jump = wrong.rests_on_clocks and wrong.at >= ledger.first_clock_jump_at
+            if wrong.is_healed or not (wrong.at >= ledger.first_loss_at or is_after_jump):
                 ledger.fail("unlike Redis", wrong.story)
 
     def check_homes(self) -> None:
@@ -219,6 +220,7 @@ class Checks:
             if call.began < until:
                 calls.append(call if is_answered else dataclasses.replace(call, ended=math.inf, reply=None))
             ledger.counts["calls judged" if is_answered else "calls unanswered or excused"] += 1
+            ledger.counts["calls on locks judged"] += is_answered and keys.kind_of(call.key) == "lock"
         now = ledger.now()
         for key in dict.fromkeys(call.key for call in calls if ledger.linearizable_until(call.key) == math.inf):
             value = self._contents.get(key)
@@ -234,32 +236,47 @@ class Checks:
                 ledger.fail("not linearizable", f"{key}: {answers!r:.600}")
 
     async def check_groups(self) -> None:
-        """A group skips no entry, and brings back none that was acknowledged. With a home it delivers each once."""
+        """A group skips no entry, and brings back none that was acknowledged. With a home it delivers each once.
+
+        Where a fault may have lost writes, a delivery counts if its witness has survived.
+        """
         ledger = self._ledger
-        if "streams" not in ledger.plan.features or not ledger.nothing_may_be_lost:
-            return
-        for prefix in ledger.plan.prefixes:
+        for prefix in ledger.plan.prefixes if "streams" in ledger.plan.features else ():
             key = f"{prefix}:stream"
             value = self._contents.get(key)
             if value is None or keys.GROUP not in value.more:
                 ledger.fail("group lost", key)
                 continue
-            pending = value.more[keys.GROUP][1]
-            delivered = ledger.deliveries[key]
-            reply = await ask(
-                self._world, self._sites[-1], "xreadgroup", "group", keys.GROUP, "last", "streams", key, ">"
-            )
-            if isinstance(reply, Error):
-                continue  # the memory may be full
-            ledger.counts["groups judged"] += 1
-            fresh = {identifier for identifier, _ in reply[0][1]} if reply else set()
-            if skipped := {identifier for identifier, _ in value.content} - {*delivered, *pending, *fresh}:
-                ledger.fail("entry skipped", f"{min(skipped)} of {key}")
-            if back := ledger.acknowledged_entries[key] & {*pending, *fresh}:
-                ledger.fail("acknowledged entry is back", f"{min(back)} of {key}")
-            if prefix == VOTED and (
-                twice := [each for each, count in delivered.items() if count + (each in fresh) > 1]
-            ):
+            read = "xreadgroup", "group", keys.GROUP, "last", "streams", key, ">"
+            if isinstance(reply := await ask(self._world, self._sites[-1], *read), Error):
+                ledger.fail("does not serve", f"{self._sites[-1]} answers {read} with {reply}")
+                continue
+            self._check_group(key, value, {identifier for identifier, _ in reply[0][1]} if reply else set())
+
+    def _check_group(self, key: str, value: Value, fresh: set[str]) -> None:
+        """Judge the group of one stream. `fresh` has the entries that it has yet to deliver."""
+        ledger = self._ledger
+        pending = value.more[keys.GROUP][1]
+        markers = set(markers_in(self._contents, key))
+        deliveries = ledger.deliveries[key]
+        lasting = [each for each in deliveries if ledger.nothing_may_be_lost or each.witness in markers]
+        ledger.counts.update(
+            {
+                "groups judged": 1,
+                "deliveries judged": len(lasting),
+                "deliveries excused": len(deliveries) - len(lasting),
+            }
+        )
+        delivered = {identifier for each in deliveries for identifier in each.identifiers}
+        if skipped := {identifier for identifier, _ in value.content} - {*delivered, *pending, *fresh}:
+            ledger.fail("entry skipped", f"{min(skipped)} of {key}")
+        acknowledged = {identifier for each in lasting if each.is_acknowledged for identifier in each.identifiers}
+        if back := acknowledged & {*pending, *fresh}:
+            ledger.fail("acknowledged entry is back", f"{min(back)} of {key}")
+        if key[0] == VOTED:
+            until = math.inf if ledger.is_exact(VOTED) else ledger.first_loss_at
+            counts = Counter(identifier for each in lasting if each.at < until for identifier in each.identifiers)
+            if twice := [each for each, count in counts.items() if count + (each in fresh) > 1]:
                 ledger.fail("entry delivered twice", f"{twice[0]} of {key}")
 
     async def check_messages(self) -> None:
@@ -276,8 +293,8 @@ class Checks:
                 for subscriber in subscribers:
                     await subscriber.read(len(self._sites))
 
-        if not self._ledger.has_clock_jumps:  # a message that seems a minute old is dropped
-            await self._require(unheard)
+        # After a clock has jumped, messages seem too old until the sites have measured that clock anew.
+        if await self._require(unheard):
             self._ledger.counts["messages judged"] += len(self._sites) ** 2
 
     # ------------------------------------------------------------------ afterwards
@@ -320,7 +337,7 @@ class Checks:
                     self._ledger.fail("alarm in a log", f"{site}: {text}")
 
     def check_strict_place(self) -> None:
-        """A site that was never listed for the strict place has no byte of it."""
+        """A site that was never listed for the strict place has none of its values, in plain or sealed."""
         holders = self._ledger.plan.places.get(STRICT)
         for site in self._sites if holders else ():
             self._ledger.counts["sites searched for a strict place"] += site not in (holders or ())

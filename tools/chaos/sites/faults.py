@@ -10,7 +10,7 @@ import contextlib
 import math
 import random
 from collections import Counter
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from chaos.sites import backups
 from chaos.sites.connection import Connection, Error, NoReplyError, ask
@@ -32,6 +32,7 @@ TERMINATE_S: Final = 45.0
 REPLACE_S: Final = 20.0
 """How long the operator waits for a site on a new disk, before giving the replacement of the others up."""
 FILLER_BYTES: Final = 30_000
+FAR_S: Final = 0.05
 
 
 class Strike(NamedTuple):
@@ -293,9 +294,10 @@ class Faults:
 
     async def _clock_jump(self, strike: Strike) -> None:
         seconds = strike.chance.choice((-3600, -70, -5, 5, 70, 3600))
-        self._ledger.first_clock_jump_at = min(self._ledger.first_clock_jump_at, self._world.now())
+        self._ledger.clock_jumps.append(self._world.now())
         self._move_clock(strike.site, seconds)
         await asyncio.sleep(2 + strike.seconds)
+        self._ledger.clock_jumps.append(self._world.now())
         self._move_clock(strike.site, -seconds)
 
     def _move_clock(self, site: str, seconds: float) -> None:
@@ -339,6 +341,24 @@ class Faults:
         else:
             self._ledger.has_changed_tables = True
             await self._operator.command(site, "causal", "free", f"{CHANGING}:*")
+
+    async def _stalled_change(self, strike: Strike) -> None:
+        """A site hangs in the middle of a change of homes, and the operator may try to undo the change."""
+        chance = strike.chance
+        pattern = f"{CHANGING}:*"
+        asked = self._operator.ready_site(chance, but=strike.site)
+        row = (await self._operator.table(asked, "homes")).get(CHANGING)
+        back = ("home", pattern, row["sites"] if row else "") if not row or row["sites"] else ("free", pattern)
+        lists = "", strike.partner, ",".join(self._ledger.plan.homes[VOTED])
+        change = chance.choice([("free", pattern), *(("home", pattern, each) for each in lists)])
+        self._ledger.has_changed_tables = True
+        changing = await begin_change(self._world, self._operator, asked, strike.site, change)
+        await asyncio.sleep(chance.choice((0, chance.uniform(0, 0.3))))
+        with self._stopped(strike.site):
+            await asyncio.sleep(chance.uniform(0, strike.seconds))
+            if chance.random() < 0.7:
+                await self._operator.command(self._operator.ready_site(chance, but=strike.site), "causal", *back)
+        await changing
 
     async def _hand_over(self, strike: Strike) -> None:
         pattern = strike.chance.choice(([], [self._ledger.plan.pattern(VOTED)], [f"{SINGLE}:*"]))
@@ -449,7 +469,7 @@ class Faults:
             for sites in [each for each in lists if old in each]:
                 ledger.note_holders(prefix, tuple(dict.fromkeys(new if each == old else each for each in sites)))
         reply = await self._operator.command(asked, "causal", "replace", old, new)
-        is_only_change = not any(fault.kind.startswith("change") for fault in ledger.plan.faults)
+        is_only_change = not any("change" in fault.kind for fault in ledger.plan.faults)
         if reply == "OK" and is_only_change and self._is_undisturbed():
             for name in ("homes", "places"):
                 for row in (await self._operator.table(asked, name)).values():
@@ -475,6 +495,21 @@ class Faults:
         reply = await self._operator.command(strike.site, "causal", "leave")
         if isinstance(reply, Error) and not reply.startswith("NOREPLY"):
             self._ledger.identity_losses.remove("leave")
+
+
+async def begin_change(
+    world: World, operator: Operator, site: str, far: str, words: tuple[str, ...]
+) -> asyncio.Task[Any]:
+    """Give `CAUSAL words` at a site, and return the command's task once that site has sent the new table.
+
+    The site `far` hears late meanwhile, so that the change is not over before it is seen.
+    """
+    world.add_latency(site, far, FAR_S)
+    command = asyncio.create_task(operator.command(site, "causal", *words))
+    while not command.done() and (await operator.info(site)).get("homes_settled") == "1":
+        await asyncio.sleep(FAR_S / 2)
+    world.add_latency(site, far, -FAR_S)
+    return command
 
 
 def _both_ways(side: Iterable[str], rest: list[str]) -> list[tuple[str, str]]:

@@ -25,6 +25,10 @@ if TYPE_CHECKING:
 MARKER: Final = re.compile(r"<\w+\.\d+>")
 LAST_ROUND: Final = "last"
 """The end of the names of keys that are first used when all is healed. No fault excuses what happens to these."""
+ROUND_S: Final = 6.0
+"""Locks, queues and counters get new keys so often, which keeps each history short enough to be judged."""
+CLOCKS_KNOWN_S: Final = 6.0
+"""So long after a clock has jumped, the sites have measured it anew."""
 SYNCED_AFTER_S: Final = 3.0
 """A site that is well has synced what it showed or acknowledged so long ago. The manual says about a second."""
 
@@ -76,6 +80,17 @@ class Write:
         return f"{self.marker} in {self.key} ({self.outcome} at {self.site}, {self.began:.2f} s)"
 
 
+@dataclass
+class Delivery:
+    """The entries that a consumer has got in one reply."""
+
+    identifiers: list[str]
+    at: float
+    is_acknowledged: bool = False
+    witness: str = ""
+    """The marker of the consumer's next write. If that write survives, so must its causes."""
+
+
 class WrongAnswer(NamedTuple):
     """A reply that differs from Redis's."""
 
@@ -109,9 +124,8 @@ class Ledger:
         """Writes that a session should have found, each with the story."""
         self.calls: list[Call] = []
         """The calls on locks, queues and counters with a home."""
-        self.deliveries: defaultdict[str, Counter[str]] = defaultdict(Counter)
-        """By stream, how often its group has delivered each ID as new."""
-        self.acknowledged_entries: defaultdict[str, set[str]] = defaultdict(set)
+        self.deliveries: defaultdict[str, list[Delivery]] = defaultdict(list)
+        """By stream, what its group has delivered as new."""
         self.backups: list[Backup] = []
 
         self.ready = dict.fromkeys(plan.sites, False)
@@ -124,7 +138,8 @@ class Ledger:
         self.has_changed_tables = False
         self.first_loss_at = math.inf
         """When the first fault began that may cost a site its identity, or a disk what it had acknowledged."""
-        self.first_clock_jump_at = math.inf
+        self.clock_jumps: list[float] = []
+        """When some clock has jumped, in order."""
         self.wrong_answers: list[WrongAnswer] = []
         self.answers_at: list[tuple[float, bool]] = []
         """When each reply was compared with Redis's, and whether all was healed by then."""
@@ -207,9 +222,9 @@ class Ledger:
     # ------------------------------------------------------------------ promises
 
     @property
-    def has_clock_jumps(self) -> bool:
-        """Whether some clock has jumped."""
-        return self.first_clock_jump_at < math.inf
+    def first_clock_jump_at(self) -> float:
+        """When a clock first jumped."""
+        return min(self.clock_jumps, default=math.inf)
 
     @property
     def identities_are_kept(self) -> bool:
@@ -230,12 +245,14 @@ class Ledger:
 
     def linearizable_until(self, key: str) -> float:
         """Return the time before which the manual promises that a lock, a queue or a counter was linearizable."""
-        until = math.inf if self.is_exact(key[0]) or key.endswith(LAST_ROUND) else self.first_loss_at
-        if keys.kind_of(key) != "lock":
+        if key.endswith(LAST_ROUND):
+            return math.inf
+        until = math.inf if self.is_exact(key[0]) else self.first_loss_at
+        if keys.kind_of(key) != "lock" or not self.plan.locks_expire:
             return until
-        if "maxmemory" in self.plan.features:  # which may evict a lock
-            return -math.inf
-        return min(until, self.first_clock_jump_at)
+        # The keys of a round that begins after the last jump have met none.
+        round_began = int(key.rpartition(":")[2]) * ROUND_S
+        return min([until, *(at for at in self.clock_jumps if at > round_began - CLOCKS_KNOWN_S)])
 
     def must_survive(self, write: Write) -> bool:
         """Whether a write has to be in the store, or in a list of lost writes, since some disk still had it."""

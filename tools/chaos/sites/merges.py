@@ -85,13 +85,13 @@ async def check(world: World, ledger: Ledger, converge: Callable[[], Awaitable[b
     before = await _change(world, one, chance, values)
     if not await converge():
         return
-    with _isolated(world, one, plan.sites):
+    with isolated(world, one, plan.sites):
         earlier = await _change(world, one, chance, values)
         await asyncio.sleep(APART_S)
         later = await _change(world, other, chance, values)
     if not await converge() or before is None or earlier is None or later is None:
         return
-    may_be_reversed = "skewed clocks" in plan.features or ledger.has_clock_jumps
+    may_be_reversed = "skewed clocks" in plan.features or bool(ledger.clock_jumps)
     for cell in CELLS:
         start = merged(None, before[cell], Change())
         allowed = {merged(start, earlier[cell], later[cell])}
@@ -107,7 +107,8 @@ async def check(world: World, ledger: Ledger, converge: Callable[[], Awaitable[b
 
 
 @contextlib.contextmanager
-def _isolated(world: World, site: str, sites: tuple[str, ...]) -> Iterator[None]:
+def isolated(world: World, site: str, sites: tuple[str, ...]) -> Iterator[None]:
+    """A block during which all links of a site are cut."""
     links = [link for link in itertools.permutations(sites, 2) if site in link]
     for link in links:
         world.cut(*link)

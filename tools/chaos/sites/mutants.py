@@ -16,6 +16,7 @@ import itertools
 import json
 import os
 import random
+import re
 import shutil
 import subprocess
 import sys
@@ -26,9 +27,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from chaos.sites import probes
-from chaos.sites.plan import draw
+from chaos.sites.plan import Plan, draw
 from chaos.sites.planted import PRODUCT, Planted, environment_with, outcomes, plant
 from harness.processes import ROOT, RunError
 
@@ -133,6 +135,16 @@ def draw_mutants(areas: list[str], count: int, seed: int) -> list[Mutant]:
     return [stocks[turn % len(stocks)][turn // len(stocks)] for turn in range(count)]
 
 
+def short_plans() -> Iterator[Plan]:
+    """Yield the plans of a survey. They are cheap: three sites, half of the steps, and no replica of the library."""
+    focuses = itertools.cycle(FOCUSES)
+    for seed in itertools.count(1):
+        if len(draw(seed).sites) == 3:
+            plan = draw(seed, next(focuses))
+            clients = tuple(replace(client, steps=client.steps // 2) for client in plan.clients)
+            yield replace(plan, clients=clients, features=tuple(each for each in plan.features if each != "library"))
+
+
 def _pytest(product: Path, *arguments: str, timeout: float | None = None) -> int:
     """Run tests that need no child process with the package in `product`, and return pytest's status."""
     line = [sys.executable, "-m", "pytest", "--quick", "-p", "no:cacheprovider", *arguments]
@@ -149,7 +161,14 @@ def survey(mutants: list[Mutant], plans: list[Path], *, with_tests: bool) -> Sur
             mutations = {each.span: (each.fault.name, each.replacement) for each in mutants if each.fault.file == file}
             (folder / PRODUCT.name / file).write_text(probes.probed((PRODUCT / file).read_text(), mutations))
         results = zip(plans, outcomes(folder, *plans) if plans else [], strict=True)
-        hits = {plan: outcome["counts"] for plan, outcome in results if not outcome["failures"]}
+        hits = {}
+        for plan, outcome in results:
+            if outcome["failures"]:
+                print(
+                    f"plan {plan.stem} is left out, since it fails without a mutant: {outcome['failures']}", flush=True
+                )
+            else:
+                hits[plan] = outcome["counts"]
         (folder / "report").touch()
         if with_tests:
             folders = sorted({f"tests/{each}" for mutant in mutants for each in mutant.area.tests})
@@ -193,6 +212,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--area", action="append", choices=AREAS, help="draw only from this; repeatable")
     add("--survey", type=int, default=36, help="the plans of the survey; a third as many for the compiled core")
     add("--plans", type=int, default=6, help="the most runs of the simulator for each mutant")
+    add("--only", help="of the mutants that are drawn, run those whose name has a match of this regular expression")
     add("--no-tests", action="store_true", help="run only the simulator")
     add("--workers", type=int, default=os.cpu_count(), help="mutants at a time")
     return parser
@@ -216,18 +236,19 @@ def main() -> int:
     """Run the command, and return its exit status."""
     options = _parser().parse_args()
     mutants = draw_mutants(options.area or list(AREAS), options.count, options.seed)
+    mutants = [each for each in mutants if re.search(options.only or "", each.fault.name)]
     totals = Counter[str]()
     with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(options.workers) as pool:
         plans = [Path(folder, f"{seed}.json") for seed in range(1, options.survey + 1)]
-        for seed, file in enumerate(plans, 1):
-            file.write_bytes(msgspec.json.encode(draw(seed, FOCUSES[seed % len(FOCUSES)])))
+        for file, plan in zip(plans, short_plans(), strict=False):
+            file.write_bytes(msgspec.json.encode(plan))
         for is_in_core, own_plans in ((False, plans), (True, plans[: len(plans) // 3])):
             if group := [each for each in mutants if each.is_in_core == is_in_core]:
                 surveyed = survey(group, own_plans, with_tests=not options.no_tests)
                 for finders in pool.map(_judge, group, itertools.repeat(surveyed), itertools.repeat(options)):
                     totals.update(finders)
     by_tests = "" if options.no_tests else f", and the tests {totals['the tests']}"
-    print(f"of {options.count} mutants the simulator has found {totals['the simulator']}{by_tests}")
+    print(f"of {len(mutants)} mutants the simulator has found {totals['the simulator']}{by_tests}")
     return 0
 
 

@@ -252,7 +252,7 @@ class JudgedClient:
         self._compare(request, ours, self._redis.call(("multi",), request, ("exec",))[0])
 
     async def _watch(self, commands: Commands) -> None:
-        """Watch a key at one site. While EXEC is on its way, another site may rename the key there and back.
+        """Watch a key at one site. Before EXEC has arrived, another site may rename the key there and back.
 
         A counter of the renamings shows which transaction came first. EXEC may fail without a cause.
         """
@@ -271,12 +271,16 @@ class JudgedClient:
         with self._lagging_site() as watcher:
             await self._ask(("watch", key), connection=watcher)
             self._watching_redis.call(("unwatch",), ("watch", key))
+            # A renaming that comes first is one of which the watcher's site has not heard, so only the leader can tell.
+            renamed = await self._ask(*renaming) if self._chance.random() < 0.4 else None
             watcher.write(*watched)
-            await asyncio.sleep(self._chance.uniform(0, LAG_S))
-            renamed = await self._ask(*renaming) if self._chance.random() < 0.6 else None
+            await asyncio.sleep(self._chance.uniform(0, LAG_S) ** 2)
+            if renamed is None and self._chance.random() < 0.5:
+                renamed = await self._ask(*renaming)
             ours = (await watcher.read(len(watched)))[-1]
         if isinstance(ours, Error) or any(isinstance(each, Error) for each in ours or ()):
             raise _RoundEndedError
+        self._ledger.counts["watches of a changed key"] += renamed is not None
         if renamed is not None and ours != [count]:
             self._compare(("exec",), renamed, self._redis.call(*renaming))
         if ours is not None:

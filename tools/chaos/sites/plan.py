@@ -42,6 +42,7 @@ FEATURES: Final = {
     "small backlog": 0.15,
     "backlog evicts": 0.07,
     "skewed clocks": 0.4,
+    "library": 0.25,
     "exact": 0.6,
 }
 """Each with the share of the plans that use it. That of `exact` is of the plans with homes and without places."""
@@ -51,10 +52,12 @@ MILD_FAULTS: Final = (
     *("kill", "terminate", "stop", "power loss", "blackout", "crash in a sync"),
     *("cut", "isolate", "slow link", "deaf client"),
     *("full disk", "failed sync", "slow disk", "clock jump"),
-    *("change home", "hand over", "change place", "change rule", "backup", "free pattern"),
+    *("change home", "hand over", "change place", "change rule", "backup", "free pattern", "stalled change"),
 )
 GRAVE_FAULTS: Final = "restore disk", "restore all", "lose disk", "replace disks", "evict", "resync", "leave"
 """These cost a site its identity."""
+_KEEPING_DISKS: Final = "evict", "resync", "leave"
+"""The grave faults of a plan with the library's replicas, whose conflicts no operator settles."""
 NEEDS: Final = {
     "change home": "homes",
     "hand over": "homes",
@@ -62,6 +65,7 @@ NEEDS: Final = {
     "change rule": "places",
     "backup": "backups",
     "free pattern": "exact",
+    "stalled change": "homes",
 }
 OUTAGES: Final = "kill", "stop", "isolate", "one link", "one link", "full disk"
 
@@ -169,8 +173,13 @@ class Plan(Struct, frozen=True):
     @property
     def prefixes(self) -> str:
         """The first letters of all keys."""
-        has_changing_keys = "places" in self.features or "exact" in self.features
+        has_changing_keys = "places" in self.features or "homes" in self.features
         return "".join((ORDINARY, *self.homes, *self.places, CHANGING * has_changing_keys))
+
+    @property
+    def locks_expire(self) -> bool:
+        """Whether locks have a TTL. The policies for `maxmemory` may evict such a lock, and no other."""
+        return "maxmemory" not in self.features
 
     def pattern(self, prefix: str) -> str:
         """Return the pattern by which the keys with this first letter have their home or place."""
@@ -211,6 +220,8 @@ def draw(
     chance = random.Random(f"plan {seed}")
     sites = NAMES[: chance.choice((3, 3, 3, 3, 4, 4, 5))]
     used = _draw_features(chance, seed, features, other_features=other_features)
+    if set(kinds).intersection(GRAVE_FAULTS).difference(_KEEPING_DISKS):
+        used = tuple(each for each in used if each != "library")
     limits = {name: chance.choice(values) for name, values in LIMITS.items() if chance.random() < 0.3}
     if {"small backlog", "backlog evicts"} & set(used):
         limits |= {name: LIMITS[name][0] for name in _BEFORE_BACKLOG}
@@ -270,7 +281,9 @@ def _draw_clients(plan: Plan, chance: random.Random) -> tuple[Client, ...]:
 def _draw_faults(plan: Plan, chance: random.Random, kinds: tuple[str, ...]) -> tuple[Fault, ...]:
     possible = [kind for kind in MILD_FAULTS if kind not in NEEDS or NEEDS[kind] in plan.features]
     mild = chance.sample(possible, chance.randint(2, 7)) + ["backup"] * ("backups" in plan.features)
-    grave = chance.choices(GRAVE_FAULTS, k=chance.choice((0, 0, 0, 1, 1, 1, 2, 3)))
+    grave = chance.choices(
+        _KEEPING_DISKS if "library" in plan.features else GRAVE_FAULTS, k=chance.choice((0, 0, 0, 1, 1, 1, 2, 3))
+    )
     chosen = grave + chance.choices(mild, k=chance.choice((3, 6, 12, 12)) - len(grave))
     if kinds:
         chosen = [*kinds, *chance.choices(kinds, k=chance.randint(3, 7) * set(kinds).isdisjoint(GRAVE_FAULTS))]

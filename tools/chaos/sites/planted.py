@@ -144,6 +144,22 @@ PLANTED: Final = (
         ("exact",),
         ("slow link",),
     ),
+    Planted(
+        "home-change-ends-all-logs",
+        "store/engine/homes/directory.py",
+        "if home != renewed and self._may_go_on(home)}",
+        "if False}",
+        ("exact",),
+        ("stalled change",),
+    ),
+    Planted(
+        "home-change-closes-no-key",
+        "store/engine/homes/changes.py",
+        "home_in(each.table.homes, key) == home for",
+        "True for",
+        ("homes",),
+        ("stalled change",),
+    ),
     # Places
     Planted(
         "place-move-misses-late-writes",
@@ -166,6 +182,14 @@ PLANTED: Final = (
         "store/server/replication/sender.py",
         "applied=True, to=to, sealed=sealed)\n        except",
         "applied=True)\n        except",
+        ("strict place",),
+        ("cut",),
+    ),
+    Planted(
+        "place-strict-travels-sealed",
+        "store/engine/places/sealing.py",
+        "for each in table.places if each.holders not in strict}",
+        "for each in table.places}",
         ("strict place",),
         ("cut",),
     ),
@@ -258,6 +282,22 @@ PLANTED: Final = (
         "if True:",
         ("exact",),
         ("slow link",),
+    ),
+    Planted(
+        "answer-prolonged-key-is-not-repaired",
+        "store/data/replication/repair.py",
+        "if is_deliberate and stated.kind",
+        "if False and stated.kind",
+        faults=("cut",),
+    ),
+    # The library's data types
+    Planted(
+        "library-replicated-waits-for-nothing",
+        "datatypes/replica.py",
+        "                await self._replicated(quorum)\n",
+        "                pass\n",
+        ("library",),
+        ("power loss", "slow disk"),
     ),
     # Sessions and backups
     Planted(

@@ -31,7 +31,7 @@ from harness.ports import HOST, free_port
 from harness.processes import ROOT, SyncChild
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
 
     from chaos.sites.plan import Plan
     from chaos.sites.world import Files
@@ -139,6 +139,9 @@ class RealWorld:
     def has_received(self, site: str, marker: bytes) -> bool:
         assert self._network.heard is not None
         return marker in self._network.heard[site] or any(marker in data for data in self.files(site).values())
+
+    def run_beside(self, site: str, program: Callable[[Path], Coroutine[None, None, None]]) -> bool:
+        return False
 
     def is_running(self, site: str) -> bool:
         return self._machines[site].pid is not None

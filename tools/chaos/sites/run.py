@@ -9,7 +9,10 @@ from typing import TYPE_CHECKING
 from chaos.sites import backups, keys, merges
 from chaos.sites.checks import Checks
 from chaos.sites.connection import ask
+from chaos.sites.drills import Drills
+from chaos.sites.examples import Examples
 from chaos.sites.faults import Faults
+from chaos.sites.library import Programs
 from chaos.sites.liveness import Liveness
 from chaos.sites.operator import Operator
 from chaos.sites.oracle import JudgedClient
@@ -29,22 +32,31 @@ async def run(world: World, ledger: Ledger, redis: tuple[Redis, Redis]) -> None:
     checks = Checks(world, ledger, operator)
     judged = JudgedClient(world, ledger, redis)
     clients = [Client(world, ledger, planned, number) for number, planned in enumerate(ledger.plan.clients)]
+    programs = Programs(world, ledger)
+    examples = Examples(world, ledger)
     faults.prepare()
     async with asyncio.TaskGroup() as tasks:
         supervisors = [tasks.create_task(operator.supervise(site)) for site in ledger.plan.sites]
         if await operator.recover():
             await _create_groups(world, ledger)
-            await _work_under_faults(world, ledger, operator, faults, [*clients, judged])
+            await _work_under_faults(world, ledger, operator, faults, [*clients, judged, programs])
             ledger.say("all is healed")
             if await operator.recover() and await checks.check_data():
                 await checks.check_identities()
                 checks.note_evictions()
-                await _work_when_healed(ledger, clients, judged)
+                await _lift_memory_limit(world, ledger)
+                await _work_when_healed(world, ledger, clients, judged)
+                await examples.play(checks.read_again)
                 await merges.check(world, ledger, checks.read_again)
                 checks.check_answers()
                 checks.check_homes()
                 await checks.check_groups()
                 await checks.check_messages()
+                await Drills(world, ledger, operator).run()
+                await _lift_memory_limit(world, ledger)  # a site has been restarted
+                await checks.read_again()
+                await examples.judge()
+                await programs.check()
                 await checks.check_replay()
                 checks.check_strict_place()
                 await backups.check(world, ledger, operator)
@@ -60,14 +72,24 @@ async def _create_groups(world: World, ledger: Ledger) -> None:
         await ask(world, plan.sites[-1], "xgroup", "create", f"{prefix}:stream", keys.GROUP, 0, "mkstream")
 
 
-async def _work_when_healed(ledger: Ledger, clients: list[Client], judged: JudgedClient) -> None:
+async def _lift_memory_limit(world: World, ledger: Ledger) -> None:
+    """Give all sites ample memory, so that no later check is refused."""
+    for site in ledger.plan.sites if "maxmemory" in ledger.plan.features else ():
+        await ask(world, site, "config", "set", "maxmemory", "1gb")
+
+
+async def _work_when_healed(world: World, ledger: Ledger, clients: list[Client], judged: JudgedClient) -> None:
     """Use new keys, so that something is judged whatever the faults have excused."""
     callers = clients[-len(ledger.plan.sites) :] if ledger.plan.homes else []
     await asyncio.gather(judged.run_when_healed(), *(client.use_homes_briefly() for client in callers))
+    if "streams" in ledger.plan.features:
+        if not ledger.nothing_may_be_lost:  # a group may have gone with the disks that had it
+            await _create_groups(world, ledger)
+        await asyncio.gather(*(client.consume_briefly() for client in clients[:4]))
 
 
 async def _work_under_faults(
-    world: World, ledger: Ledger, operator: Operator, faults: Faults, clients: list[Client | JudgedClient]
+    world: World, ledger: Ledger, operator: Operator, faults: Faults, clients: list[Client | JudgedClient | Programs]
 ) -> None:
     """Let clients work while faults come and go. The outage begins among these, and is judged after them."""
     plan = ledger.plan

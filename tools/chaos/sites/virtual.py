@@ -7,12 +7,14 @@ import hashlib
 import traceback
 from typing import TYPE_CHECKING, Final
 
+from causalcast.store.engine.places.ciphers import Sealer
 from causalcast.testing.disk import MEAN_SYNC_S
 from causalcast.testing.site import KILLED
 from chaos.sites.world import Exit
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
+    from pathlib import Path
 
     from causalcast.testing import Cluster
     from chaos.sites.plan import Plan
@@ -20,6 +22,8 @@ if TYPE_CHECKING:
 
 TIME_OF_DAY: Final = 1_800_000_000
 SLOW_SYNC_S: Final = 0.3
+SEAL_BYTES: Final = 16
+"""A sealed batch is known by so many of its last bytes, which are its tag."""
 SOCKET_BYTES: Final = 8 * 1024
 """Small, so that a peer which reads nothing is soon felt."""
 
@@ -38,6 +42,21 @@ class VirtualWorld:
         for site in self._sites.values():
             site.options += ["--join", ",".join(each.address for each in self._sites.values())]
         self._temporary_folder = bytes(site.disk.folder.parent.parent)
+        self._programs: dict[str, Callable[[Path], Coroutine[None, None, None]]] = {}
+        self._sealed: dict[bytes, bytes] = {}
+        """By the end of each sealed batch, what it contains."""
+        self._note_seals()
+
+    def _note_seals(self) -> None:
+        """Let the checker look into every sealed batch. This changes the store of this process for good."""
+        seal = Sealer.seal
+
+        def noted(sealer: Sealer, batch: bytes) -> bytes:
+            sealed = seal(sealer, batch)
+            self._sealed[sealed[-SEAL_BYTES:]] = batch
+            return sealed
+
+        Sealer.seal = noted  # type: ignore[method-assign, assignment]
 
     def _observe(self, sender: str, receiver: str, data: bytes) -> None:
         self.digest.update(f"{self.now()!r} {sender}>{receiver} ".encode())
@@ -64,7 +83,8 @@ class VirtualWorld:
         return self._sites[site].disk.snapshot()
 
     def has_received(self, site: str, marker: bytes) -> bool:
-        return marker in self._traffic[site] or any(marker in data for data in self.files(site).values())
+        forms = [marker, *(end for end, batch in self._sealed.items() if marker in batch)]
+        return any(form in data for data in (bytes(self._traffic[site]), *self.files(site).values()) for form in forms)
 
     def is_running(self, site: str) -> bool:
         return self._sites[site].is_running
@@ -77,7 +97,15 @@ class VirtualWorld:
         return Exit(status, "".join(traceback.format_exception(error, limit=-4)) if error else "")
 
     def start(self, site: str) -> None:
-        self._sites[site].start()
+        started = self._sites[site]
+        started.start()
+        if program := self._programs.get(site):
+            assert started._process is not None
+            self._network.loop.create_task(program(started.disk.folder), context=started._process.context())
+
+    def run_beside(self, site: str, program: Callable[[Path], Coroutine[None, None, None]]) -> bool:
+        self._programs[site] = program
+        return True
 
     def start_from_backup(self, site: str, backup: bytes) -> str:
         machine = f"restored {len(self._sites)}"

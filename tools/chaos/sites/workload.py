@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from chaos.sites import keys
 from chaos.sites.churn import Churn
 from chaos.sites.connection import Connection, Error, NoReplyError
-from chaos.sites.ledger import LAST_ROUND, Write
+from chaos.sites.ledger import LAST_ROUND, ROUND_S, Delivery, Write
 from chaos.sites.plan import FAULT_SECONDS, ORDINARY, PLACED, SINGLE, STRICT, VOTED
 from harness.linearizability import Call
 
@@ -30,8 +30,6 @@ NOT_RUN: Final = re.compile(
 """The errors by which the manual promises that a command has had no effect."""
 CAUSES: Final = 3
 """So many of a session's latest writes are noted as the causes of its next."""
-ROUND_S: Final = 6.0
-"""Locks, queues and counters get new keys so often, which keeps each history short enough to be judged."""
 LAST_CALLS: Final = 6
 LOCK_MS: Final = 4000
 EXPIRY_MS: Final = 300
@@ -102,6 +100,14 @@ class Client:
             for _ in range(LAST_CALLS):
                 await self._use_home(self._chance.choice((VOTED, VOTED, SINGLE)), LAST_ROUND)
 
+    async def consume_briefly(self) -> None:
+        """Add an entry to a stream of each kind of key and consume some, when all is healed."""
+        with contextlib.suppress(NoReplyError), contextlib.closing(self._connection):
+            for prefix in self._ledger.plan.prefixes.replace(STRICT, ""):
+                await self._open_session()
+                await self._write(prefix, "stream")
+                await self._consume(prefix)
+
     async def _open_session(self) -> None:
         if not self._connection.is_open:
             self._known.clear()
@@ -127,12 +133,15 @@ class Client:
 
     # ------------------------------------------------------------------ steps
 
+    def _next_marker(self, prefix: str) -> str:
+        return f"<{prefix}_write{self._number}.{self._serial + 1}>"
+
     async def _write(self, prefix: str, kind: str = "") -> None:
         ledger = self._ledger
         site = self._connection.site
         kind = kind or self._chance.choice(self._kinds)
+        marker = self._next_marker(prefix)
         self._serial += 1
-        marker = f"<{prefix}_write{self._number}.{self._serial}>"
         key = f"{prefix}:{kind}:{marker}" if kind in keys.OWN_KEY else f"{prefix}:{kind}"
         write = ledger.writes[marker] = Write(marker, key, site, ledger.now(), tuple(self._latest))
         reply = (await self._send(*keys.writing(key, marker)))[-1]
@@ -212,11 +221,13 @@ class Client:
         if not isinstance(reply, list):
             return
         identifiers = [identifier for identifier, _ in reply[0][1]]
-        self._ledger.deliveries[key].update(identifiers)
+        delivery = Delivery(identifiers, self._ledger.now())
+        self._ledger.deliveries[key].append(delivery)
         if self._chance.random() < 0.8:
-            (count,) = await self._send(("xack", key, keys.GROUP, *identifiers))
-            if count == len(identifiers):
-                self._ledger.acknowledged_entries[key].update(identifiers)
+            delivery.is_acknowledged = await self._send(("xack", key, keys.GROUP, *identifiers)) == [len(identifiers)]
+        if self._connection.is_open:
+            delivery.witness = self._next_marker(prefix)
+            await self._write(prefix, "stream")
 
     async def _expire(self, prefix: str) -> None:
         """Hit a rate limiter, or see that a key is gone after its deadline."""
@@ -226,9 +237,10 @@ class Client:
             return
         self._serial += 1
         key = f"{prefix}:expiring:{self._number}.{self._serial}"
+        jumps = len(self._ledger.clock_jumps)
         if await self._send(("set", key, 1, "px", EXPIRY_MS)) == ["OK"]:
             await asyncio.sleep(1.1 * EXPIRY_MS / 1000)
-            if await self._send(("get", key)) == ["1"] and not self._ledger.has_clock_jumps:
+            if await self._send(("get", key)) == ["1"] and len(self._ledger.clock_jumps) == jumps:
                 self._ledger.fail("expiry", f"{self._connection.site} shows {key} after its deadline")
 
     async def _use_home(self, prefix: str, round_name: str = "") -> None:
@@ -244,7 +256,9 @@ class Client:
             reads_exactly = prefix == VOTED and "exact" in ledger.plan.features
             kind, name = self._chance.choice(_HOME_CALLS + _EXACT_READS * reads_exactly)
             key = f"{prefix}:{name}:{round_name or int(ledger.now() / ROUND_S)}"
-            call = Call(kind, key, self._number * 100_000 + self._serial, ledger.now(), LOCK_MS)
+            call = Call(
+                kind, key, self._number * 100_000 + self._serial, ledger.now(), LOCK_MS * ledger.plan.locks_expire
+            )
         ledger.calls.append(call)
         (reply,) = await self._send(call.command())
         if not isinstance(reply, Error):

@@ -9,7 +9,8 @@ from harness.limits import set_limits
 
 if TYPE_CHECKING:
     import asyncio
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
+    from pathlib import Path
 
 Files: TypeAlias = dict[str, bytes]
 
@@ -45,7 +46,7 @@ class World(Protocol):
         """Return the files on the site's disk, all of one moment."""
 
     def has_received(self, site: str, marker: bytes) -> bool:
-        """Whether `marker` was ever in the site's traffic, or is in its files."""
+        """Whether `marker` was ever in the site's traffic or is in its files, as far as can be seen also sealed."""
 
     # Processes
 
@@ -58,6 +59,9 @@ class World(Protocol):
 
     def start_from_backup(self, site: str, backup: bytes) -> str:
         """Found a new store on a new machine, with the name `site` and `--restore`. Returns the machine's name."""
+
+    def run_beside(self, site: str, program: Callable[[Path], Coroutine[None, None, None]]) -> bool:
+        """Have every later process of a site also run `program` with its folder. Returns whether this world can."""
 
     def terminate(self, site: str) -> None: ...
 
