@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 from typing import TYPE_CHECKING
 
@@ -11,8 +12,9 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from causalcast.audit import audit_in_session
+from causalcast.audit import EnvironmentUnusable, audit_in_session
 from causalcast.audit.queues import stages
+from causalcast.audit.queues.database import SqlDatabase
 from causalcast.audit.reading import reader
 from harness.limits import set_limits
 from tests.audit.local import run_audit
@@ -79,6 +81,18 @@ def test_a_healthy_run_passes_wherever_its_logs_are_cut_and_fails_with_a_loss_in
 
     assert run_audit(window, mapping=mapped).counts == {}
     assert run_audit(lossy, mapping=mapped).counts == {"lost": 1}
+
+
+def test_executors_whose_hashes_differ_are_refused(monkeypatch: pytest.MonkeyPatch, limits) -> None:
+    limits(stages, BUCKET_ROWS=300)
+    value = SqlDatabase.value
+    releases = itertools.count()
+    monkeypatch.setattr(
+        SqlDatabase, "value", lambda self, query: next(releases) if "hash(" in query else value(self, query)
+    )
+
+    with pytest.raises(EnvironmentUnusable, match="different releases of duckdb"):
+        run_audit(healthy_run(random.Random(0), 100), mapping=mapping())
 
 
 @pytest.mark.parametrize(("seed", "setting"), ON_SPARK)

@@ -256,14 +256,19 @@ def addressed(terms: CheckTerms, *, every_topic: bool, owner: str = "e.grp", for
     """
 
 
-_ENDED_ELSEWHERE: Final = r"""
-    FROM (FROM addressed WHERE regexp_matches(topic, '(?i)[-._](retry|dlt|dlq)')) r
-    WHERE r.id = d.id AND starts_with(r.topic, d.topic)
-        AND regexp_full_match(r.topic[len(d.topic) + 1:], '(?i)[-._](retry([-._]?[0-9]+[a-z]*)?|dlt|dlq)')
-        AND (step IN ('acknowledged', 'dead_lettered') AND starts_with(r.grp, d.grp)
-            OR step = 'published' AND NOT contains(lower(r.topic[len(d.topic) + 1:]), 'retry'))
+_SIDE_TOPIC: Final = "(?i)^(.*)[-._](retry([-._]?[0-9]+[a-z]*)?|dlt|dlq)$"
+"""Matches the usual names of retry and dead-letter topics. The first group is the topic that they belong to."""
+_SIDE_LINES: Final = f"""
+    SELECT main_topic AS topic, id, bool_or(step = 'published' AND is_for_dead_letters) AS was_given_up,
+        list(DISTINCT grp) FILTER (step IN ('acknowledged', 'dead_lettered')) AS ended_by
+    FROM addressed JOIN (
+        SELECT topic, regexp_extract(topic, '{_SIDE_TOPIC}', 1) AS main_topic,
+            lower(topic[-3:]) IN ('dlt', 'dlq') AS is_for_dead_letters
+        FROM (SELECT DISTINCT topic FROM addressed) WHERE regexp_matches(topic, '{_SIDE_TOPIC}')
+    ) USING (topic) GROUP BY ALL
 """
-"""The lines that end the delivery `d` on a retry or dead-letter topic, whose names are guessed from that of its own."""
+"""What became of each message on the retry and dead-letter topics of its own topic."""
+_ENDED_ELSEWHERE: Final = "was_given_up OR len(list_filter(ended_by, lambda other: starts_with(other, grp))) > 0"
 
 
 def deliveries(terms: CheckTerms) -> str:
@@ -278,15 +283,15 @@ def deliveries(terms: CheckTerms) -> str:
         last = f"max(CASE WHEN step IN {OF_PUBLISHER} THEN (micros, line, step = 'aborted') END)"
         is_aborted = f"coalesce(({last})[3], false)"
     return f"""
-        SELECT *, greatest(receipts, acknowledgements + greatest(failures, retries)) AS attempts,
+        SELECT d.*, greatest(receipts, acknowledgements + greatest(failures, retries)) AS attempts,
             coalesce(published.micros, first_seen) AS born,
             acknowledgements = 0 AND dead_letters = 0 AND NOT is_aborted
-                AND NOT (attempts > 0 AND EXISTS ({_ENDED_ELSEWHERE})) AS is_missing
+                AND NOT (attempts > 0 AND coalesce({_ENDED_ELSEWHERE}, false)) AS is_missing
         FROM (
             SELECT topic, grp, id,
                 min(message_key) AS message_key, min(partition_id) AS partition_id, min(log_offset) AS log_offset,
-                min(CASE WHEN step = 'published' THEN {MOMENT} END) AS published,
-                min(CASE WHEN step = 'acknowledged' THEN {MOMENT} END) AS handled,
+                min({MOMENT}) FILTER (step = 'published') AS published,
+                min({MOMENT}) FILTER (step = 'acknowledged') AS handled,
                 count(CASE WHEN step = 'received' THEN 1 END) AS receipts,
                 count(CASE WHEN step = 'acknowledged' THEN 1 END) AS acknowledgements,
                 count(CASE WHEN step = 'failed' THEN 1 END) AS failures,
@@ -298,7 +303,7 @@ def deliveries(terms: CheckTerms) -> str:
                 max(micros) AS last_seen,
                 max(CASE WHEN step = 'retried' THEN micros END) AS last_retry
             FROM addressed GROUP BY topic, grp, id
-        ) d
+        ) d LEFT JOIN ({_SIDE_LINES}) USING (topic, id)
     """
 
 

@@ -60,15 +60,12 @@ class SqlDatabase:
         """Return the result of a query."""
         return self._connection.sql(query).to_arrow_reader(_BATCH_ROWS).read_all()
 
-    def split(self, query: str, key: str, buckets: int) -> Iterator[tuple[int, pa.Table]]:
-        """Yield the number and the rows of each bucket, also of an empty one. Rows with equal `key` share a bucket.
-
-        `key` is a list of expressions. The hash is MD5, since DuckDB's own may differ between two installations.
-        """
+    def split(self, query: str, hashed: str, buckets: int) -> Iterator[tuple[int, pa.Table]]:
+        """Yield the number and the rows of each bucket, also of an empty one, by the expression `hashed`."""
         if buckets == 1:
             yield 0, self.table(query)
             return
-        bucket = f"CAST(md5_number_lower(concat({key})) % {buckets} AS INTEGER)"
+        bucket = f"CAST({hashed} % {buckets} AS INTEGER)"
         rows = self.table(f"SELECT *, {bucket} AS bucket FROM ({query})").combine_chunks()
         numbers = np.asarray(rows["bucket"])
         rows = rows.drop_columns("bucket")

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import pyarrow as pa
 
 from causalcast.audit.engine.base import Keep
+from causalcast.audit.errors import EnvironmentUnusable
 from causalcast.audit.queues import checks
 from causalcast.audit.queues.checks import LANE_ORDER
 from causalcast.audit.queues.database import duck_database
@@ -49,6 +50,8 @@ class RowBlock(NamedTuple):
     name: str
     rows: pa.Table
     bucket: int = 0
+    hasher: int | None = None
+    """What DuckDB made of a fixed key where the bucket was chosen. Its hash may differ between two of its releases."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +118,8 @@ def put_blocks(database: SqlDatabase, blocks: Iterable[RowBlock]) -> None:
 
 @contextlib.contextmanager
 def _opened(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[SqlDatabase]:
+    if len({block.hasher for block in blocks} - {None}) > 1:
+        raise EnvironmentUnusable("the executors have different releases of duckdb: install the same one on all")
     is_large = sum(len(block.rows) for block in blocks) > _FEW_ROWS
     with duck_database(all_cores=plan.all_cores and is_large) as database:
         put_blocks(database, (*plan.tables, *blocks))
@@ -123,7 +128,10 @@ def _opened(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[SqlDatabase]:
 
 def _scattered(database: SqlDatabase, name: str, query: str, key: str, buckets: int) -> Iterator[Keep]:
     """Yield the rows of a query for the next stage. Every bucket gets a block, so every task has every table."""
-    return (Keep(number, RowBlock(name, rows, number)) for number, rows in database.split(query, key, buckets))
+    hasher = database.value("SELECT hash('the id of a message', 1)")
+    # Hashed twice, the keys of one bucket do not crowd DuckDB's own hash tables. MD5 would cost a tenth of the audit.
+    for number, rows in database.split(query, f"hash(hash({key}))", buckets):
+        yield Keep(number, RowBlock(name, rows, number, hasher))
 
 
 # ------------------------------------------------------------------------------------------------------- reading

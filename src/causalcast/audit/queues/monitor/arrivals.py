@@ -137,7 +137,8 @@ class ArrivalMaker:
                 counts.partitions |= {row["file"]: row["reached"] for row in database.rows(ends)}
             micros = f"CASE WHEN {is_timed} THEN micros WHEN micros > {now} THEN {now} ELSE 0 END"
             usable = f"SELECT * EXCLUDE (nth) REPLACE ({micros} AS micros) FROM new WHERE event <> 'subscribed'"
-            blocks = [packed(block) for _, block in database.split(usable, "id", self._terms.buckets)]
+            hashed = "md5_number_lower(concat(id))"  # DuckDB's own hash may change while a checkpoint lives
+            blocks = [packed(block) for _, block in database.split(usable, hashed, self._terms.buckets)]
         first = msgspec.structs.replace(counts, rows=blocks[0], news=news)
         return [first, *(Arrival(block, news, counts.partitions) for block in blocks[1:])]
 
