@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from causalcast.audit import InputUnusable, assert_causal
+from causalcast.audit.mapping import ranges
 from tests.audit.local import run_audit
 from tests.audit.mapping.logs import write
 from tests.audit.queues.monitors import Monitor
@@ -94,7 +95,8 @@ def test_an_aborted_message_is_owed_to_nobody_and_must_not_be_handled_unless_it_
 
 
 @pytest.mark.parametrize(("field", "length"), [("last", 9), ("next", 10)])
-def test_a_line_about_a_range_of_offsets_is_about_each_of_them(field: str, length: int) -> None:
+def test_a_line_about_a_range_of_offsets_is_about_each_of_them(limits, field: str, length: int) -> None:
+    limits(ranges, SPREAD_AT_ONCE=64)
     firsts = [*range(0, 200, 10), *range(203, 393, 10), 388]
     logs = story(
         *(f"{n} billing-a acknowledged - partition=0 offset={at} {field}={at + length}" for n, at in enumerate(firsts))

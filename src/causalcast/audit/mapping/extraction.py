@@ -20,7 +20,7 @@ from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.envelopes.prefixes import pod_in
 from causalcast.audit.mapping.file import FILE, FOLDER, PLACEHOLDER
 from causalcast.audit.mapping.patterns import VALUE
-from causalcast.audit.mapping.ranges import RANGE_FIELDS, range_lengths, spread_ranges, unfit_ranges
+from causalcast.audit.mapping.ranges import RANGE_FIELDS, unfit_ranges
 from causalcast.audit.mapping.records import from_rows, rows_of, values_at, without_colours
 from causalcast.audit.mapping.times import nanoseconds
 from causalcast.audit.mapping.unwrapping import Unwrapper
@@ -47,7 +47,15 @@ EVENTS: Final = pa.schema(
         *((name, pa.int64()) for name in ("time", "size", "line")),
     ]
 )
-QUEUE_ROWS: Final = pa.schema([*EVENTS, ("group", TEXT), ("key", TEXT), ("partition", TEXT), ("offset", pa.int64())])
+QUEUE_ROWS: Final = pa.schema(
+    [
+        *EVENTS,
+        ("group", TEXT),
+        ("key", TEXT),
+        ("partition", TEXT),
+        *((name, pa.int64()) for name in ("offset", *RANGE_FIELDS)),
+    ]
+)
 """The columns of events under the mapping of a queue."""
 _NAME_FIELDS: Final = ("process", "id", "topic", "peer", "group", "key", "partition")
 MOST_WORDS: Final = 200
@@ -130,17 +138,12 @@ class Extractor:
         table = self._table(columns)
         for row, name in self._lacking(table):
             reasons.setdefault(row, self._lack(name, given, row, some))
-        if (lengths := range_lengths(columns)) is not None:
-            reasons |= unfit_ranges(lengths)
+        reasons |= unfit_ranges(table)
         if reasons:
             for row, reason in reasons.items():
                 index = given["index"][row]
                 bad.append((some.lines[index], reason, some.text(index), columns["process"][row].as_py()))
-        is_usable = pa.array(~np.isin(np.arange(table.num_rows), list(reasons)))
-        table = table.filter(is_usable) if reasons else table
-        if lengths is not None:
-            table = spread_ranges(table, lengths.filter(is_usable))
-            self.tally.present.update(name for name in RANGE_FIELDS if any(given.get(name, ())))
+            table = table.filter(pa.array(~np.isin(np.arange(table.num_rows), list(reasons))))
         _set_aside(sorted(bad, key=lambda each: each[0]), facts)
         self._count_events(table, self._collected_times(some, table))
         return table
@@ -172,7 +175,7 @@ class Extractor:
     def _events_of_columns(self, table: pa.Table) -> pa.Table:
         """Return what `events` would, or raise `NotPlain` before anything is counted."""
         mapping = self.mapping
-        needs_records = mapping.patterns or mapping.preset or mapping.fields.keys() & RANGE_FIELDS
+        needs_records = mapping.patterns or mapping.preset
         if needs_records or not table.num_rows:
             raise columnar.NotPlain
         table = columnar.flattened(table)
@@ -196,7 +199,7 @@ class Extractor:
                 columns[name] = columnar.whole_numbers(table, selectors)
         events = self._table(columns)
         events = events.filter(events["event"].is_valid()) if None in codes else events
-        if any(self._lacking(events)):
+        if any(self._lacking(events)) or any(unfit_ranges(events)):
             raise columnar.NotPlain
         for value, number in counts.items():
             self._count(value, words[value], number)

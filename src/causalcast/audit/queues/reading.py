@@ -6,6 +6,7 @@ its lines count from its own start, and its `Receipt` tells later how many it ha
 
 from __future__ import annotations
 
+import itertools
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -17,6 +18,7 @@ from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.files import events_in
 from causalcast.audit.mapping.frames import pieces_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
+from causalcast.audit.mapping.ranges import RANGE_FIELDS, range_lengths, spread_ranges
 from causalcast.audit.queues.checks import OF_PUBLISHER, CheckTerms
 from causalcast.audit.reading import reader
 
@@ -33,6 +35,7 @@ ROWS: Final = pa.schema(
         *((name, pa.int64()) for name in ("log_offset", "micros", "line", "piece")),
     ]
 )
+_SAMPLED_SPANS: Final = 20
 _NANOSECONDS_IN_A_MICROSECOND: Final = 1000
 
 
@@ -66,7 +69,7 @@ def read_spans(mapping: LogMapping, spans: Iterable[tuple[int, reader.FileSpan]]
         file = span.file
         extractor = Extractor(mapping, file.path, file.partition)
         for events in events_in(span, extractor):
-            yield as_rows(mapping, events, piece)
+            yield from as_rows(mapping, events, piece)
         yield Receipt(piece, file.path, extractor.tally)
 
 
@@ -79,12 +82,26 @@ def read_table(mapping: LogMapping, name: str, table: pa.Table | Iterable[Any]) 
         else:
             found = map(extractor.events, records.from_rows(map(reader.as_mapping, table)))
         for events in found:
-            yield as_rows(mapping, events, 0)
+            yield from as_rows(mapping, events, 0)
     yield Receipt(0, name, extractor.tally)
 
 
-def as_rows(mapping: LogMapping, events: pa.Table, piece: int) -> pa.Table:
-    """Return the events of an `Extractor` in the columns `ROWS`."""
+def events_in_a_line(mapping: LogMapping, spans: Sequence[reader.FileSpan]) -> float:
+    """Return about how many events one line gives: 1, or the most among the starts of some spans with ranges."""
+    found = [1.0]
+    for span in spans[:: len(spans) // _SAMPLED_SPANS + 1] if mapping.fields.keys() & RANGE_FIELDS else ():
+        for events in itertools.islice(events_in(span, Extractor(mapping, span.file.path, span.file.partition)), 1):
+            if (lengths := range_lengths(events)) is not None:
+                found.append(pc.mean(lengths.fill_null(1)).as_py())
+    return max(found)
+
+
+def as_rows(mapping: LogMapping, events: pa.Table, piece: int) -> Iterator[pa.Table]:
+    """Yield the events of an `Extractor` in the columns `ROWS`, with a row for each offset of a range."""
+    return (_rows(mapping, some, piece) for some in spread_ranges(events))
+
+
+def _rows(mapping: LogMapping, events: pa.Table, piece: int) -> pa.Table:
     group = events["group"]
     if "group" not in mapping.fields:
         group = pa.repeat(CheckTerms.of(mapping, has_publisher=False, by_lines=False).only_group, events.num_rows)
@@ -109,7 +126,7 @@ def as_rows(mapping: LogMapping, events: pa.Table, piece: int) -> pa.Table:
 def read_frame_rows(mapping: LogMapping, table: pa.Table) -> Iterator[pa.Table | Receipt]:
     """Yield the rows and receipts of a part of `frames.log_rows`, with one piece for each range from one file."""
     for piece in pieces_of(mapping, table):
-        yield as_rows(mapping, piece.events, piece.position)
+        yield from as_rows(mapping, piece.events, piece.position)
         yield Receipt(piece.position, piece.file, piece.tally)
 
 

@@ -132,9 +132,8 @@ class QueueAudit:
             return _Source(iter, [list(reading.read_table(mapping, self.names[0], self.table))], len(self.table))
         files = self.inputs.files
         spans = reading.spans_of(files)
-        source = _Source(
-            partial(reading.read_spans, mapping), _in_tasks(spans), sum(map(_events_in, files)), True, spans
-        )
+        events = round(sum(map(_events_in, files)) * reading.events_in_a_line(mapping, spans))
+        source = _Source(partial(reading.read_spans, mapping), _in_tasks(spans), events, True, spans)
         if session is None:
             return source
         from causalcast.audit.engine.jobs import named_failures  # noqa: PLC0415 - see _engine

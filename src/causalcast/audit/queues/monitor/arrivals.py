@@ -98,9 +98,8 @@ class ArrivalMaker:
 
     def add(self, file: str, lines: int, events: Iterable[pa.Table], tally: SpanTally) -> None:
         """Add so many `lines` of a file. The lines of `events` and `tally` must be those that evidence is to name."""
-        for table in events:
-            rows = reading.as_rows(self._mapping, table, 0).drop_columns("piece")
-            self._tables.append(rows.append_column("file", pa.repeat(file, len(rows))))
+        for rows in (rows for table in events for rows in reading.as_rows(self._mapping, table, 0)):
+            self._tables.append(rows.drop_columns("piece").append_column("file", pa.repeat(file, len(rows))))
         self._counts.read += lines
         self._counts.skipped += tally.skipped.total()
         self._counts.shapeless += tally.skipped[""]
