@@ -37,6 +37,7 @@ conformance: $(VENV)/.has-dev $(VENV)/.has-clients $(VENV)/.has-redis build/node
 	$(BIN)/python -m conformance.redis_suite
 	$(BIN)/python -m conformance.redis_py
 	$(BIN)/python -m conformance.libraries
+	$(BIN)/python -m conformance.queues_on_bad_links
 
 SECONDS := 600
 simulate: $(VENV)/.has-dev $(VENV)/.has-redis compile ## Whole sites on fresh seeds under faults, on all cores, for SECONDS=600

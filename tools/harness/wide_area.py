@@ -105,7 +105,7 @@ class WideArea:
     def start(self, name: str, line: Sequence[str], folder: Path) -> SyncChild:
         """Run a program on a machine, with its output in `folder`. It is killed at the end."""
         with (folder / f"{name}.log").open("ab") as log:
-            process = SyncChild([*self._enter(name), *line], cwd=folder, stdout=log, stderr=log)
+            process = SyncChild([*self.enter(name), *line], cwd=folder, stdout=log, stderr=log)
         self._exits.callback(process.wait)
         self._exits.callback(process.kill)
         return process
@@ -119,7 +119,8 @@ class WideArea:
         """Return the bytes of all packets from one machine to another so far, with their headers."""
         return int(self._directions[sender, receiver].carried.value)
 
-    def _enter(self, name: str) -> list[str]:
+    def enter(self, name: str) -> list[str]:
+        """Return the words that run a program on a machine."""
         return ["nsenter", f"--net=/proc/{self._namespaces[name]}/ns/net"]
 
     def _make_machine(self, name: str, exits: ExitStack) -> None:
@@ -140,7 +141,7 @@ class WideArea:
             f"link set far up mtu {MTU} txqueuelen 10000",
             "route replace 198.18.0.0/24 dev far congctl cubic",
         ):
-            subprocess.run([*self._enter(name), "ip", *step.split()], check=True)
+            subprocess.run([*self.enter(name), "ip", *step.split()], check=True)
 
     def _route(self) -> None:
         senders = {device: name for name, device in self._devices.items()}

@@ -27,9 +27,9 @@ _LINES = {
 class Program:
     """A child process that lasts for a `with` block. Its errors go to `log`."""
 
-    def __init__(self, folder, name, *arguments):
+    def __init__(self, folder, name, *arguments, prefix=()):
         self.log = folder / "-".join(map(str, [name, *arguments, "log"]))
-        self._line = [*_LINES[name], *map(str, arguments)]
+        self._line = [*prefix, *_LINES[name], *map(str, arguments)]
 
     def __enter__(self):
         paths = {"NODE_PATH": f"{ROOT}/build/node/node_modules", "PYTHONPATH": f"{ROOT}/build/arq"}

@@ -9,6 +9,7 @@ import logging
 import pytest
 
 import causalcast
+from causalcast.runtime.hosts.dynamic.contact_line import ContactLines
 from causalcast.runtime.limits import HANDSHAKE_S, SEARCH_S, SEARCHED_ADDRESSES
 from causalcast.runtime.links.dynamic_mesh import DynamicMesh
 from causalcast.runtime.transport.frames import LinkError
@@ -112,13 +113,13 @@ def test_a_member_that_misses_many_asks_a_few_at_a_time_and_all_in_turn(monkeypa
 
 
 def test_a_joiner_waits_for_a_contact_that_keeps_its_link_and_answers_no_question(monkeypatch):
-    ask = DynamicMesh.ask
+    send = ContactLines.request
 
-    async def unanswered_once_linked(mesh, address, question):
-        if not mesh.links:
-            return await ask(mesh, address, question)
+    async def unanswered_once_linked(lines, address, request):
+        if not any(link.peer == "c" for link in contact.links()):
+            return await send(lines, address, request)
         await asyncio.sleep(HANDSHAKE_S)
-        return LinkError("no hello came")
+        raise LinkError("no hello came")
 
     async def take_late(group):
         await asyncio.sleep(4 * HANDSHAKE_S)
@@ -136,5 +137,5 @@ def test_a_joiner_waits_for_a_contact_that_keeps_its_link_and_answers_no_questio
     with Cluster(seed=1) as cluster:
         contact = cluster.group("a", journal=False)
         sender = cluster.group("b", journal=False)
-        monkeypatch.setattr(DynamicMesh, "ask", unanswered_once_linked)
+        monkeypatch.setattr(ContactLines, "request", unanswered_once_linked)
         cluster.run(main())

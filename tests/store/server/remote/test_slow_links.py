@@ -201,3 +201,22 @@ def test_a_site_whose_disk_hangs_is_not_taken_for_one_behind_a_full_link(rule, c
         assert client.time()[0] - began <= 4
         paris.kill()
         paris.disk.mean_sync_s = 0.001
+
+
+def test_a_restarted_site_is_not_ready_while_one_large_write_is_still_arriving():
+    async def write():
+        async with client_of("paris") as paris:
+            await paris.set("large", noise(6_000_000))  # 24 s of Tokyo's link
+            await paris.delete("session")
+
+    async def session_at(name, *value):
+        async with client_of(name) as client:
+            return await client.execute_command("set" if value else "get", "session", *value)
+
+    with far_tokyo() as cluster:
+        cluster.run(session_at("tokyo", "logged in"))
+        cluster.settle()
+        cluster.kill("tokyo")
+        cluster.run(write())
+        cluster.restart("tokyo")
+        assert cluster.run(session_at("tokyo")) is None

@@ -5,6 +5,9 @@ origin has that cause, and keeps the cause until everybody has it. Or a member s
 stopped sending broadcasts, because nothing was read. Either way `Lacking` says what is delivered here, and `Supply`
 brings the next dots in causal order. The receiver sets the pace, so catching up takes bounded memory on both sides.
 
+A parked member may lack much, so its supplier reads ahead: the answer promises further supplies, which follow at once.
+The next request goes out while those are under way, and a long link stays full.
+
 A new member sends `Parked` also to the members that have not welcomed it, since all whom they know may have left.
 
 One member is asked at a time, and another when no answer comes in time. Links are durable, so no request is repeated,
@@ -27,13 +30,14 @@ from causalcast.protocols.tcb_dynamic.wire.messages import (
     Parked,
     Refusal,
     Supply,
+    column_of,
     columns_of,
 )
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
 
-    from causalcast.model import ProcessId
+    from causalcast.model import ProcessId, RawDot
     from causalcast.protocols.port import Port
     from causalcast.protocols.tcb_dynamic.state.ledger import DotLedger
     from causalcast.protocols.tcb_dynamic.state.members import MemberTable
@@ -47,6 +51,9 @@ PATIENCE_NS: Final = 1_000_000_000
 SUPPLY_WEIGHT: Final = 4 * 2**20
 """Weight of the dots in one message (see `DOT_WEIGHT`); the last dot may go beyond."""
 
+READ_AHEAD_PARTS: Final = 8
+"""Supplies in the answer to a parked member, each of a quarter of `SUPPLY_WEIGHT`."""
+
 _ALL: Final = 2**62
 """A count in `Lacking` that asks for nothing of a column."""
 
@@ -59,8 +66,27 @@ def batch_of(dots: Iterable[Dotted], weight: int | None = None) -> tuple[tuple[D
         if room <= 0:
             return tuple(batch), True
         batch.append(dot)
-        room -= DOT_WEIGHT + (len(dot.payload) if type(dot) is DottedMessage else 0)
+        room -= _weight_of(dot)
     return tuple(batch), False
+
+
+def _parts_of(dots: Iterable[Dotted]) -> list[tuple[Dotted, ...]]:
+    """The first of `dots`, in at least one part and at most `READ_AHEAD_PARTS`. A single part has all of `dots`."""
+    parts: list[list[Dotted]] = [[]]
+    room = SUPPLY_WEIGHT // 4
+    for dot in dots:
+        if room <= 0:
+            if len(parts) == READ_AHEAD_PARTS:
+                break
+            parts.append([])
+            room = SUPPLY_WEIGHT // 4
+        parts[-1].append(dot)
+        room -= _weight_of(dot)
+    return list(map(tuple, parts))
+
+
+def _weight_of(dot: Dotted) -> int:
+    return DOT_WEIGHT + (len(dot.payload) if type(dot) is DottedMessage else 0)
 
 
 class DotRepair:
@@ -119,7 +145,19 @@ class DotRepair:
     def answer(self, name: ProcessId, lacking: Lacking) -> None:
         """Send `name` the next dots that it lacks. After the last of them, `name` gets broadcasts again."""
         members = self._members
-        dots, more = batch_of(self._lacked_by(name, dict(lacking.delivered)))
+        lacked = self._lacked_by(name, dict(lacking.delivered))
+        if lacking.reads_ahead and name in members.parked:
+            parts = _parts_of(lacked)
+            if len(parts) > 1:
+                promised = {column_of(dot): dot.counter for part in parts[1:] for dot in part}
+                self._port.send([name], Supply(parts[0], more=True, parked=True, promised=tuple(promised.items())))
+                for part in parts[1:]:
+                    self._port.send([name], Supply(part, more=True, parked=True, is_answer=False))
+                return
+            dots = parts[0]
+            more = False
+        else:
+            dots, more = batch_of(lacked)
         if not more and name in members.parked:
             members.parked.remove(name)
             members.route()
@@ -174,6 +212,8 @@ class DotRepair:
         members = self._members
         before = dict(self._ledger.delivered)
         catch_up(name, supply.dots)
+        if not supply.is_answer:
+            return
         has_helped = self._ledger.delivered != before
         self._asked.discard(name)
         if name == self._current:
@@ -193,6 +233,10 @@ class DotRepair:
             # Asking at once could bring the same dots for ever, if they wait for one whose payload the supplier lacks.
             # It would also bring those again that wait for another link. The timer asks.
             self._sources.append(name)
+        elif again and supply.promised and not self._current and name not in self._sources:
+            # Another supplier would send what this one has promised.
+            self._ask(name, supply.promised)
+            self.watch()
         elif again:
             self.fetch(name)
         else:
@@ -248,10 +292,17 @@ class DotRepair:
         name = next((name for name in self._sources if name not in self._asked), None)
         if name is not None and not self._current:
             self._sources.remove(name)
-            self._asked.add(name)
-            self._current = name
-            self._port.send([name], Lacking(tuple(self._counts_for(name).items())))
+            self._ask(name)
         self.watch()
+
+    def _ask(self, name: ProcessId, promised: Iterable[RawDot] = ()) -> None:
+        """Ask `name` for what is neither delivered nor `promised`."""
+        self._asked.add(name)
+        self._current = name
+        counts = dict(self._counts_for(name))
+        for column, counter in promised:
+            counts[column] = max(counter, counts.get(column, 0))
+        self._port.send([name], Lacking(tuple(counts.items()), reads_ahead=self.is_paced))
 
     def _counts_for(self, supplier: ProcessId) -> dict[str, int]:
         """By column, the count beyond which `supplier` is asked for dots."""

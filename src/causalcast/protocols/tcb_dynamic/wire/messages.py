@@ -150,6 +150,8 @@ class Lacking(WireMessage, frozen=True, array_like=True, gc=False, tag=162):
     """The sender asks for the dots beyond its `delivered` counts."""
 
     delivered: tuple[RawDot, ...]
+    reads_ahead: bool = False
+    """Whether the sender understands `Supply.promised`."""
 
 
 class Supply(WireMessage, frozen=True, array_like=True, gc=False, tag=163):
@@ -159,6 +161,10 @@ class Supply(WireMessage, frozen=True, array_like=True, gc=False, tag=163):
     more: bool
     parked: bool
     """Whether the sender still sends the receiver no broadcasts."""
+    promised: tuple[RawDot, ...] = ()
+    """By column, the last dot of the further supplies that follow this answer at once."""
+    is_answer: bool = True
+    """False in those further supplies."""
 
 
 class Parked(WireMessage, frozen=True, array_like=True, gc=False, tag=164):

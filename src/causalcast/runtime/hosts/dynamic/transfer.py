@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from causalcast.runtime.limits import STATE_CHUNK_BYTES, STATE_CHUNK_ROWS
 from causalcast.runtime.links.rpc import RowChunk
 from causalcast.runtime.transport.frames import LinkError
@@ -62,9 +64,16 @@ class StateTransfer:
             self._sent.popleft()
             self._acknowledged += 1
         chunk = self._again.popleft() if self._again else next(self._chunks, None)
-        if chunk is not None:
-            self._sent.append(chunk)
+        if chunk is None:
+            return None
+        if chunk.last:
+            chunk = replace(chunk, is_current=self._has_few_changes())
+        self._sent.append(chunk)
         return chunk
+
+    def _has_few_changes(self) -> bool:
+        changed = self.copy.changed
+        return len(changed) < STATE_CHUNK_ROWS and sum(len(row or b"") for row in changed.values()) < STATE_CHUNK_BYTES
 
 
 def chunks_of(rows: Iterable[tuple[str, bytes | None]]) -> Iterator[RowChunk]:

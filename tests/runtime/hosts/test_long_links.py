@@ -1,0 +1,135 @@
+"""Joins, catch-ups and bursts on a simulated link that is long, and that they fill."""
+
+import asyncio
+import contextlib
+import random
+
+import pytest
+
+import causalcast
+from causalcast import Delivered, MembershipChanged
+from causalcast.runtime.hosts.dynamic import admission
+from causalcast.testing import Cluster, bottleneck
+from causalcast.testing.bottleneck import Bottleneck
+from tests.runtime.internals import host_of
+
+ROUND_TRIP_S = 0.22
+noise = random.Random(1).randbytes
+
+
+def keeper(cluster, name):
+    """Start a member whose state has every payload."""
+
+    def keep(message):
+        cluster[name].state[str(message.tag.counter)] = message.payload
+
+    return cluster.group(name, apply=keep)
+
+
+def send(cluster, name, count, size):
+    async def sending():
+        for _ in range(count):
+            await cluster[name].broadcast(noise(size))
+
+    cluster.run(sending())
+
+
+def test_a_parked_member_catches_up_at_the_rate_of_its_link(limits):
+    limits(SUPPLY_WEIGHT=2**18)
+    with Cluster(1) as cluster:
+        for name in "abc":
+            keeper(cluster, name)
+        cluster.uplink("c", round_trip=ROUND_TRIP_S, mbit=8)
+        cluster.kill("c")
+        host_of(cluster["a"]).park("c")
+        send(cluster, "a", 500, 10_000)
+        now = cluster.network.loop.time
+        began = now()
+        cluster.restart("c")
+        while len(cluster["c"].state) < 500:
+            cluster.advance(0.1)
+        assert now() - began < 5 + 8 * ROUND_TRIP_S
+        assert cluster.carried("a", "c") + cluster.carried("b", "c") < 1.05 * 5e6
+
+
+@pytest.mark.parametrize("contact_hangs_up", [False, True])
+def test_a_joiner_sends_its_requests_over_one_connection_while_that_lasts(contact_hangs_up, monkeypatch):
+    serve = admission.Admission.serve
+    served = []
+
+    async def counted(self, rpc):
+        served.append(rpc.peer)
+        await serve(self, rpc)
+
+    with Cluster(1) as cluster:
+        keeper(cluster, "a")
+        send(cluster, "a", 50, 10_000)
+        monkeypatch.setattr(admission.Admission, "serve", counted)
+        if contact_hangs_up:
+
+            async def one_request(self, rpc):
+                served.append(rpc.peer)
+                await self._reply(rpc, await rpc.read(admission.REQUEST))
+
+            monkeypatch.setattr(admission.Admission, "serve", one_request)
+        joiner = keeper(cluster, "b")
+        assert dict(joiner.state) == dict(cluster["a"].state)
+        assert served.count("b") >= 4 if contact_hangs_up else served.count("b") <= 2
+
+
+OVERLAYS = ("pc", "prc", "cptcast", "flood", "plumtree")
+FIXED = ("tcb", "causal-aggregation", "vcube-tree-tcb", "vcube-ps", "tcb-plumtree")
+COPIES = {"pc": 4, "prc": 4, "flood": 4, "plumtree": 2, "locamu": 2}
+"""How often a stack sends a payload to the far member, at most. The other stacks send it once."""
+
+
+@pytest.mark.parametrize("stack", ["tcb-dynamic", "locamu", *OVERLAYS, *FIXED])
+def test_no_stack_takes_a_member_behind_a_full_link_for_dead(stack, monkeypatch):
+    """The burst needs 40 s of the link, and each of its messages 4 s."""
+    monkeypatch.setattr(bottleneck, "SEGMENT_BYTES", 1448)
+    names = ["r", "r.a", "r.b", "r.c", "r.c.far"]
+    far = names[-1]
+    got = {name: [] for name in names}
+    changes = []
+
+    async def take(name, group):
+        async for event in group:
+            if isinstance(event, Delivered):
+                got[name].append(asyncio.get_running_loop().time())
+            if isinstance(event, MembershipChanged) and (event.silent or event.evicted or event.left):
+                changes.append((name, event))
+
+    def way_in(name):
+        if stack in FIXED:
+            return {"peers": {each: f"{each}:7000" for each in names if each != name}}
+        return {"join": f"{name.rpartition('.')[0]}:7000"} if name != "r" else {}
+
+    async def main():
+        async with contextlib.AsyncExitStack() as exits:
+            groups = []
+            for name in names:
+                group = causalcast.open(name, listen=f"{name}:7000", stack=stack, **way_in(name))
+                groups.append(await exits.enter_async_context(group))
+                exits.callback(asyncio.create_task(take(name, group)).cancel)
+            for group in groups if stack == "vcube-ps" else ():
+                group.subscribe("t")
+            topic = {"topic": "t"} if stack == "vcube-ps" else {}
+            for _ in range(20):  # a tree forms
+                await asyncio.sleep(1)
+                await groups[0].broadcast(b"", **topic)
+            await asyncio.sleep(5)
+            for _ in range(10):
+                await groups[0].broadcast(noise(100_000), **topic)
+            await asyncio.sleep(400)
+            assert not changes
+            assert [len(got[name]) for name in names[1:]] == [30] * 4
+            burst_s = got[far][-1] - got["r.a"][20]
+            assert 40 < burst_s < 44 * COPIES.get(stack, 1)
+
+    with Cluster(1) as cluster:
+        network = cluster.network
+        inward, outward = (Bottleneck(network.loop, 25_000, 2**20) for _ in range(2))
+        for name in names[:-1]:
+            network.bottlenecks |= {(name, far): inward, (far, name): outward}
+            network.latency_s |= dict.fromkeys(((name, far), (far, name)), ROUND_TRIP_S / 2)
+        cluster.run(main(), timeout=1000)
