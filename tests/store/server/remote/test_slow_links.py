@@ -220,3 +220,17 @@ def test_a_restarted_site_is_not_ready_while_one_large_write_is_still_arriving()
         cluster.run(write())
         cluster.restart("tokyo")
         assert cluster.run(session_at("tokyo")) is None
+
+
+@pytest.mark.parametrize("sites", [ALL, "paris"])
+@pytest.mark.parametrize("stalled_s", [0, 15])
+def test_a_worker_of_celery_can_note_its_job_however_long_the_link_stalls(sites, stalled_s):
+    async def note():
+        async with client_of("tokyo") as tokyo:
+            await asyncio.sleep(stalled_s)
+            return await tokyo.pipeline().zadd("unacked_index", {"tag": 1}).hset("unacked", "tag", "job").execute()
+
+    with far_tokyo(f"--home-for=celery={sites}") as cluster:
+        for other in ("paris", "london"):
+            cluster.stall("tokyo", other, 30)
+        assert cluster.run(note()) == [1, 1]

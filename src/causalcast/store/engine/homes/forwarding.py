@@ -19,13 +19,14 @@ from causalcast.store.data.types.sorted_set_values import SortedSet
 from causalcast.store.engine.access.first_commands import FIRST_COMMANDS
 from causalcast.store.engine.client import Block, Wait
 from causalcast.store.engine.homes.changes import CHANGING
+from causalcast.store.engine.homes.library_homes import records_a_job
 from causalcast.store.engine.homes.versions import KeyVersion
 from causalcast.store.engine.remote.pops import POPS, takes
 from causalcast.store.engine.remote.requests import drop, send_with_scripts
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError
 from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, Several
 from causalcast.store.table import find
-from causalcast.waiting import POLL_S
+from causalcast.waiting import POLL_S, SLOW_POLL_S
 
 if TYPE_CHECKING:
     from causalcast.store.data.operations import Name
@@ -83,6 +84,7 @@ class HomeForwarding:
         claim = None
         self._require_known(client, home, steps)
         single_command = steps[0][0].name if client.queued is None else None
+        is_record = records_a_job(args for _, args in steps)
         if single_command in _BLOCKING_POPS:
             if (block := _block_despite_elements(client, *steps[0])) is None:
                 return None
@@ -92,7 +94,7 @@ class HomeForwarding:
                 return wait.block
             block = wait.block
             claim = self._unclaimed_group(client, wait)
-        elif not self._asking.reachable(home) and not self._asking.expected(home):
+        elif not (self._asking.reachable(home) or self._asking.expected(home) or is_record):
             raise ReplyError(f"HOMEDOWN {self._asking.absence(home)}")
         if client.is_last_attempt:
             block = None  # it cannot wait any longer, so only the home may say that there is nothing
@@ -117,6 +119,8 @@ class HomeForwarding:
             return Wait(partial(self._pop, client, request, block, claim))
         if watched is None and "blocking" in steps[0][0].flags:
             return Wait(partial(self.send_alone, client, request))
+        if is_record:
+            return Wait(partial(self._insist, client, request))
         is_pop = watched is None and commands[0][0].lower() in POPS
         # A closed socket looks like a half-closed one, so the end of the input ends a pop.
         return Wait(partial(self._send_with_pipeline, client, request, sources), finite=not is_pop)
@@ -208,6 +212,21 @@ class HomeForwarding:
             # A client that has gone before its turn came has left its claim behind.
             if others := {x for x in self._waiting.claims.pop(claim, ()) if x != client.id and x in self._clients}:
                 self._waiting.claims[claim] = others
+
+    async def _insist(self, client: Client, request: Forward) -> Reply:
+        """Wait for the home for as long as the client stays, as it would for a distant Redis behind a stalled link."""
+        while True:
+            try:
+                with self._draining.request():
+                    answer = await self._ask(client, request, None)
+            except NotRunError as error:
+                if self._draining.begun:
+                    return self._failed(client, request, error)
+                request.number = 0
+                await asyncio.sleep(SLOW_POLL_S)
+            else:
+                self._tracking.answered(client, request)
+                return Encoded(answer.reply or b"")
 
     async def send_alone(self, client: Client, request: Forward, block: Block | None = None) -> Reply:
         """Return the reply to a request that takes no other commands along.

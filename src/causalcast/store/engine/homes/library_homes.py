@@ -34,7 +34,16 @@ _LOCK_PATTERN: Final = "lock:*"
 """Many programs name their locks so. Such a key is no sign of a library."""
 SCRIPTED: Final = (b"bull:", b"dramatiq")
 """How the first keys of those libraries' scripts begin that number and hand out jobs by script."""
+_HASH_WRITES: Final = (b"hset", b"hdel")
 UNNAMED_ADVICE: Final = "the --home that INFO causal names"
+
+
+def records_a_job(commands: Iterable[list[bytes]]) -> bool:
+    """Return whether a worker of Celery notes that it has popped a job, or has acknowledged one.
+
+    The worker does not retry that write, and drops the job if it fails. The key may have a prefix.
+    """
+    return any(len(args) > 1 and args[1].endswith(b"unacked") and args[0].lower() in _HASH_WRITES for args in commands)
 
 
 def without_keys(options: Iterable[str]) -> list[str]:
