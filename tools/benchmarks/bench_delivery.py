@@ -11,7 +11,6 @@ The last column compares a kind with that of `BASES`. The tables:
 * `delivery`: members that send in bursts.
 * `delivery_one_a_turn`: members that give way to the event loop after each message. The writes of a group coalesce for
   up to `COALESCE_S`, and more messages follow those of others.
-* `delivery_among_fifty`: 49 members join at once, and then all 50 send single messages. It is one round.
 * `delivery_beside_a_stopped_member`: four members, and four of five, the fifth of which is stopped before they begin.
   It has CPU time and rate until each has delivered all of the others. Nothing becomes stable meanwhile, and what four
   alone spend on that they do not; when the fifth goes on, it must get everything.
@@ -68,7 +67,7 @@ KINDS = {
     "every-message": "tcb, journal, every-message",
 }
 """What is measured, and what it is called: the peers, `tcb` by durability, `tcb-dynamic` without and with one."""
-TABLES = ("bursts", "one-a-turn", "fifty", "stopped")
+TABLES = ("bursts", "one-a-turn", "stopped")
 PROCESSES = multiprocessing.get_context("forkserver")
 PROCESSES.set_forkserver_preload(["benchmarks.delivery_peers", "benchmarks.report", "causalcast.runtime.api.opening"])
 
@@ -164,7 +163,7 @@ async def run_causalcast(index: int, load: Load, control: Connection, kind: str)
             for _ in range(load.messages if speaks else 0):
                 await group.broadcast(PAYLOAD)
                 if load.burst == 1:
-                    await asyncio.sleep(load.pause_s)
+                    await asyncio.sleep(0)
 
         sending = asyncio.create_task(broadcast())
         if kind == STATE:
@@ -191,14 +190,6 @@ def introduce(kind: str, load: Load, controls: Sequence[Connection]) -> None:
         ports = [control.recv() for control in controls]
         for control in controls:
             control.send(ports)
-    elif load.joins_at_once:
-        *joiners, founder = controls
-        founder.send([])
-        port = founder.recv()
-        for control in joiners:
-            control.send([port])
-        for control in joiners:
-            control.recv()
     else:
         known: list[int] = []
         for control in reversed(controls):
@@ -294,7 +285,7 @@ def main() -> None:
         default=9,
         help="runs of each kind, in turn; the median counts",
     )
-    parser.add_argument("--quick", action="store_true", help="one round, without 100,000 messages and 50 members")
+    parser.add_argument("--quick", action="store_true", help="one round, without 100,000 messages")
     parser.add_argument("--tables", nargs="+", choices=TABLES, default=TABLES)
     options = parser.parse_args()
     rounds: int = 1 if options.quick else options.rounds
@@ -306,9 +297,6 @@ def main() -> None:
         write("delivery", in_bursts)
     if "one-a-turn" in options.tables:
         write("delivery_one_a_turn", costs(Load(4, 2_000, burst=1), rounds, (BARE, NATS, DYNAMIC, DYNAMIC_JOURNAL)))
-    if "fifty" in options.tables and not options.quick:
-        fifty = Load(50, 10, burst=1, pause_s=1.0, joins_at_once=True)
-        write("delivery_among_fifty", costs(fifty, 1, (BARE, NATS, DYNAMIC)))
     if "stopped" in options.tables:
         stopped = [beside_a_stopped_member(kind, 5_000, rounds) for kind in ("none", DYNAMIC)]
         write("delivery_beside_a_stopped_member", stopped)

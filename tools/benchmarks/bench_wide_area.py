@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 VALUE_BYTES: Final = 10_000
 PIPELINE: Final = 20
 LARGE_WRITE_BYTES: Final = 3_000_000
+SITES: Final = ("paris", "london", "tokyo")
+IDLE_S: Final = 250
+"""The periodic work of idle sites has come to rest after so long, and then repeats within as long."""
 _noise: Final = random.Random(1).randbytes
 
 
@@ -56,6 +59,29 @@ def _bulk(options: tuple[str, ...] | None, megabytes: float) -> dict[str, tuple[
             time.sleep(4)  # for what still travels a second time
             figures[way] = seconds, (servers.carried_to("tokyo") - before) / (megabytes * 1e6)
     return figures
+
+
+def _overhead(options: tuple[str, ...] | None) -> dict[str, float]:
+    """Return the bytes on all links, with their headers: in an idle second, and for a SET of 100 bytes by itself.
+
+    The latter is the difference between two rates, since the first write also ends the rest of the periodic work.
+    """
+    with far_servers(options, "london", "tokyo") as servers:
+        paris = servers.client("paris")
+
+        def bytes_per_s(seconds: int, sets_per_s: int) -> float:
+            before = sum(map(servers.carried_to, SITES))
+            began = time.monotonic()
+            for _ in range(seconds * sets_per_s):
+                paris.set("key:12345", _noise(100))
+                time.sleep(1 / sets_per_s)
+            time.sleep(0 if sets_per_s else seconds)
+            return (sum(map(servers.carried_to, SITES)) - before) / (time.monotonic() - began)
+
+        time.sleep(IDLE_S)
+        idle = bytes_per_s(IDLE_S, 0)
+        slower = bytes_per_s(60, 1)
+        return {"an idle second": idle, "a single SET": (bytes_per_s(60, 3) - slower) / 2}
 
 
 def _median_s(step: Callable[[], object], times: int) -> float:
@@ -125,6 +151,13 @@ def main() -> None:
         figures = {"wall_s": seconds, "redis_seconds": redis_s, "times_redis": seconds / redis_s}
         cases.append(Case(f"{megabytes:g} MB, {way}", figures | {"bytes_over_needed": bytes_over_needed}))
     write("wide_area", [*cases, *_exact()])
+    our_bytes = _overhead(())
+    redis_bytes = _overhead(None)
+    cases = [
+        Case(what, {"bytes": size, "redis_bytes": redis_bytes[what], "times_redis": size / redis_bytes[what]})
+        for what, size in our_bytes.items()
+    ]
+    write("wide_area_bytes", cases)
 
 
 if __name__ == "__main__":

@@ -41,10 +41,6 @@ class Load(NamedTuple):
     """The first member is silent, and stopped until the others have done."""
     until_stable: bool = True
     """The others have done when everything is stable, not when everything is delivered."""
-    pause_s: float = 0.0
-    """With a `burst` of 1: how long a member sleeps after each message."""
-    joins_at_once: bool = False
-    """All members of a group but its founder open at the same time, not one after another."""
 
     @property
     def speakers(self) -> int:
@@ -123,7 +119,7 @@ async def run_bare(index: int, load: Load, control: Connection, *, batches: bool
         for data in [b"".join(frames)] if batches else frames:
             for peer in member.peers:
                 peer.transport.write(data)
-        await asyncio.sleep(load.pause_s)
+        await asyncio.sleep(0)
         for peer in member.peers:
             await peer.writable.wait()
     await member.complete.wait()
@@ -174,7 +170,7 @@ async def run_nats(load: Load, control: Connection) -> None:
     for _ in range(load.messages):
         await client.publish(SUBJECT, PAYLOAD)
         if load.burst == 1:
-            await asyncio.sleep(load.pause_s)
+            await asyncio.sleep(0)
     await complete.wait()
     report()
     await asyncio.to_thread(control.recv)

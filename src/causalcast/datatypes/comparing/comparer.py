@@ -4,6 +4,9 @@ A slice takes about 2 ms, and a comparison at most a tenth of one core. If a com
 the pause after it is as long as that comparison was. While no client writes, a long comparison slows down to 45 ms of
 CPU for each interval, and takes at most 20 minutes longer than at full speed. It runs at full speed while clients
 write, while a difference is known, and with an interval of 400 ms or less.
+
+Data that nobody writes can come to differ only by damage. So each round without a write since the one before doubles
+the pause, up to `MAX_IDLE_INTERVALS`. Otherwise the rounds would be most of an idle group's traffic.
 """
 
 from __future__ import annotations
@@ -37,6 +40,8 @@ SLOW_REST_FACTOR: Final = COMPARE_S / SLOW_WORK_S
 """The most by which that may lengthen a rest."""
 MAX_SLOWING_S: Final = STEP_S / 3
 """The most that slowing down adds to one round, so that no other member gives up waiting for this one."""
+MAX_IDLE_INTERVALS: Final = 16
+"""The longest pause between two rounds while nothing is written and nothing differs, in intervals."""
 IDLE_S: Final = 0.1
 """The rest of a comparer that has no work: between two rounds, or while a round waits for other members."""
 SHOWN_NAMES: Final = 5
@@ -76,6 +81,13 @@ class Comparer:
         """The seconds that slowing down has added to the present round."""
         self._batches = 0
         """`Comparison.batches` at the end of the last slice."""
+        self._intervals = 1
+        """The length of the present pause between rounds, in intervals."""
+
+    @property
+    def is_resting(self) -> bool:
+        """Whether nothing has been written since before the last round but one."""
+        return self._intervals > 1
 
     def hear(self, tag: Tag, note: bytes) -> None:
         """Take the note of a batch that has just been applied and recorded."""
@@ -92,12 +104,17 @@ class Comparer:
         took = 0.0
         while True:
             await asyncio.sleep(self.idle_s)
-            if self.interval and not comparison.active and clock() >= ended + max(self.interval * self.sharing, took):
+            if comparison.is_written or comparison.differences:
+                self._intervals = 1
+            pause = max(self.interval * self.sharing * self._intervals, took)
+            if self.interval and not comparison.active and clock() >= ended + pause:
                 ended = clock()
                 if self._present():
                     comparison.begin()
             if comparison.active:
                 began = clock()
+                self._intervals = 1 if comparison.is_written else min(2 * self._intervals, MAX_IDLE_INTERVALS)
+                comparison.is_written = False
                 self._worked = 0.0
                 self._slowed = 0.0
                 while comparison.active and self.interval:

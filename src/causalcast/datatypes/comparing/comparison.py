@@ -214,6 +214,8 @@ class Comparison:
         """How many rounds this member has completed with another."""
         self.batches = 0
         """How many batches were recorded."""
+        self.is_written = True
+        """Whether a batch has written a value since the caller last cleared this. Only until then is each decoded."""
         self._me = me
         self._data = data
         self._timeline = timeline
@@ -241,11 +243,14 @@ class Comparison:
     def record(self, origin: ProcessId, counter: int, payload: bytes) -> None:
         """Note a batch that has been applied, of this member too."""
         self.batches += 1
+        if not self.is_written:
+            self.is_written = any(self._data.written(payload))
         if (current := self._round) is not None and (current.trail or current.phase):
             self._record(current, origin, counter, self._data.written(payload))
 
     def record_late(self, names: Sequence[str], owners: Sequence[str] = ()) -> None:
         """Note writes that several batches have decided. Whoever sees this member's next batch has them too."""
+        self.is_written = True
         if (current := self._round) is not None and (current.trail or current.phase):
             self._record(current, self._me, self._timeline.seen.get(self._me, 0) + 1, Written(names, owners))
 

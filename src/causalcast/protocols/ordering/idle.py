@@ -14,6 +14,16 @@ PHANTOM_SHARE_NS: Final = 10_000_000
 """How much each member adds to that where it is more: a whole group sends at most 100 phantoms a second."""
 
 
+def phantom_delay_ns(members: int) -> int:
+    """Return how long a member of a group of so many `members` stays silent about what it has taken."""
+    return max(PHANTOM_DELAY_NS, members * PHANTOM_SHARE_NS)
+
+
+def gathering_ns(members: int) -> int:
+    """Return the part of `phantom_delay_ns` that is left to a collector, which gathers the phantoms of all."""
+    return phantom_delay_ns(members) // 3
+
+
 class Idle:
     """Asks for a phantom once something has been taken for a time and no broadcast has spoken of it.
 
@@ -21,24 +31,28 @@ class Idle:
     shortest time between two phantoms of a member.
     """
 
-    __slots__ = ("_delay_ns", "_port", "_timer", "news")
+    __slots__ = ("_delay_ns", "_gathering_ns", "_port", "_timer", "is_collected", "news")
 
     def __init__(self, port: Port, timer: str, members: int) -> None:
         self.members(members)
         self._port = port
         self._timer = timer
+        self.is_collected = False
+        """Whether phantoms go through a collector. They then leave earlier, by the time that they may wait there."""
         self.news = False
         """Whether something was taken that no broadcast or phantom has acknowledged. The timer is set while this is."""
 
     def members(self, members: int) -> None:
         """Set the delay for a group of so many `members`."""
-        self._delay_ns = max(PHANTOM_DELAY_NS, members * PHANTOM_SHARE_NS)
+        self._delay_ns = phantom_delay_ns(members)
+        self._gathering_ns = gathering_ns(members)
 
     def took(self) -> None:
         """Record that the application has taken a message, and set the timer unless it is set."""
         if not self.news:
             self.news = True
-            self._port.set_timer(self._delay_ns, self._timer)
+            head_start_ns = self._gathering_ns if self.is_collected else 0
+            self._port.set_timer(self._delay_ns - head_start_ns, self._timer)
 
     def spoke(self) -> None:
         """Record that a broadcast has acknowledged all that was taken, and cancel the timer."""

@@ -383,6 +383,11 @@ class DynamicProtocol:
         """For each column with a gap, the last dot that a dot or phantom here waits for."""
         return self._ledger.gaps().items()
 
+    @property
+    def awaits_causes(self) -> bool:
+        """Whether a dot or phantom waits here. Unlike `awaited_dots`, this costs O(1)."""
+        return bool(self._ledger.graph.pending or self._ledger.phantoms.waiting)
+
     def lacks(self, column: str, counter: int) -> bool:
         """Whether that dot is not delivered here."""
         return self._ledger.delivered.get(column, 0) < counter
@@ -396,11 +401,26 @@ class DynamicProtocol:
         return RelayCursor(self._ledger, origins, delivered)
 
     def take_relayed(self, supplier: ProcessId, batch: RelayedBatch) -> None:
-        """Receive what `supplier` has relayed, as if from its origins. Raises `ProtocolViolationError`."""
-        members = self._members
-        for message in (*batch.dots, *batch.phantoms):
-            if members.is_member and members.listens_to(supplier) and members.listens_to(message.origin):
-                self._ordering.receive(message)
+        """See `DynamicTCB.receive_relayed`."""
+        self._ordering.receive_relayed(supplier, batch)
+
+    def ask_to_be_spared(self, origins: Collection[ProcessId]) -> None:
+        """See `Phantoms.ask_to_be_spared`."""
+        self._ledger.phantoms.ask_to_be_spared(origins)
+
+    @property
+    def sparing(self) -> AbstractSet[ProcessId]:
+        """The members that this process has asked to spare it their phantoms."""
+        return self._ledger.phantoms.sparing
+
+    @property
+    def spared(self) -> AbstractSet[ProcessId]:
+        """The members that have asked this process so."""
+        return self._ledger.phantoms.spared
+
+    def watch_phantoms(self, on_news: Callable[[], None] | None) -> None:
+        """See `Phantoms.on_news`."""
+        self._ledger.phantoms.on_news = on_news
 
     # ------------------------------------------------------------------ absent members
 

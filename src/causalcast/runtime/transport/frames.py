@@ -10,7 +10,7 @@ A frame is a header of `FRAME_HEADER_BYTES` (body length, kind, number) and a bo
 | CLOSE | why: `LEAVING`, `REFUSED`, `VIOLATION`, or `AWAY`: to come back with a journal | the reason as text, UTF-8 |
 | BOOK | 0 | entries of an address book, MessagePack; on sessions only |
 | NOTE | the bits `STUCK` (the sender does not read) and `BEHIND` (the receiver lags) | empty; on sessions |
-| PROBE | 0 | empty; only to a peer that `echoes`, see `health` |
+| PROBE | 0, or `HURRY`: acknowledge at once from now on | empty; only to a peer that `echoes`, see `health` |
 | ECHO | the number of the next DATA frame that the sender will make; 0 if no probe has asked | empty |
 | RING | a bit for each lane of calls that the receiver is to dial | empty; only to a peer that `echoes` |
 | CHALLENGE, PROOF | 0 | a nonce and proofs of the shared secret, see `channel` |
@@ -52,6 +52,7 @@ RING = 11
 UNABLE = 0
 ABLE = 1
 EAGER = 2
+HURRY = 1
 STUCK = 1
 BEHIND = 2
 KINDS: Final = frozenset({HELLO, DATA, ACK, CLOSE})

@@ -91,6 +91,11 @@ class PeerMonitor:
         """See `LinkHealth`."""
         return min(ANSWER_LEAST_S + ANSWER_ROUND_TRIPS * (self.round_trip_s or 0.0), SILENCE_S)
 
+    @property
+    def is_probing(self) -> bool:
+        """Whether a probe waits for its echo."""
+        return self._probed_at is not None
+
     def measured(self, round_trip_s: float, *, may_be_queued: bool) -> None:
         """Add a measurement of the round trip. One that may have waited behind data can only lower the result."""
         if not may_be_queued or round_trip_s < min(self._samples, default=math.inf):

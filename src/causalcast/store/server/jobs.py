@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from causalcast import member_name
 from causalcast.store.engine.places.directory import describe
-from causalcast.store.server.peers.probes import PROBE_S
+from causalcast.store.server.peers.probes import IDLE_PROBE_S, PROBE_S
 from causalcast.store.server.replication.settling import KEYS_PER_TURN, Settling
 from causalcast.store.server.upkeep import TICK_S
 
@@ -20,11 +20,16 @@ if TYPE_CHECKING:
     from causalcast.store.server.peers.membership import SiteMembership
     from causalcast.store.server.peers.probes import Probes
     from causalcast.store.server.recovery.lost_writes import LostWrites
+    from causalcast.store.server.replication.comparisons import Comparisons
+    from causalcast.store.server.replication.receiver import BatchReceiver
     from causalcast.store.server.replication.replies import ReplyGate
     from causalcast.store.server.replication.unsettled_memory import UnsettledMemory
     from causalcast.store.server.upkeep import Tick
 
 logger = logging.getLogger("causalcast")
+
+MEASURED_BYTES: Final = 16 * 1024
+"""The links are measured after so many bytes of batches. Fewer fill no link, and a probe would double their cost."""
 
 
 class MemoryJob:
@@ -90,14 +95,19 @@ class BacklogJob:
 
 
 class LinksJob:
-    """Has the links measured while batches come, so that INFO knows at once how stale this site is."""
+    """Has the links measured while many bytes come, so that INFO knows at once how stale this site is."""
 
-    def __init__(self, core: SiteCore) -> None:
+    def __init__(self, core: SiteCore, receiver: BatchReceiver) -> None:
         self._sites = core.sites
         self._timeline = core.replica.timeline
+        self._receiver = receiver
         self._seen: dict[str, int] = {}
+        self._measured_at_bytes = 0
 
     def tick(self, tick: Tick) -> None:
+        if self._receiver.applied_bytes - self._measured_at_bytes < MEASURED_BYTES:
+            return
+        self._measured_at_bytes = self._receiver.applied_bytes
         seen = {site: self._timeline.seen.get(site, 0) for site in tick.connected}
         for site, count in seen.items():
             if count != self._seen.get(site):
@@ -161,13 +171,18 @@ class WritesJob:
 class ReviewJob:
     """Sends the probes that are due. Every `PROBE_S` it also looks for what has been given up, or is stuck."""
 
-    def __init__(self, engine: Engine, group: Group, probes: Probes, lost: LostWrites) -> None:
+    def __init__(
+        self, engine: Engine, group: Group, probes: Probes, lost: LostWrites, comparisons: Comparisons
+    ) -> None:
+        self._homes = engine.homes
+        self._comparisons = comparisons
         self._cursors = engine.cursors
         self._places = engine.places
         self._group = group
         self._probes = probes
         self._lost = lost
         self._next_review = 0.0
+        self._next_idle_probe = 0.0
         self._times_behind = 0
 
     def tick(self, tick: Tick) -> None:
@@ -175,13 +190,20 @@ class ReviewJob:
             self._probes.tick(tick.connected)
         if time.monotonic() > self._next_review:
             self._next_review = time.monotonic() + PROBE_S
-            self._probes.repeat_soon()
+            self._repeat_probe()
             self._lost.record_given_up(self._group.status().given_up)
             self._warn_if_behind()
             self._cursors.drop_unused()
 
     def is_idle(self) -> bool:
         return True
+
+    def _repeat_probe(self) -> None:
+        """Have a probe sent, but rarely while nothing depends on the clocks: neither a write nor a home."""
+        is_idle = self._comparisons.is_resting and not self._homes.are_used
+        if not is_idle or time.monotonic() > self._next_idle_probe:
+            self._next_idle_probe = time.monotonic() + IDLE_PROBE_S
+            self._probes.repeat_soon()
 
     def _warn_if_behind(self) -> None:
         """Log a wait for a batch of a place, once it is seen for the second time in a row."""

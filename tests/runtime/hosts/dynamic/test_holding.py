@@ -223,6 +223,7 @@ def test_a_dropped_topic_is_gone_from_the_journal_and_the_last_holder_keeps_it(c
 def test_a_topic_is_handed_on_without_waiting_for_the_news_to_spread(cluster):
     paris, london, tokyo = (Site(cluster, name) for name in ("paris", "london", "tokyo"))
     paris.hold()
+    cluster.settle()  # else London might begin the topic too, as its first holder
     tokyo.multicast(b"one")
     london.hold()
     cluster.run(paris.group.drop("eu"))

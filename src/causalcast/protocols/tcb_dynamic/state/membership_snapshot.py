@@ -24,6 +24,7 @@ from causalcast.protocols.tcb_dynamic.wire.messages import (
     Parked,
     Payload,
     Refusal,
+    Spare,
     Spoken,
     Supply,
     Transfer,
@@ -57,6 +58,7 @@ AnyMessage: TypeAlias = (
     | Want
     | Have
     | TransferWithRoles
+    | Spare
 )
 
 

@@ -171,6 +171,12 @@ class Parked(WireMessage, frozen=True, array_like=True, gc=False, tag=164):
     """The sender has stopped sending broadcasts to the receiver, which must ask for them."""
 
 
+class Spare(WireMessage, frozen=True, array_like=True, gc=False, tag=173):
+    """Whether the receiver may spare the sender its phantoms, which a collector passes on. 0.2 cannot read this."""
+
+    on: bool
+
+
 class Vote(WireMessage, frozen=True, array_like=True, gc=False, tag=165):
     """The members that the sender wants evicted. A vote replaces the sender's votes of lower number."""
 

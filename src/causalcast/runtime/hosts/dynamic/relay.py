@@ -7,6 +7,8 @@ against a member that others hear. The supplier keeps nothing but the connection
 A relay beside a slow link carries the same messages twice. That helps only if the two ways do not share their
 bottleneck, which only a trial can tell. A relay that falls behind too, and is not much faster, ends for `RELAY_REST_S`.
 
+In a large group one member relays the phantoms and the liveness of all, see `collector`.
+
 Calls, joins and votes are not relayed: they need the link itself.
 
 The receiver treats what is relayed as if it came from the origin. That is safe because dots and phantoms are numbered
@@ -54,7 +56,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.links.rpc import Rpc
 
 
-class _RelayPart(msgspec.Struct, array_like=True, gc=False):
+class RelayPart(msgspec.Struct, array_like=True, gc=False):
     """One of the replies to `OpenRelay`."""
 
     batch: bytes
@@ -65,7 +67,7 @@ class _RelayPart(msgspec.Struct, array_like=True, gc=False):
     """The supplier's monotonic clock. Only differences count: they show how long parts have queued."""
 
 
-_PART: Final = msgspec.msgpack.Decoder(_RelayPart)
+RELAY_PART: Final = msgspec.msgpack.Decoder(RelayPart)
 
 
 class _Route:
@@ -270,7 +272,7 @@ class Relays:
             async with mesh.rpc(address, OpenRelay((route.origin,), host.protocol.column_counts())) as rpc:
                 route.rpc = rpc
                 while True:
-                    part = await rpc.read(_PART)
+                    part = await rpc.read(RELAY_PART)
                     if rpc.peer != supplier or not mesh.is_linked(rpc):
                         return
                     now = self._loop.time()
@@ -285,7 +287,7 @@ class Relays:
             route.rpc = None
             route.supplier = ""
 
-    async def _take(self, route: _Route, supplier: ProcessId, part: _RelayPart) -> None:
+    async def _take(self, route: _Route, supplier: ProcessId, part: RelayPart) -> None:
         host = self._host
         hears_origin = route.origin in part.quiet_s
         if hears_origin:
@@ -315,7 +317,7 @@ class Relays:
             heard = [name for name in request.origins if mesh.is_connected(name) and host.protocol.listens_to(name)]
             quiet_s = {name: now - mesh.heard(name) for name in heard if now - mesh.heard(name) < ABSENT_S}
             # Each dot and phantom is on its origin's disk, so this member's own disk is not waited for.
-            rpc.send(_RelayPart(batch, quiet_s, now), early=True)
+            rpc.send(RelayPart(batch, quiet_s, now), early=True)
             await rpc.until(lambda: rpc.resend_bytes < STATE_WINDOW_BYTES)
             await asyncio.sleep(0)
             await host.until(lambda: cursor.has_news, RELAY_BEAT_S)

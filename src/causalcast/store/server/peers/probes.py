@@ -30,6 +30,8 @@ logger = logging.getLogger("causalcast")
 
 PROBE_S: Final = 10.0
 """The interval of probes while the set of connected sites stays the same."""
+IDLE_PROBE_S: Final = 60.0
+"""Replaces `PROBE_S` in a store without homes, while nothing is written."""
 MAX_ROUND_TRIP_MS: Final = 2000
 """An echo that takes longer says too little about the other site's clock."""
 CLOCK_TOLERANCE_MS: Final = 3000

@@ -76,6 +76,11 @@ class Comparisons:
         """How often the keys that all sites hold have been compared."""
         return self._all.comparison.rounds
 
+    @property
+    def is_resting(self) -> bool:
+        """Whether nothing has been written for longer than `compare-interval`. It is false without comparisons."""
+        return self._all.is_resting
+
     def _new(self, holders: Holders) -> Comparer:
         replica = self._replica
         label = _label(holders)

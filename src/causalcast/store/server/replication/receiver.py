@@ -69,6 +69,8 @@ class BatchReceiver:
         self._comparisons = comparisons
         self._record = record
         """The function that shows each message, with its tag, to the parts that follow all writes."""
+        self.applied_bytes = 0
+        """The size of all batches that have been applied."""
         self.voided = 0
         """How many batches were lost because all sites that had them are gone."""
         self._arrived = asyncio.Event()
@@ -86,6 +88,7 @@ class BatchReceiver:
         if self._group.evicted:  # an open batch can never be sent now, and this incarnation's data is dropped
             return
         tag = message.tag
+        self.applied_bytes += len(message.payload)
         # Repairs and answers must leave before the next batch can be applied.
         with self._writer.step(at_once=True):
             wall_ms, signals = self._engine.receive(tag, message.payload, everywhere=not message.topic)
