@@ -141,6 +141,7 @@ class TopicState(StoredAttributes, array_like=True):
     joining: dict[int, dict[int, int]]
     queue: list[Publication | int]
     busy: bool
+    retained_earlier: int = 0
 
 
 class PubSubState(StoredAttributes, Generic[M], array_like=True):
@@ -150,6 +151,7 @@ class PubSubState(StoredAttributes, Generic[M], array_like=True):
     _topics: list[TopicState]
     _notices: int
     _asked: dict[int, int]
+    wave_bytes: int = 0
 
 
 def _packed(members: int) -> bytes:

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import random
 
 import pytest
@@ -133,3 +134,33 @@ def test_no_stack_takes_a_member_behind_a_full_link_for_dead(stack, monkeypatch)
             network.bottlenecks |= {(name, far): inward, (far, name): outward}
             network.latency_s |= dict.fromkeys(((name, far), (far, name)), ROUND_TRIP_S / 2)
         cluster.run(main(), timeout=1000)
+
+
+@pytest.mark.parametrize("size", [3, 9])
+def test_vcube_ps_sends_a_burst_in_a_few_round_trips(size):
+    names = [f"m{number}" for number in range(size)]
+
+    async def main():
+        async with contextlib.AsyncExitStack() as exits:
+            groups = []
+            for name in names:
+                peers = {each: f"{each}:7000" for each in names if each != name}
+                group = causalcast.open(name, listen=f"{name}:7000", stack="vcube-ps", peers=peers)
+                groups.append(await exits.enter_async_context(group))
+            await asyncio.sleep(10)
+            began = asyncio.get_running_loop().time()
+            for number in range(50):
+                await groups[0].broadcast(b"%d" % number)
+            for group in groups[1:]:
+                got = []
+                async for event in group:
+                    got += [int(event.message.payload)] if isinstance(event, Delivered) else []
+                    if len(got) == 50:
+                        break
+                assert got == list(range(50))
+            return (asyncio.get_running_loop().time() - began) / ROUND_TRIP_S
+
+    with Cluster(1) as cluster:
+        cluster.network.latency_s |= dict.fromkeys(itertools.permutations(names, 2), ROUND_TRIP_S / 2)
+        round_trips = cluster.run(main())
+    assert round_trips < 15

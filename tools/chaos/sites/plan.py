@@ -77,6 +77,7 @@ LIMITS: Final[dict[str, tuple[float, ...]]] = {
     "protocols.tcb_dynamic.state.backlog.MARKS": (4,),
     "protocols.tcb_dynamic.state.backlog.CACHED_PAGES": (2,),
     "protocols.tcb_dynamic.delivery.repair.SUPPLY_WEIGHT": (8 * 1024,),
+    "runtime.limits.COLLECTED_MEMBERS": (3,),
     "runtime.limits.QUEUED_EVENTS": (64,),
     "runtime.limits.PENDING_MESSAGES": (64,),
     "runtime.limits.WRITE_CHUNK": (2048,),

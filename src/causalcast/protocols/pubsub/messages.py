@@ -26,7 +26,7 @@ NUMBER_LIMIT: Final = 1 << 53
 """No counter reaches it."""
 
 
-class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=True, tag=43):
+class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=True, omit_defaults=True, tag=43):
     """PUB: a message to a topic, with its causal barrier.
 
     What there is to work out of it is kept beside it, where the same object comes to many processes.
@@ -38,6 +38,13 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
     past: tuple[int, ...]
     """The barrier, as slot, counter, slot, counter, ..."""
     payload: bytes
+    earlier: tuple[Publication, ...] = ()
+    """The publications just before this one that travel in its wave. Release 0.2 would drop them."""
+
+    @cached_property
+    def unfolded(self) -> tuple[Publication, ...]:
+        """The publications of this one's wave, in order, each by itself."""
+        return (*self.earlier, Publication(self.origin, self.topic, self.counter, self.past, self.payload))
 
     @cached_property
     def counters(self) -> tuple[int, ...]:
@@ -235,6 +242,16 @@ def check_publication(publication: Publication, roster: Roster) -> PublicationKe
         return keys
     slot = _check_barrier(publication, roster)
     counter = publication.counter
+    for distance, each in enumerate(reversed(publication.earlier), 1):
+        if each.earlier or (each.origin, each.topic, each.counter + distance) != (
+            publication.origin,
+            publication.topic,
+            counter,
+        ):
+            raise ProtocolViolationError(
+                f"{each.origin}:{each.counter} is no part of the wave of {publication.origin}:{counter}"
+            )
+        _check_barrier(each, roster)
     keys = PublicationKeys(roster, slot, (slot, counter), (PUB, slot, counter, publication.topic))
     beside["_keys"] = keys
     return keys

@@ -75,6 +75,7 @@ class PubSubTopic:
         "name",
         "queue",
         "retained",
+        "retained_earlier",
         "stage",
         "unaware",
         "view",
@@ -103,9 +104,11 @@ class PubSubTopic:
         self._begun = 0
         """The set of those whose `last` is not 0: most of what a first publication needs is there in one look."""
         self.kept: list[Publication | None] = [None] * members
-        """By publisher: its latest one. Those before it are everywhere, or it would not have published again."""
+        """By publisher: its latest wave. Those before it are everywhere, or it would not have published again."""
         self.retained: list[Publication] = []
         """The last ones that came, and its own; `forget` leaves the last `RETAINED`, at twice that by itself."""
+        self.retained_earlier = 0
+        """How many more publications those in `retained` carry, see `Publication.earlier`."""
         self.forgotten: list[int] = []
         """By publisher: the last one that was retained and is not any more; empty if there is none."""
         self.unaware: dict[int, int] = {}
@@ -244,19 +247,27 @@ class PubSubTopic:
         """Keep it for subscribers that this process learns of late."""
         retained = self.retained
         retained.append(publication)
-        if len(retained) >= 2 * RETAINED:
+        self.retained_earlier += len(publication.earlier)
+        if len(retained) + self.retained_earlier >= 2 * RETAINED:
             self.forget(slots)
 
     def forget(self, slots: dict[ProcessId, int]) -> None:
         """Drop the retained publications, except the last `RETAINED`."""
         retained = self.retained
         forgotten = self.forgotten
-        if len(retained) > RETAINED and not forgotten:
-            forgotten.extend([0] * len(self.last))
-        for oldest in retained[:-RETAINED]:
+        surplus = len(retained) + self.retained_earlier - RETAINED
+        dropped = 0
+        for oldest in retained:
+            surplus -= 1 + len(oldest.earlier)
+            if surplus < 0:
+                break
+            if not forgotten:
+                forgotten.extend([0] * len(self.last))
             slot = slots[oldest.origin]
             forgotten[slot] = max(forgotten[slot], oldest.counter)
-        del retained[:-RETAINED]
+            self.retained_earlier -= len(oldest.earlier)
+            dropped += 1
+        del retained[:dropped]
 
     def delivered(self) -> tuple[int, ...]:
         """Slot, counter, ...: up to where publications are delivered, or were before the subscription."""

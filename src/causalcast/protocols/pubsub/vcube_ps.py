@@ -31,6 +31,11 @@ complete delays what it is to send on until it is. Who has left and forgotten it
 the sender takes the next of the cluster. Acknowledgements of a SUB carry what each process says of itself, not views
 of others. The barrier is made when the application publishes, from what it has taken (Younes 2023, section 3.7.1).
 
+**Waves of several publications** are ours. With `wave_bytes`, the publications that have queued while a wave was on its
+way travel as the next one: the last carries the others (`Publication.earlier`). Such a wave is kept, handed over and
+sent again only as a whole, so all that follows holds with "wave" for "publication". On sockets the host sets
+`wave_bytes`. The experiments leave it at 0, which is the printed algorithm.
+
 **Crashes** are not in the thesis. `suspect` says who is taken for crashed, and `trust` that it was a mistake; nothing
 here finds that out, and until it is said what is sent to a crashed member is waited for. Waves take the next of a
 cluster (see `waves`); a suspicion that is wrong costs copies, and no message unless more than `RETAINED` are published
@@ -49,8 +54,7 @@ not know of the subscriber yet, what it publishes does not go there, and it send
   their heir, who knows S.
 * counts them as subscribers until they decline.
 * tells each of them, once it is complete, since when it subscribes (`Since`). Who is alive answers with all that it
-knows
-  of subscriptions (`Aware`), preceded by what it has published and received since (`Missed`, at most the last
+  knows of subscriptions (`Aware`), preceded by what it has published and received since (`Missed`, at most the last
   `RETAINED`). Then S asks everybody again, with fewer names.
 * asks everybody again, too, if publications of those of them that it suspects wait for others of theirs. If nobody has
   these, they are gone with their publishers, or were everywhere before the subscription: what waits for them is set
@@ -109,23 +113,32 @@ if TYPE_CHECKING:
     from causalcast.protocols.pubsub.messages import PublicationKeys
 
 
+WAVE_PUBLICATIONS: Final = 256
+"""The most publications in one wave."""
+_PUBLICATION_BYTES: Final = 32
+"""The most that a message adds to a publication's names, barrier and payload."""
+_NUMBER_BYTES: Final = 9
+
 _ASKING_ALL: Final = Stage.ASKING_ALL
 _IN: Final = Stage.IN
 _OUT: Final = Stage.OUT
+_RECEIVING: Final = (Stage.IN, Stage.ASKING_ALL, Stage.COUNTING)
 
 
 class VCubePS(Dissemination):
     """The topics of one process.
 
-    Invariant: of each topic, at most one own PUB, SUB or UNS is on its way. So when a publisher publishes, all its
-    earlier publications have reached every subscriber that was waited for.
+    Invariant: of each topic, at most one own wave is on its way. So when a publisher begins a wave, all its
+    earlier waves have reached every subscriber that was waited for.
     """
 
     wire_types = (Publication, Notice, Ack, Decline, Handover, Since, Aware, Missed)
 
-    __slots__ = ("_asked", "_membership", "_notices", "_port", "_running", "_topics", "_waves", "tally")
+    __slots__ = ("_asked", "_membership", "_notices", "_port", "_running", "_topics", "_waves", "tally", "wave_bytes")
 
-    def __init__(self, port: Port, membership: VCube) -> None:
+    def __init__(self, port: Port, membership: VCube, *, wave_bytes: int = 0) -> None:
+        self.wave_bytes = wave_bytes
+        """How large a wave of several publications may be. With 0, each publication is a wave."""
         self._port = port
         self._membership = membership
         self._waves = Waves(port, membership, self)
@@ -252,6 +265,8 @@ class VCubePS(Dissemination):
             operation = topic.queue.popleft()
             topic.busy = True
             if isinstance(operation, Publication):
+                if self.wave_bytes and topic.queue:
+                    operation = self._wave_from(operation, topic)
                 topic.retain(operation, membership.slots)
                 key = check_publication(operation, membership.roster).key
                 self._waves.spread(key, operation, None, membership.dimension)
@@ -266,6 +281,19 @@ class VCubePS(Dissemination):
                 topic.member = False
             self._notify(operation, topic, topic.change, ())
         self._running = False
+
+    def _wave_from(self, first: Publication, topic: PubSubTopic) -> Publication:
+        """Take the publications that follow `first` off the queue, as far as they fit, and return all as one wave."""
+        wave = [first]
+        size = _size_of(first)
+        while topic.queue and len(wave) < WAVE_PUBLICATIONS and isinstance(following := topic.queue[0], Publication):
+            size += _size_of(following)
+            if size > self.wave_bytes:
+                break
+            wave.append(following)
+            topic.queue.popleft()
+        last = wave.pop()
+        return Publication(last.origin, last.topic, last.counter, last.past, last.payload, tuple(wave))
 
     def _notify(self, kind: int, topic: PubSubTopic, number: int, missing: tuple[int, ...]) -> None:
         membership = self._membership
@@ -566,10 +594,9 @@ class VCubePS(Dissemination):
 
     def _record_publication(self, topic: PubSubTopic, publication: Publication, keys: PublicationKeys) -> bool:
         """Keep `publication`, and deliver it if its time has come. Return whether it is new, as far as is known."""
-        _, slot, dot, _ = keys
-        counter = dot[1]
-        last = topic.last[slot]
-        if counter > last and slot == self._membership.slot:
+        slot = keys.slot
+        counter = publication.counter
+        if counter > topic.last[slot] and slot == self._membership.slot:
             raise ProtocolViolationError(
                 f"{publication} was never published: is the name {publication.origin!r} used twice?"
             )
@@ -578,17 +605,20 @@ class VCubePS(Dissemination):
         if fresh:
             topic.kept[slot] = publication
             topic.retain(publication, self._membership.slots)
-        if topic.stage is _IN:
-            if counter > last and not ((topic.waits or topic.aside) and topic.waits_or_set_aside(dot)):
+        if topic.stage not in _RECEIVING:
+            self.tally.false_positives += 1
+            return fresh
+        for each in publication.unfolded if publication.earlier else (publication,):
+            dot = (slot, each.counter)
+            if each.counter <= topic.last[slot]:
+                continue
+            if topic.stage is not _IN:
+                topic.early[dot] = each
+            elif not ((topic.waits or topic.aside) and topic.waits_or_set_aside(dot)):
                 if not fresh:
                     fresh = True
                     topic.retain(publication, self._membership.slots)
-                self._arrived(topic, publication, dot)
-        elif topic.stage in {Stage.ASKING_ALL, Stage.COUNTING}:
-            if counter > last:
-                topic.early[dot] = publication
-        else:
-            self.tally.false_positives += 1
+                self._arrived(topic, each, dot)
         return fresh
 
     # ------------------------------------------------------------------ publishers that are suspected
@@ -739,6 +769,12 @@ class VCubePS(Dissemination):
 
     def _send(self, slot: int, message: Handover | Since | Aware | Missed) -> None:
         self._port.send((self._membership.roster.names[slot],), message)
+
+
+def _size_of(publication: Publication) -> int:
+    """Return at least the bytes of `publication` in a message."""
+    names = len(publication.origin.encode()) + len(publication.topic.encode(errors="surrogatepass"))
+    return _PUBLICATION_BYTES + names + _NUMBER_BYTES * len(publication.past) + len(publication.payload)
 
 
 def _gather(found: dict[int, int], ack: Ack) -> None:

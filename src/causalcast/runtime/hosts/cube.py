@@ -28,9 +28,11 @@ from causalcast.protocols.dissemination.repaired_tree import Known
 from causalcast.protocols.membership.hypercube import everyone
 from causalcast.protocols.membership.waves import members_of
 from causalcast.protocols.parameters import configured
+from causalcast.protocols.pubsub.vcube_ps import VCubePS
 from causalcast.runtime.hosts.fixed import FixedHost
 from causalcast.runtime.hosts.suspicion import Detector
-from causalcast.runtime.limits import ASK_S, DETECTIONS, LINGER_S, SUSPECT_S, UNUSED_S
+from causalcast.runtime.journal.inputs import WavesWidened
+from causalcast.runtime.limits import ASK_S, DETECTIONS, LINGER_S, SUSPECT_S, UNUSED_S, WAVE_BYTES
 from causalcast.runtime.links.sparse_mesh import SparseMesh
 
 if TYPE_CHECKING:
@@ -42,6 +44,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.membership.vcube import VCube
     from causalcast.protocols.stack import StackProcess
     from causalcast.runtime.hosts.settings import Settings
+    from causalcast.runtime.journal.inputs import AnyInput
     from causalcast.runtime.journal.journal import Journal
     from causalcast.runtime.links.link import DurableLink
     from causalcast.runtime.transport.identity import Identity
@@ -55,6 +58,8 @@ class Rumour(WireMessage, frozen=True, array_like=True, gc=False, tag=62):
     silent: list[str]
     left: list[str]
     """The members that have closed for good."""
+    current: list[str] = msgspec.field(default_factory=list)
+    """The members whose release reads waves of several publications."""
 
 
 class CubeHost(FixedHost):
@@ -62,11 +67,50 @@ class CubeHost(FixedHost):
 
     _one_roster = True
 
+    def __init__(self, me: Identity, stack: Stack, settings: Settings, journal: Journal | None = None) -> None:
+        self._current = {me.name: None}
+        """The members that are known to be newer than release 0.2."""
+        self._is_running = False
+        super().__init__(me, stack, settings, journal)
+
     @property
     def _cube(self) -> VCube:
         return cast("VCube", cast("StackProcess", self._process).membership)
 
+    @property
+    def _pubsub(self) -> VCubePS | None:
+        layer = cast("StackProcess", self._process).dissemination
+        return layer if isinstance(layer, VCubePS) else None
+
+    def met(self, link: DurableLink) -> None:
+        super().met(link)
+        if link.peer_echoes:
+            self._learn_current(link.peer)
+
+    def _learn_current(self, peer: ProcessId) -> None:
+        """Note that `peer` is newer than release 0.2. Once all members are, `vcube-ps` may widen its waves."""
+        self._current[peer] = None
+        pubsub = self._pubsub
+        if pubsub is not None and not pubsub.wave_bytes and len(self._current) == len(self._members):
+            # Not at once: a rumour comes in the middle of an input.
+            self._loop.call_soon(self._widen_waves)
+
+    def _widen_waves(self) -> None:
+        if self._is_running:
+            self.perform(WavesWidened(min(WAVE_BYTES, self._mesh.me.frame_limit // 4)))
+
+    def _act(self, entry: AnyInput) -> None:
+        if isinstance(entry, WavesWidened) and (pubsub := self._pubsub) is not None:
+            pubsub.wave_bytes = entry.size
+        else:
+            super()._act(entry)
+
+    async def close(self, timeout: float = LINGER_S) -> None:
+        self._is_running = False
+        await super().close(timeout)
+
     async def start(self) -> None:
+        self._is_running = True
         # The process comes back with its suspicions, and only the detector takes them back.
         names = self._members.names
         now = self._loop.time()
@@ -160,10 +204,15 @@ class SparseCubeHost(CubeHost):
             self._pass_on_silence(peer)
 
     def _hear(self, sender: ProcessId, rumour: Rumour) -> None:
-        if strangers := {*rumour.incarnations, *rumour.silent, *rumour.left} - self._members.slots.keys():
+        if (
+            strangers := {*rumour.incarnations, *rumour.silent, *rumour.left, *rumour.current}
+            - self._members.slots.keys()
+        ):
             raise ProtocolViolationError(f"{sender!r} speaks of {min(strangers)!r}, which is no member")
         for peer in rumour.incarnations.keys() - {self.name}:
             self._learn_incarnation(peer, rumour.incarnations[peer])
+        for peer in rumour.current:
+            self._learn_current(peer)
         for peer in rumour.left:
             if peer != self.name:
                 self._gone(peer)
@@ -180,6 +229,11 @@ class SparseCubeHost(CubeHost):
         elif self._incarnations[peer] != incarnation:
             harm = f"members have met two incarnations of {peer}, and may differ"
             self.log(logging.ERROR, f"{harm}: start all members afresh")
+
+    def _learn_current(self, peer: ProcessId) -> None:
+        if peer not in self._current:
+            self._news.current.append(peer)
+        super()._learn_current(peer)
 
     def _gone(self, peer: ProcessId) -> None:
         if peer not in self._left:
@@ -213,8 +267,8 @@ class SparseCubeHost(CubeHost):
         self._news = Rumour({}, [], [])
         there = [peer for peer in mesh.neighbours if self._links[peer].connected]
         if fresh := [peer for peer in there if peer not in self._told]:
-            self.say(fresh, Rumour(self._incarnations, [*silent, *news.silent], [*self._left]))
-        has_news = news.incarnations or news.silent or news.left
+            self.say(fresh, Rumour(self._incarnations, [*silent, *news.silent], [*self._left], [*self._current]))
+        has_news = news.incarnations or news.silent or news.left or news.current
         if has_news and (others := [peer for peer in there if peer in self._told]):
             self.say(others, news)
         self._told = set(there)

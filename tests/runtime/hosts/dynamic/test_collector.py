@@ -4,9 +4,10 @@ import random
 
 import pytest
 
+from causalcast.audit import assert_causal
 from causalcast.runtime.limits import SILENCE_S
-from causalcast.runtime.transport.connection import Connection
 from causalcast.testing import Cluster
+from causalcast.testing.network import Wire
 from tests.effort import examples
 from tests.runtime.hosts.dynamic.test_relay import Trio
 from tests.runtime.internals import host_of
@@ -45,8 +46,8 @@ def seconds_until(cluster, condition):
 
 def test_writes_grow_with_the_members_and_not_with_their_square(cluster, group, monkeypatch):
     writes = []
-    write = Connection._write_now
-    monkeypatch.setattr(Connection, "_write_now", lambda *arguments: (writes.append(1), write(*arguments)))
+    write = Wire.write
+    monkeypatch.setattr(Wire, "write", lambda *arguments: (writes.append(1), write(*arguments)))
     others = len(NAMES) - 1
     cluster.advance(20)
     assert len(writes) < 20 * 2 * others
@@ -116,18 +117,18 @@ def test_a_member_that_cannot_be_dialled_is_passed_over(cluster):
     assert not group.silent
 
 
+@pytest.mark.filterwarnings("ignore:loss was not judged")  # an evicted member is owed nothing
 @pytest.mark.parametrize("seed", range(examples(gate=2, full=30)))
-def test_all_becomes_stable_through_kills_joins_and_evictions(seed):
+def test_all_becomes_stable_through_kills_joins_and_evictions(seed, tmp_path):
     chance = random.Random(seed)
     with Cluster(seed) as cluster:
-        cluster.record()
-        group = Trio(cluster, NAMES[1:])
+        group = Trio(cluster, NAMES[1:], trace=tmp_path)
         cluster.advance(3)
         for fault in chance.sample(["kill", "kill the collector", "join", "evict", "cut"], 5):
             group.send(chance.sample(cluster.running, 2), 2, every_s=chance.choice([0, 0.05, 0.5]))
             victim = min(cluster.running) if fault == "kill the collector" else chance.choice(cluster.running)
             if fault == "join":
-                cluster.group("a")
+                cluster.group("a", trace=tmp_path)
                 group.got["a"] = {}
                 group.follow("a")
             elif fault == "cut":
@@ -145,3 +146,4 @@ def test_all_becomes_stable_through_kills_joins_and_evictions(seed):
             cluster.advance(chance.uniform(0, 5))
         cluster.advance(30)
         assert sorted(resting_links(cluster).values())[2] == len(cluster.running) - 1
+    assert assert_causal(tmp_path).events > 200

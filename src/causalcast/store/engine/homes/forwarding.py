@@ -102,28 +102,36 @@ class HomeForwarding:
             return block
         if block and not (claim and self._asking.reachable(home)):
             return self._until_return(client, home, block)
-        self._runner.require_writable()
         sources: dict[bytes, bytes] = {}
+        if (request := self._request(client, home, steps, sources)) is None:
+            return NULL_ARRAY
+        if block and claim:
+            self._waiting.claims.setdefault(claim, set()).add(client.id)
+            return Wait(partial(self._pop, client, request, block, claim))
+        if request.watched is None and "blocking" in steps[0][0].flags:
+            return Wait(partial(self.send_alone, client, request))
+        if is_record:
+            return Wait(partial(self._insist, client, request))
+        is_pop = request.watched is None and request.commands[0][0].lower() in POPS
+        # A closed socket looks like a half-closed one, so the end of the input ends a pop.
+        return Wait(partial(self._send_with_pipeline, client, request, sources), finite=not is_pop)
+
+    def _request(
+        self, client: Client, home: str, steps: list[tuple[Command, Arguments]], sources: dict[bytes, bytes]
+    ) -> Forward | None:
+        """Return the request for a command or transaction, or `None` if a watched key has changed already."""
+        self._runner.require_writable()
         commands = self._requests.prepare(client, steps, sources)
         watched = None
         if client.queued is not None:
             self._require_portable(home, steps)
             watched = self._requests.watched_digests(client, self._watched_versions(client, home))
             if not self._runner.end_transaction(client):
-                return NULL_ARRAY
+                return None
         request = self._requests.build(client, home, commands, watched)
         request.view = self._directory.view
         self._tracking.asks(client, request)
-        if block and claim:
-            self._waiting.claims.setdefault(claim, set()).add(client.id)
-            return Wait(partial(self._pop, client, request, block, claim))
-        if watched is None and "blocking" in steps[0][0].flags:
-            return Wait(partial(self.send_alone, client, request))
-        if is_record:
-            return Wait(partial(self._insist, client, request))
-        is_pop = watched is None and commands[0][0].lower() in POPS
-        # A closed socket looks like a half-closed one, so the end of the input ends a pop.
-        return Wait(partial(self._send_with_pipeline, client, request, sources), finite=not is_pop)
+        return request
 
     def checks_versions(self, home: str) -> bool:
         """Return whether a home's leader checks a WATCH by versions, and so sees the writes that this site lacks."""

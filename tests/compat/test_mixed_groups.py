@@ -1,0 +1,91 @@
+"""Members of the last release stay in a group whose other members use a collector, or would widen their waves."""
+
+import asyncio
+import contextlib
+import subprocess
+import sys
+
+import pytest
+
+import causalcast
+from causalcast import Delivered, Stable
+from harness.ports import free_port
+from harness.processes import running
+from tests.clock import until
+from tests.runtime.cluster import Application, run
+from tests.runtime.internals import host_of
+
+OLD_MEMBER = """
+import asyncio, sys, causalcast
+
+async def main(name, options, expected):
+    async with causalcast.open(name, **eval(options)) as group:
+        counts = {"Delivered": 0, "Stable": 0}
+        async for event in group:
+            kind = type(event).__name__
+            counts[kind] = counts.get(kind, 0) + 1
+            if kind in eval(expected) and all(counts[each] == count for each, count in eval(expected).items()):
+                print("has all", flush=True)
+
+asyncio.run(main(*sys.argv[1:]))
+"""
+
+
+def old_member(release, name, options, expected):
+    line = [sys.executable, "-c", OLD_MEMBER, name, repr(options), repr(expected)]
+    return running(line, env=release, stdout=subprocess.PIPE, text=True)
+
+
+@pytest.mark.timeout(120)
+def test_all_becomes_stable_beside_a_collector(last_release):
+    async def main():
+        async with contextlib.AsyncExitStack() as exits:
+            applications = []
+            join = []
+            for name in "bcdefgh":
+                group = await exits.enter_async_context(causalcast.open(name, listen="127.0.0.1:0", join=join))
+                applications.append(Application(group))
+                exits.callback(applications[-1].pause)
+                join = [group.address]
+            options = {"listen": "127.0.0.1:0", "join": join}
+            # The least name would make it the collector.
+            old = exits.enter_context(
+                old_member(last_release, "a", options, {Delivered.__name__: 7, Stable.__name__: 7})
+            )
+            await until(lambda: host_of(group).protocol.sparing == set("bcdefg"))
+            for application in applications:
+                await application.group.broadcast(b"x")
+            for application in applications:
+                await application.until_stable(7)
+            assert await asyncio.to_thread(old.stdout.readline) == "has all\n"
+            group.evict("a")
+
+    run(main(), 100, real_time=True)
+
+
+@pytest.mark.timeout(120)
+def test_vcube_ps_keeps_to_single_publications(last_release):
+    addresses = {f"m{number}": f"127.0.0.1:{free_port()}" for number in range(5)}
+
+    def options_of(name):
+        peers = {each: address for each, address in addresses.items() if each != name}
+        return {"listen": addresses[name], "peers": peers, "stack": "vcube-ps"}
+
+    async def main():
+        async with contextlib.AsyncExitStack() as exits:
+            old = exits.enter_context(old_member(last_release, "m2", options_of("m2"), {Delivered.__name__: 40}))
+            applications = []
+            for name in ("m0", "m1", "m3", "m4"):
+                applications.append(
+                    Application(await exits.enter_async_context(causalcast.open(name, **options_of(name))))
+                )
+                exits.callback(applications[-1].pause)
+            for count in (20, 40):
+                for _ in range(20):
+                    await applications[0].group.broadcast(b"x")
+                for application in applications[1:]:
+                    await application.until_delivered(count)
+                await asyncio.sleep(1)  # for the rumours
+            assert await asyncio.to_thread(old.stdout.readline) == "has all\n"
+
+    run(main(), 100, real_time=True)
