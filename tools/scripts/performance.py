@@ -131,13 +131,18 @@ HEADINGS = {
     "deliveries_per_virtual_s": "Deliveries a simulated second",
     "metadata_bytes": "Metadata (bytes)",
     "states": "States",
+    "percent_of_a_core": "CPU (% of a core)",
+    "ratio_to_last_release": "Times 0.2.0",
+    "writes_per_delivery": "Writes for a delivery",
+    "redis_bytes": "Redis (bytes)",
+    "bytes": "Bytes",
 }
 """The heading of each column that a benchmark writes."""
 
 USUAL_MACHINE = "2 cores, x86_64, Python 3.11."
 """How the description of the machine begins that the page names once for all its tables."""
 
-REPEATED = dict.fromkeys(("delivery", "delivery_one_a_turn", "delivery_among_fifty"), ("members", "messages"))
+REPEATED = dict.fromkeys(("delivery", "delivery_one_a_turn"), ("members", "messages"))
 """By result, the columns that only repeat the name of the case."""
 
 

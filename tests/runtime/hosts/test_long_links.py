@@ -164,3 +164,26 @@ def test_vcube_ps_sends_a_burst_in_a_few_round_trips(size):
         cluster.network.latency_s |= dict.fromkeys(itertools.permutations(names, 2), ROUND_TRIP_S / 2)
         round_trips = cluster.run(main())
     assert round_trips < 15
+
+
+@pytest.mark.parametrize("stack", ["prc", "cptcast"])
+def test_a_member_that_an_overlay_leaves_alone_behind_nat_says_why(stack, caplog):
+    names = [f"m{number}" for number in range(12)]
+
+    async def main():
+        async with contextlib.AsyncExitStack() as exits:
+            groups = []
+            for name in names:
+                join = ["m0:7000"] if groups else []
+                group = causalcast.open(name, listen=f"{name}:7000", stack=stack, join=join, send_only=True)
+                groups.append(await exits.enter_async_context(group))
+                await asyncio.sleep(1)
+            await asyncio.sleep(60)
+            return [status.waiting for group in groups[1:] if (status := group.status()).alone]
+
+    with Cluster(1) as cluster:
+        cluster.network.dial_only.update(names[1:])
+        reasons = cluster.run(main(), timeout=300)
+    assert reasons
+    assert "no member has ever dialled m" in caplog.text
+    assert all("this stack needs members that all can dial" in reason for reason in reasons)
