@@ -303,6 +303,10 @@ class Forward(_Operation, tag=6):
     """The scripts that EVALSHA names. A home that lacks one runs nothing, and replies `LACKS_SCRIPT`."""
     view: int = 0
     """The `TableHistory.view` by which the request was routed. A home with another view does not run the request."""
+    no_touch: bool = False
+    """The client's CLIENT NO-TOUCH."""
+    holds_reads: bool = False
+    """Whether the request's batch has writes that follow it in its pipeline. See `homes.mixed_pipelines`."""
 
 
 class ForwardAnswer(_Operation, tag=7):

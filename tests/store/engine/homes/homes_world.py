@@ -79,7 +79,7 @@ class Session(Client):
         self._requests += commands
         while self._requests and not self._closed:
             self._site.read_clock()
-            reply = self.engine.execute(self, self._requests.popleft())
+            reply = self.engine.answer_in_turn(self, self._requests.popleft())
             while isinstance(reply, Wait):
                 try:
                     reply = await reply.start()

@@ -29,6 +29,8 @@ from causalcast.store.table import find
 from causalcast.waiting import poll_until
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.homes.direct import DirectRequests
@@ -133,12 +135,15 @@ class HomeAsking:
             return f"the home of this key needs a majority of {home}; nothing was written"
         return f"{self._directory.site_of(home)} is the home of this key and cannot be reached; nothing was written"
 
-    async def ask(self, client: Client, request: Forward, seconds: float | None = 0) -> ForwardAnswer:
+    async def ask(
+        self, client: Client, request: Forward, seconds: float | None = 0, run_ahead: Callable[[], None] | None = None
+    ) -> ForwardAnswer:
         """Send a request and return its answer, which has a reply.
 
         The answer is awaited for `home-timeout` or for `seconds`, whichever is longer, and beyond that while bytes move
         (see `group.patience`). `None` is for ever. Raises `NotRunError` if the request has certainly not run,
-        `UnansweredError` if it may have, and `TooLargeError`.
+        `UnansweredError` if it may have, and `TooLargeError`. `run_ahead` is called as the request first leaves, see
+        `mixed_pipelines`.
         """
         patience_s = self._patience(request.home)
         began = time.monotonic()
@@ -162,7 +167,8 @@ class HomeAsking:
             left_s = None
             if seconds is not None and not client.awaits_every_answer:
                 left_s = began + max(seconds, patience_s) - time.monotonic()
-            site, answer = await self._attempt(request, limit, left_s)
+            site, answer = await self._attempt(request, limit, left_s, run_ahead)
+            run_ahead = None
             if answer is not None:
                 break
         client.tag = self._pending.last_tag
@@ -176,18 +182,22 @@ class HomeAsking:
         self._statistics.events["forwarded_commands"] += (answer.reply != LACKS_SCRIPT) + len(answer.more or ())
         return answer
 
-    async def _attempt(self, request: Forward, limit: float, seconds: float | None) -> tuple[str, ForwardAnswer | None]:
+    async def _attempt(
+        self, request: Forward, limit: float, seconds: float | None, run_ahead: Callable[[], None] | None
+    ) -> tuple[str, ForwardAnswer | None]:
         """Send a request once. Returns the site that was asked, with its answer or `None` if the request has not run.
 
         Raises `UnansweredError` after `seconds`.
         """
         sent_ms = self._writer.now()
         try:
-            site, future = self._send(request, limit)
+            request.holds_reads = False
+            site, future = self._send(request, limit, run_ahead)
             async with patience.timeout(self._sites, seconds, partial(self._direct.is_sending, request)):
                 if site != self._name:
                     self._pacing.protect(site)
-                    await self._carry(site, request, future)
+                    if not request.holds_reads:
+                        await self._carry(site, request, future)
                 result = await future
         except TimeoutError:
             self._statistics.events["forward_timeouts"] += 1
@@ -238,7 +248,9 @@ class HomeAsking:
             request.home = error.home
             return None
 
-    def _send(self, request: Forward, limit: float) -> tuple[str, asyncio.Future[tuple[ForwardAnswer, int] | None]]:
+    def _send(
+        self, request: Forward, limit: float, run_ahead: Callable[[], None] | None
+    ) -> tuple[str, asyncio.Future[tuple[ForwardAnswer, int] | None]]:
         """Give a request a new number, the present term and a last moment, and enter it as pending.
 
         Returns the site that is to run the request, and the future of its answer. If that site is this one, the request
@@ -255,6 +267,13 @@ class HomeAsking:
         request.not_after_ms += size_of(request.commands) // SLOWEST_BYTES_PER_MS
         future = asyncio.get_running_loop().create_future()
         self._pending.by_number[request.number] = PendingRequest(request, future)
+        if run_ahead is not None:
+            with self._writer.step():
+                run_ahead()
+                if request.holds_reads:
+                    self._replica.emit(request)
+                    self._pending.holding.add(self._replica.identity, msgspec.structs.replace(request))
+                    self._sites.expedite()
         if site == self._name:
             with self._writer.step():
                 self._home_serving.serve(

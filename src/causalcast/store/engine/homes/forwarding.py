@@ -20,15 +20,19 @@ from causalcast.store.engine.access.first_commands import FIRST_COMMANDS
 from causalcast.store.engine.client import Block, Wait
 from causalcast.store.engine.homes.changes import CHANGING
 from causalcast.store.engine.homes.library_homes import records_a_job
+from causalcast.store.engine.homes.mixed_pipelines import run_ahead
 from causalcast.store.engine.homes.versions import KeyVersion
 from causalcast.store.engine.remote.pops import POPS, takes
-from causalcast.store.engine.remote.requests import drop, send_with_scripts
+from causalcast.store.engine.remote.requests import Gathered, Way, keep_replies, send_with_scripts
+from causalcast.store.engine.transcripts import DeferredSettings
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError
 from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply, Several
 from causalcast.store.table import find
 from causalcast.waiting import POLL_S, SLOW_POLL_S
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from causalcast.store.data.operations import Name
     from causalcast.store.engine.client import Client
     from causalcast.store.engine.core import SiteCore
@@ -103,7 +107,8 @@ class HomeForwarding:
         if block and not (claim and self._asking.reachable(home)):
             return self._until_return(client, home, block)
         sources: dict[bytes, bytes] = {}
-        if (request := self._request(client, home, steps, sources)) is None:
+        settings = DeferredSettings(steps)
+        if (request := self._request(client, home, settings.steps, sources)) is None:
             return NULL_ARRAY
         if block and claim:
             self._waiting.claims.setdefault(claim, set()).add(client.id)
@@ -111,10 +116,10 @@ class HomeForwarding:
         if request.watched is None and "blocking" in steps[0][0].flags:
             return Wait(partial(self.send_alone, client, request))
         if is_record:
-            return Wait(partial(self._insist, client, request))
+            return Wait(partial(self._insist, client, request, settings))
         is_pop = request.watched is None and request.commands[0][0].lower() in POPS
         # A closed socket looks like a half-closed one, so the end of the input ends a pop.
-        return Wait(partial(self._send_with_pipeline, client, request, sources), finite=not is_pop)
+        return Wait(partial(self._send_with_pipeline, client, request, sources, settings), finite=not is_pop)
 
     def _request(
         self, client: Client, home: str, steps: list[tuple[Command, Arguments]], sources: dict[bytes, bytes]
@@ -221,7 +226,7 @@ class HomeForwarding:
             if others := {x for x in self._waiting.claims.pop(claim, ()) if x != client.id and x in self._clients}:
                 self._waiting.claims[claim] = others
 
-    async def _insist(self, client: Client, request: Forward) -> Reply:
+    async def _insist(self, client: Client, request: Forward, settings: DeferredSettings) -> Reply:
         """Wait for the home for as long as the client stays, as it would for a distant Redis behind a stalled link."""
         while True:
             try:
@@ -233,8 +238,7 @@ class HomeForwarding:
                 request.number = 0
                 await asyncio.sleep(SLOW_POLL_S)
             else:
-                self._tracking.answered(client, request)
-                return Encoded(answer.reply or b"")
+                return self._first_reply(client, request, answer, settings)
 
     async def send_alone(self, client: Client, request: Forward, block: Block | None = None) -> Reply:
         """Return the reply to a request that takes no other commands along.
@@ -252,33 +256,53 @@ class HomeForwarding:
             return Block(*answer.block, group=block.group if block else None)
         return Encoded(answer.reply or b"")
 
-    async def _send_with_pipeline(self, client: Client, request: Forward, sources: dict[bytes, bytes]) -> Reply:
-        """Send a request with what follows in the client's pipeline, and return the replies to all that ran."""
+    async def _send_with_pipeline(
+        self, client: Client, request: Forward, sources: dict[bytes, bytes], settings: DeferredSettings
+    ) -> Reply:
+        """Send a request with what follows in the client's pipeline. Returns the first reply, and keeps the others."""
+        gathered = Gathered()
+
+        def ask() -> Awaitable[ForwardAnswer]:
+            ahead = partial(run_ahead, self._runner, self._tracking, client, request, gathered)
+            return self._ask(client, request, 0, ahead if gathered.ahead else None)
+
         try:
             await self._asking.reach(request.home)
             if self._asking.takes_pipelines(request.home):
-                self._requests.gather(client, request, sources, partial(self._is_for, client, request.home, reads=True))
+                gathered = self._requests.gather(client, request, sources, partial(self._way_of, request.home))
+                self._tracking.asks(client, request)
             with self._draining.request():
-                ask = partial(self._ask, client, request, 0)
                 answer = await send_with_scripts(request, sources, ask, lambda each: each.reply == LACKS_SCRIPT)
         except NotRunError as error:
             # Else each write of a pipeline would wait as long.
-            self._requests.gather(client, request, sources, partial(self._is_for, client, request.home, reads=False))
-            return self._failed(client, request, error)
+            gathered = self._requests.gather(client, request, sources, partial(self._way_of_refused, request.home))
+            return self._failed(client, request, error, gathered)
         except UnansweredError as error:
-            return self._failed(client, request, error)
-        drop(client, len(answer.more or ()))
-        if request.watched is not None and _is_array(answer.reply or b""):
-            self._follow_selects(client, request.commands)
-        self._tracking.answered(client, request)
-        return Encoded(b"".join([answer.reply or b"", *(answer.more or ())]))
+            return self._failed(client, request, error, gathered)
+        finally:
+            client.wrote |= request.holds_reads
+        keep_replies(client, gathered.along, answer.more or ())
+        return self._first_reply(client, request, answer, settings)
 
-    async def _ask(self, client: Client, request: Forward, seconds: float | None) -> ForwardAnswer:
+    def _first_reply(
+        self, client: Client, request: Forward, answer: ForwardAnswer, settings: DeferredSettings
+    ) -> Reply:
+        """Return the reply to the first command or transaction of a request, after its effects on the connection."""
+        reply = answer.reply or b""
+        self._writer.begin()  # whoever hands out the reply ends the step
+        self._tracking.shows(client, request.commands)
+        if request.watched is not None and _is_array(reply):
+            self._follow_selects(client, request.commands)
+        return settings.apply(self._runner, client, reply)
+
+    async def _ask(
+        self, client: Client, request: Forward, seconds: float | None, ahead: Callable[[], None] | None = None
+    ) -> ForwardAnswer:
         """Do what `HomeAsking.ask` does, but never give up on an answer that may have an element."""
         if not takes(request):
-            return await self._asking.ask(client, request, seconds)
+            return await self._asking.ask(client, request, seconds, ahead)
         # Without a table there are no terms, whose end would show that a request can never run.
-        asking = self._asking.ask(client, request, None if self._directory.table else seconds)
+        asking = self._asking.ask(client, request, None if self._directory.table else seconds, ahead)
         return await self._taking.own(client, request, asking, lambda each: [each.reply or b"", *(each.more or ())])
 
     def _follow_selects(self, client: Client, commands: list[Arguments]) -> None:
@@ -288,7 +312,9 @@ class HomeForwarding:
                 with contextlib.suppress(ReplyError):  # the home has given that error
                     client.db = self._runner.database(args[1])
 
-    def _failed(self, client: Client, request: Forward, failure: NotRunError | UnansweredError) -> Reply:
+    def _failed(
+        self, client: Client, request: Forward, failure: NotRunError | UnansweredError, gathered: Gathered | None = None
+    ) -> Reply:
         """Return the replies to a request without an answer.
 
         Libraries retry after -LOADING and after a lost connection.
@@ -297,19 +323,28 @@ class HomeForwarding:
         if awaited and isinstance(failure, UnansweredError):
             client.close()
             return Several()
-        return self._requests.refuse_all(
-            client, request, ReplyError(f"{'LOADING' if awaited else 'HOMEDOWN'} {failure}")
-        )
+        error = ReplyError(f"{'LOADING' if awaited else 'HOMEDOWN'} {failure}")
+        return self._requests.refuse_all(client, gathered or Gathered(), error)
 
-    def _is_for(self, client: Client, home: str, steps: list[tuple[Command, Arguments]], *, reads: bool) -> bool | None:
-        """Say whether a command or transaction goes along to a home, as `Requests.gather` asks.
-
-        With `reads`, a read goes along on the way to a later write.
-        """
+    def _way_of(self, home: str, steps: list[tuple[Command, Arguments]]) -> Way:
+        """Say what becomes of a command or transaction that follows a request for a home."""
+        directory = self._directory
         if self._places.active and self._places.place_of(steps):
-            return False
-        homes = self._directory.written_homes(steps)
-        return None if reads and not homes and all(_is_read(*step) for step in steps) else homes == {home}
+            return Way.LATER
+        if homes := directory.written_homes(steps):
+            return Way.ALONG if homes == {home} else Way.LATER
+        if home == directory.exact_home and all(self._is_for_free_keys(*step) for step in steps):
+            return Way.AHEAD
+        return Way.ALONG_IF_NEEDED if all(_is_read(*step) for step in steps) else Way.LATER
+
+    def _is_for_free_keys(self, entry: Command, args: Arguments) -> bool:
+        """Whether a command names keys, and all of these have no home. SORT may read others."""
+        keys = entry.keys(args)
+        return bool(keys) and not any(map(self._directory.of, keys)) and not entry.name.startswith("sort")
+
+    def _way_of_refused(self, home: str, steps: list[tuple[Command, Arguments]]) -> Way:
+        """Say whether a command or transaction fails together with a request whose home cannot be reached."""
+        return Way.ALONG if self._way_of(home, steps) is Way.ALONG else Way.LATER
 
 
 def _block_despite_elements(client: Client, entry: Command, args: Arguments) -> Block | None:

@@ -75,7 +75,9 @@ class Homes:
         self.asking = HomeAsking(core, runner, self.directory, self._direct, self._pending, self.serving, self.pacing)
         self.forwarding = HomeForwarding(core, runner, places, self.directory, remote, self.asking)
         self.router = HomeRouter(core.name, self.directory, self.serving, self.forwarding)
-        self.exact_reads = ExactReads(core, runner, self.directory, remote.scripts, self.forwarding.checks_versions)
+        self.exact_reads = ExactReads(
+            core, runner, self.directory, remote.scripts, self.forwarding.checks_versions, self._pending.holding
+        )
         self.handover = HomeHandover(core, self.witnesses, self.directory, partial(self.advance, forced=True))
         self.contention = Contention(core, places, self.directory)
         self.key_uses = KeyUses(places)
@@ -116,6 +118,7 @@ class Homes:
         """Take an operation of another site that concerns homes. Call `advance` after those of a batch."""
         self._pending.last_tag = tag
         if isinstance(operation, Forward):
+            self._pending.holding.add(tag.origin, operation)
             self._take(operation, tag.origin)
         elif isinstance(operation, ForwardAnswer):
             if operation.to == self._replica.identity:
@@ -218,6 +221,7 @@ class Homes:
             directory.enforce()
             self._advance_logs()
         self.serving.propose()
+        self._pending.holding.drop_ended(self._is_void, self._config.home_timeout / 1000)
         for request, future in self._pending.by_number.values():
             if not future.done() and self._is_void(request):
                 future.set_result(None)
@@ -240,4 +244,6 @@ class Homes:
         for entry in terms.decide():
             wall_ms, answers = self.staging.apply(entry, self.serving.change_scripts)
             for answer in answers:
-                self._pending.answered(answer, wall_ms)
+                self._pending.holding.answered(answer)
+                if answer.to == self._replica.identity:
+                    self._pending.answered(answer, wall_ms)

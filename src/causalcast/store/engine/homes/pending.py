@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from causalcast.store.engine.homes.mixed_pipelines import HoldingRequests
+
 if TYPE_CHECKING:
     import asyncio
 
@@ -24,6 +26,7 @@ class PendingRequests:
 
     def __init__(self) -> None:
         self.by_number: dict[int, PendingRequest] = {}
+        self.holding = HoldingRequests()
         self.last_tag: Tag | None = None
         """The tag of the last message about homes. A site that has that message has the effects of all answers."""
 

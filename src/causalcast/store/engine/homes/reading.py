@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from causalcast.store.engine.client import Block, Client
     from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.homes.directory import HomeDirectory
+    from causalcast.store.engine.homes.mixed_pipelines import HoldingRequests
     from causalcast.store.engine.homes.terms import HomeTerms
     from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.lua.runner import Scripts
@@ -79,7 +80,9 @@ class ExactReads:
         directory: HomeDirectory,
         scripts: Scripts,
         checks_versions: Callable[[str], bool],
+        holding: HoldingRequests,
     ) -> None:
+        self._holding = holding
         self._runner = runner
         self._sites = core.sites
         self._config = core.config
@@ -231,9 +234,10 @@ class ExactReads:
             return False
         with contextlib.suppress(TimeoutError):
             async with patience.timeout(self._sites, self._config.failover_timeout / 1000):
+                requests = set(self._holding.unanswered)
                 highest = await self._highest_of_majority(terms)
                 while highest is not None and directory.current.get(home) is terms:
-                    if terms.log.applied >= highest:
+                    if terms.log.applied >= highest and requests.isdisjoint(self._holding.unanswered):
                         return True
                     await self._sites.arrival()
         return False

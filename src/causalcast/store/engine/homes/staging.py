@@ -332,7 +332,7 @@ class Staging:
     def apply(
         self, entry: HomeEntry, change_scripts: Callable[[ScriptChange], None]
     ) -> tuple[int, list[ForwardAnswer]]:
-        """Apply a decided entry; returns its author's time, and the answers for this site."""
+        """Apply a decided entry; returns its author's time, and its answers."""
         content = decode_content(entry.content)
         answers = []
         names = []
@@ -346,7 +346,7 @@ class Staging:
                 change_scripts(each)
             elif isinstance(each, Publish):
                 self._pubsub.hear(each, content.origin, content.wall_ms)
-            elif isinstance(each, ForwardAnswer) and each.to == self._replica.identity:
+            elif isinstance(each, ForwardAnswer):
                 answers.append(each)
         if names or flushed:
             self._sites.applied(names, flushed)

@@ -11,7 +11,8 @@ An announcement may come without a change. While no client tracks, nothing here 
 Client tracking hooks in where the key space applies an operation, not where WATCH does. WATCH's hook leaves out the
 removal of an expired key, and a site whose clock is behind still shows that key. Tracking has timers of its own,
 since a site hides an expired key before any operation removes it. A home tracks nothing for the clients of other
-sites, so whatever a request has read at the home is invalidated with its reply.
+sites. Their own site tracks the keys of a request from the moment it leaves. A key that has changed before the reply is
+handed out is invalidated behind that reply, which may show either value.
 """
 
 from __future__ import annotations
@@ -200,19 +201,44 @@ class Tracking:
             self._set_timer(name)
 
     def asks(self, client: Client, request: Forward) -> None:
-        """Remember a client's request for a home, so that NOLOOP knows the writes that come with its answer."""
-        if (tracker := self.trackers.get(client)) is not None and tracker.noloop:
+        """Track what a request for a home may read. NOLOOP must also know the writes that come with its answer."""
+        if (tracker := self.trackers.get(client)) is None:
+            return
+        if tracker.noloop:
             self._home_requests[tracker] = request
+        self.expects(client, [args for unit in (request.commands, *request.more) for args in unit])
 
-    def answered(self, client: Client, request: Forward, *, held: bool = True) -> None:
-        """Invalidate what a request may have read at another site, where no change is tracked. Its reply comes next.
+    def expects(self, client: Client, commands: list[Arguments]) -> None:
+        """Track the keys that commands may read, whose replies the client gets later. `shows` must follow."""
+        if (tracker := self.trackers.get(client)) is None:
+            return
+        for key in _keys_in(commands, reads=True):
+            if tracker not in (readers := self.readers.get(key, ())):
+                self._set_readers(key, (*(each for each in readers if each.client is not None), tracker))
 
-        Unless the keys are `held` here too, no write to them arrives, so clients with BCAST must not keep them either.
+    def shows(self, client: Client, commands: list[Arguments]) -> None:
+        """Invalidate those keys that commands have read earlier or elsewhere and that are not tracked any more.
+
+        The reply to the commands comes next, and the invalidation after it.
         """
-        for key in _keys(request, reads=True) if self.prefixes and not held else ():
+        if (tracker := self.trackers.get(client)) is None:
+            return
+        self.deliver()
+        for key in dict.fromkeys(_keys_in(commands, reads=True)):
+            readers = self.readers.get(key, ())
+            name = client.db.name(key)
+            has_expired = name in client.db.values and not client.db.live(name)
+            if tracker not in readers or has_expired:
+                self._due.setdefault(tracker, {})[key] = key
+                continue
+            self._set_timer(name)
+            if tracker.mode == "bcast" and not client.early_replies:  # its prefixes take over
+                self._set_readers(key, tuple(each for each in readers if each is not tracker))
+
+    def read_elsewhere(self, request: Forward) -> None:
+        """Have the clients with BCAST drop the keys that a request has read at a place. No write to these arrives."""
+        for key in _keys(request, reads=True) if self.prefixes else ():
             self._invalidate(key, None)
-        if (tracker := self.trackers.get(client)) is not None:
-            self._due.setdefault(tracker, {}).update((key, key) for key in _keys(request, reads=True))
 
     # Announcing
 
@@ -341,7 +367,11 @@ class Tracking:
 def _keys(request: Forward, *, reads: bool) -> Iterable[bytes]:
     """Yield the keys that a request for a home names in commands that may read, or in those that may write."""
     for unit in (request.commands, *request.more):
-        for args in unit:
-            entry = find(args)
-            if (entry.reads or entry.runs_scripts) if reads else entry.replicates:
-                yield from entry.keys(args)
+        yield from _keys_in(unit, reads=reads)
+
+
+def _keys_in(commands: list[Arguments], *, reads: bool) -> Iterable[bytes]:
+    for args in commands:
+        entry = find(args)
+        if (entry.reads or entry.runs_scripts) if reads else entry.replicates:
+            yield from entry.keys(args)

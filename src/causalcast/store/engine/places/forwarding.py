@@ -23,7 +23,8 @@ from causalcast.store.engine.client import Wait
 from causalcast.store.engine.places.session import PlaceSession, asked_holders, session_of
 from causalcast.store.engine.remote.calls import MOVED, Execute, Result, dump_followed, load_followed
 from causalcast.store.engine.remote.pops import POPS, takes
-from causalcast.store.engine.remote.requests import drop, send_with_scripts
+from causalcast.store.engine.remote.requests import Gathered, Way, keep_replies, send_with_scripts
+from causalcast.store.engine.transcripts import DeferredSettings, concerns_connection
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.resp import NULL_ARRAY, Encoded
 
@@ -78,7 +79,7 @@ class PlaceForwarding:
             raise ReplyError(f"ELSEWHERE '{shown(place.pattern)}' is served only at {sites}: connect there")
         if not client.id:
             raise ReplyError(f"TRYAGAIN '{shown(place.pattern)}' has got a place meanwhile; nothing was written")
-        if client.queued is not None and any(entry.local for entry, _ in steps):
+        if client.queued is not None and any(entry.local and not concerns_connection(entry) for entry, _ in steps):
             raise ReplyError(f"ERR a transaction that runs at {sites} cannot change the connection or the server")
         blocks = client.queued is None and "blocking" in steps[0][0].flags
         is_pop = client.queued is None and steps[0][1][0].lower() in POPS
@@ -94,7 +95,8 @@ class PlaceForwarding:
         """
         session = session_of(client)
         sources = dict[bytes, bytes]()
-        request = self._requests.build(client, "", self._requests.prepare(client, steps, sources), None)
+        settings = DeferredSettings(steps)
+        request = self._requests.build(client, "", self._requests.prepare(client, settings.steps, sources), None)
         if client.queued is not None:
             # The holder has the other watched keys too, and has applied what this site has.
             request.watched = self._requests.watched_digests(client, session.digests)
@@ -102,8 +104,9 @@ class PlaceForwarding:
                 self._runner.end_transaction(client)
                 return NULL_ARRAY
         watches = client.queued is None and steps[0][0].name == "watch"
+        gathered = Gathered()
         if not (blocks or watches):
-            self._requests.gather(client, request, sources, partial(self._belongs, place))
+            gathered = self._requests.gather(client, request, sources, partial(self._way_of, place))
         writes = any(
             self._runner.command(args).replicates for unit in (request.commands, *request.more) for args in unit
         )
@@ -121,7 +124,7 @@ class PlaceForwarding:
         except ReplyError as error:
             if client.queued is not None:
                 self._runner.end_transaction(client)
-            return self._requests.refuse_all(client, request, error)
+            return self._requests.refuse_all(client, gathered, error)
         self._writer.begin()  # whoever hands out the reply ends the step
         replies = result.replies
         has_moved = not replies or (watches and self._places.place_of(steps) != place)
@@ -137,15 +140,17 @@ class PlaceForwarding:
         if watches:
             self._watch(client, session, steps[0][1][1:], replies[1:])
             del replies[1:]
-        drop(client, len(replies) - 1)
-        self._tracking.answered(client, request, held=False)
+        keep_replies(client, gathered.along, replies[1:])
+        self._tracking.read_elsewhere(request)
+        self._tracking.shows(client, request.commands)
         self._statistics.events["forwarded_commands"] += len(replies)
-        return Encoded(b"".join(replies))
+        return settings.apply(self._runner, client, replies[0])
 
-    def _belongs(self, place: Place, steps: list[tuple[Command, Arguments]]) -> bool:
-        """Whether a command or transaction may go along with a request for a place."""
+    def _way_of(self, place: Place, steps: list[tuple[Command, Arguments]]) -> Way:
+        """Say whether a command or transaction goes along with a request for a place."""
         found = self._places.place_of(steps)
-        return found is not None and found.holders == place.holders and not found.strict
+        belongs = found is not None and found.holders == place.holders and not found.strict
+        return Way.ALONG if belongs else Way.LATER
 
     def _watch(self, client: Client, session: PlaceSession, keys: Arguments, digests: list[bytes]) -> None:
         """Begin to watch keys for which a holder has answered WATCH with their digests."""

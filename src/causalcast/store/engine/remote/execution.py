@@ -28,6 +28,7 @@ class RemoteClient(Client):
     def __init__(self, runner: CommandRunner, request: Forward, origin: str) -> None:
         Client.__init__(self, runner, _user_with(tuple(request.rules)), request.database)
         self.resp3 = request.resp3
+        self.no_touch = request.no_touch
         self.address = f"{origin}:0"
 
     def first_command(self, request: Forward, has_changed: Callable[[Name, bytes], bool]) -> Arguments:

@@ -1,24 +1,27 @@
 """The request that a site sends for its client to a home or to a holder of a place.
 
 A request has one command or transaction, and in `Forward.more` those behind it in the client's pipeline that can go
-along. The other site answers a prefix of these. A command leaves the pipeline only with its reply, so the rest goes the
-ordinary way as if it had never been sent. That keeps a connection's order, lets the other site stop where it likes, and
-suits the homes of the first release, which answer only the first command.
+along. The other site answers a prefix of these. All commands stay in the pipeline: the connection hands out the replies
+that are there already (`Client.early_replies`), and runs the other commands as if they had never been sent. That keeps
+a connection's order, lets the other site stop where it likes, and suits the homes of the first release, which answer
+only the first command.
 """
 
 from __future__ import annotations
 
 import itertools
-import math
+from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from causalcast.store.data.operations import Forward
+from causalcast.store.engine.client import EarlyReply
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import Arguments, Encoded, Reply, encode
 from causalcast.store.table import find
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator, Mapping
+    from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
     from causalcast.store.data.operations import Name
     from causalcast.store.engine.client import Client
@@ -36,6 +39,35 @@ _NEEDS_FORMAT: Final = 2
 """Sites that read this format know `Forward.needs`. To other sites a script travels whole."""
 _ARGUMENT_BYTES: Final = 5
 """The most that a message adds to an argument."""
+_BYSTANDERS: Final = frozenset(
+    (
+        "ping", "echo", "time", "client|caching", "client|reply", "client|id", "client|getname", "client|setname",
+        "client|setinfo",
+    )
+)  # fmt: skip
+"""The commands that neither see nor change what others in a pipeline do. They run in their turn, and end no request."""
+
+
+class Way(Enum):
+    """What becomes of a command or transaction that follows a request in its pipeline."""
+
+    ALONG = auto()
+    ALONG_IF_NEEDED = auto()
+    """It goes along only on the way to a later command that does."""
+    AHEAD = auto()
+    """It runs at this site as the request leaves, if a later command goes along. See `homes.mixed_pipelines`."""
+    LATER = auto()
+    """It ends the request."""
+
+
+@dataclass(slots=True)
+class Gathered:
+    """The commands of a pipeline that belong to a request, as the client has sent them."""
+
+    along: list[list[Arguments]] = field(default_factory=list)
+    """The original of each unit in `Forward.more`."""
+    ahead: list[tuple[int, list[Arguments]]] = field(default_factory=list)
+    """The units that are to run `Way.AHEAD`, each with the number of units in `along` that come before it."""
 
 
 class Requests:
@@ -72,54 +104,60 @@ class Requests:
         `home` is empty for a place. The request carries the user's rights, since sites share no users.
         """
         rules = client.user.rights(client.db.number, first_release=home in self._formats.lagging(_NEEDS_FORMAT))
-        return Forward(home, 0, 0, client.db.number, client.resp3, rules, commands, watched)
+        return Forward(home, 0, 0, client.db.number, client.resp3, rules, commands, watched, no_touch=client.no_touch)
 
-    def refuse_all(self, client: Client, request: Forward, error: ReplyError) -> Reply:
-        """Give one error to every command of a request, and return the replies."""
+    def refuse_all(self, client: Client, gathered: Gathered, error: ReplyError) -> Reply:
+        """Give one error to every command of a request, and return the reply to the first."""
         self._statistics.count_error(error)
-        replies: list[Reply] = [error]
-        for unit in request.more:
+        replies: list[Reply] = []
+        for unit in gathered.along:
             replies += ["OK", *["QUEUED"] * (len(unit) - 2), error] if len(unit) > 1 else [error]
-        drop(client, len(replies) - 1)
-        return Encoded(b"".join(map(encode, replies)))
+        keep_replies(client, gathered.along, list(map(encode, replies)))
+        return Encoded(encode(error))
 
     def gather(
         self,
         client: Client,
         request: Forward,
         sources: dict[bytes, bytes],
-        belongs: Callable[[list[tuple[Command, Arguments]]], bool | None],
-    ) -> None:
-        """Add to a request what follows in the client's pipeline, as far as it `belongs` there and fits.
-
-        `belongs` gets a command or transaction. If it returns `None`, that goes along only if a later one does.
-        """
+        way_of: Callable[[list[tuple[Command, Arguments]]], Way],
+    ) -> Gathered:
+        """Add to a request what follows in the client's pipeline, as far as it goes that way and fits."""
         request.more = []
-        if 0 < client.muted < math.inf:  # CLIENT REPLY SKIP leaves out one reply, and these would be joined
-            return
+        gathered = Gathered()
         room = min(MAX_REQUEST_BYTES, self._replica.value_limit) - size_of([*request.commands, list(sources.values())])
         pipeline = itertools.islice(client.pipeline(MAX_REQUEST_BYTES), MAX_REQUEST_COMMANDS)
-        units: list[list[Arguments]] = []
+        needed = 0
         try:
-            for unit in _units(pipeline):
-                inner = slice(1, -1) if len(unit) > 1 else slice(None)
-                steps = [(find(args), args) for args in unit[inner]]
+            for unit in _units(args for args in pipeline if id(args) not in client.early_replies):
+                steps = steps_of(unit)
+                if len(unit) == 1 and steps[0][0].name in _BYSTANDERS:
+                    continue
                 is_watched_transaction = len(unit) > 1 and client.watched
-                if is_watched_transaction or not all(_may_travel(client, *step) for step in steps):
-                    break
-                if (verdict := belongs(steps)) is False:
+                may_travel = not is_watched_transaction and all(_may_travel(client, *step) for step in steps)
+                if not may_travel or (way := way_of(steps)) is Way.LATER:
                     break
                 named: dict[bytes, bytes] = {}
-                unit[inner] = self.prepare(client, steps, named)
-                if (room := room - size_of([*unit, [named[sha] for sha in named.keys() - sources.keys()]])) < 0:
+                sent = unit if way is Way.AHEAD else self._prepare_unit(client, unit, named)
+                if (room := room - size_of([*sent, [named[sha] for sha in named.keys() - sources.keys()]])) < 0:
                     break
                 sources |= named
-                units.append(unit)
-                if verdict:
-                    request.more += units
-                    units.clear()
+                if way is Way.AHEAD:
+                    gathered.ahead.append((len(gathered.along), unit))
+                else:
+                    gathered.along.append(unit)
+                    request.more.append(sent)
+                    needed = len(gathered.along) if way is Way.ALONG else needed
         except ReplyError:
             pass  # the request gets this error when its turn comes
+        del request.more[needed:], gathered.along[needed:]
+        gathered.ahead = [(position, unit) for position, unit in gathered.ahead if position < needed]
+        return gathered
+
+    def _prepare_unit(self, client: Client, unit: list[Arguments], sources: dict[bytes, bytes]) -> list[Arguments]:
+        """Do what `prepare` does, for a command or for a transaction from MULTI to EXEC."""
+        commands = self.prepare(client, steps_of(unit), sources)
+        return commands if len(unit) == 1 else [unit[0], *commands, unit[-1]]
 
     def watched_digests(self, client: Client, given: Mapping[Name, bytes]) -> dict[Name, bytes]:
         """Return a digest of each key that a client watches, unless a holder's digest or a version is `given`."""
@@ -145,11 +183,17 @@ async def send_with_scripts(
     return result
 
 
-def drop(client: Client, count: int) -> None:
-    """Take so many answered commands out of a client's pipeline."""
-    pipeline = client.pipeline(0)
-    for _ in range(count):
-        pipeline.popleft()
+def keep_replies(client: Client, units: list[list[Arguments]], replies: Sequence[bytes]) -> None:
+    """Keep the replies to a prefix of `units`, one for each command, until their turn in the pipeline comes."""
+    remaining = iter(replies)
+    for unit in units:
+        for args, reply in zip(unit, remaining, strict=False):
+            client.early_replies[id(args)] = EarlyReply(args, Encoded(reply), unit if args is unit[-1] else [])
+
+
+def steps_of(unit: list[Arguments]) -> list[tuple[Command, Arguments]]:
+    """Return a single command, or the commands within a transaction. Raises `ReplyError`."""
+    return [(find(args), args) for args in (unit[1:-1] if len(unit) > 1 else unit)]
 
 
 def _units(pipeline: Iterator[Arguments]) -> Iterator[list[Arguments]]:

@@ -76,6 +76,26 @@ def _answer(client: Client, requests: deque[Arguments], output: bytearray) -> tu
     return None
 
 
+def _answer_beside_early_replies(
+    client: Client, requests: deque[Arguments], output: bytearray
+) -> tuple[Arguments, Reply] | None:
+    """Do what `_answer` does, while some of the requests have run already."""
+    engine = client.engine
+    for _ in range(COMMANDS_PER_TURN):
+        if not (requests and client.early_replies) or len(output) > MAX_UNREAD_BYTES:
+            break
+        args = requests.popleft()
+        reply = engine.answer_in_turn(client, args)
+        if type(reply) is Block or type(reply) is Wait:
+            return args, reply
+        if client.muted:
+            client.muted -= 1
+        else:
+            encode_into(output, reply, client.resp3)
+        engine.writer.follow_up()
+    return None
+
+
 class ClientConnection(Client):
     """One client. It is an `asyncio.Protocol`, from which a compiled class cannot also derive.
 
@@ -247,7 +267,10 @@ class ClientConnection(Client):
             self._output.clear()
 
     def _execute(self) -> None:
-        waiting = _answer(self, self._requests, self._output)
+        if self.early_replies:
+            waiting = _answer_beside_early_replies(self, self._requests, self._output)
+        else:
+            waiting = _answer(self, self._requests, self._output)
         if waiting is not None:
             self._waits_in = waiting[0]
             self._take(waiting[1])
@@ -398,6 +421,7 @@ class ClientConnection(Client):
         """Drop the requests that have not run, and take the client out of the engine."""
         self._closing = True
         self._requests.clear()
+        self.early_replies.clear()
         self._input.clear()
         self._stop_waiting()
         self.engine.release(self)
