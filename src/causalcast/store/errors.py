@@ -25,6 +25,10 @@ class AbortError(ReplyError):
     """An error that rolls back the transaction or script around it, which Redis's own errors do not."""
 
 
+MAX_STRING_BYTES: Final = 128 * 2**20
+"""The size to which edits may grow a string. Only each edit must fit into a message, and the string into a reply."""
+
+
 class TooLargeError(AbortError):
     """A write that does not fit into one message."""
 

@@ -505,6 +505,7 @@ class Cluster:
             links = {link.peer: link for link in group.links()}
             for peer in near:
                 if peer not in links or not links[peer].connected or links[peer].unacknowledged:
+                    group.link_health(peer)  # the probe brings an acknowledgement that would wait for a heartbeat
                     return f"{name} is not through with {peer}. {group.status().conflict}".strip()
                 if isinstance(host := group._running, DynamicHost) and host.protocol.fetches_from(peer):
                     return f"{name} has yet to fetch what it lacks from {peer}"

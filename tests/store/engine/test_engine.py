@@ -121,8 +121,9 @@ def test_a_write_larger_than_a_message_is_one_error(node):
     half = bytes(600_000)
     for words in (("multi",), ("set a", half), ("set b", half)):
         node(*words)
-    for words in (("exec",), ("set k", half * 2), ("mset a", half, b"b", half), ("setbit k 4000000000 1",)):
+    for words in (("exec",), ("set k", half * 2), ("mset a", half, b"b", half)):
         assert isinstance(node(*words), TooLargeError)
+    assert "a string has at most" in str(node("setbit k 4000000000 1"))
     assert not node.content()
 
 

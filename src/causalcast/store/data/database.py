@@ -23,7 +23,7 @@ from causalcast.store.data.types.list_values import List
 from causalcast.store.data.types.pages import MAX_UNPAGED_BYTES, unpaged
 from causalcast.store.data.types.stream_values import StreamValue
 from causalcast.store.data.types.values import WHOLE, String, Value
-from causalcast.store.errors import WRONG_TYPE, ReplyError, TooLargeError
+from causalcast.store.errors import MAX_STRING_BYTES, WRONG_TYPE, AbortError, ReplyError, TooLargeError
 from causalcast.store.primitives import prefixed
 
 if TYPE_CHECKING:
@@ -278,6 +278,11 @@ class Database:
         """Raise `TooLargeError` if a value cannot have `size` bytes."""
         if size > self.replica.value_limit:
             raise TooLargeError(self.replica.value_limit)
+
+    def require_string_size(self, size: int) -> None:
+        """Raise `AbortError` if an edit cannot give a string `size` bytes."""
+        if size > MAX_STRING_BYTES:
+            raise AbortError(f"ERR string exceeds maximum allowed size: a string has at most {MAX_STRING_BYTES} bytes")
 
     def put(self, key: bytes, value: bytes, deadline: int = NEVER) -> None:
         """Replace a key by a string, as SET does."""

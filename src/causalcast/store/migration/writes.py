@@ -8,7 +8,7 @@ from itertools import chain, groupby, islice
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.store.data.exchange.portable import obstacle, unkept
-from causalcast.store.errors import ReplyError
+from causalcast.store.errors import MAX_STRING_BYTES, ReplyError
 from causalcast.store.rdb.model import (
     HASH,
     ID_BYTES,
@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 BYTES_AT_ONCE: Final = 2**20
 ELEMENTS_AT_ONCE: Final = 1000
 """The most elements in one command. It has at most `BYTES_AT_ONCE`, unless a single element is larger."""
+WHOLE_STRING_BYTES: Final = 8 * 2**20
+"""A longer string is written in pieces of `BYTES_AT_ONCE`."""
 WORD_BYTES: Final = 16
 """The bytes that each word of a command counts beside its content."""
 CLOCKS_MS: Final = 3000
@@ -62,10 +64,14 @@ def size_of(words: Iterable[bytes]) -> int:
     return sum(len(word) + WORD_BYTES for word in words)
 
 
+def _is_in_pieces(value: RdbValue) -> bool:
+    return value.kind == STRING and WHOLE_STRING_BYTES < len(value.content) <= MAX_STRING_BYTES
+
+
 def _largest_element(value: RdbValue) -> int:
     """Return the bytes of the largest part of a value that one command must carry."""
     if value.kind == STRING:
-        return len(value.content)
+        return BYTES_AT_ONCE if _is_in_pieces(value) else len(value.content)
     if value.kind in {LIST, SET, ZSET}:
         return max(map(len, value.content))
     return max((sum(map(len, words)) for words in _elements(value)), default=0)
@@ -87,9 +93,13 @@ def commands(entry: RdbKey, *, from_redis_7: bool = True) -> list[Arguments]:
     """
     key = entry.key
     value = counted(entry.value) if from_redis_7 else entry.value
-    if value.kind == STRING and entry.deadline is not None and from_redis_7:
+    if _is_in_pieces(value):
+        made = [[b"DEL", key]]
+        for start in range(0, len(value.content), BYTES_AT_ONCE):
+            made.append([b"SETRANGE", key, b"%d" % start, value.content[start : start + BYTES_AT_ONCE]])
+    elif value.kind == STRING and entry.deadline is not None and from_redis_7:
         return [[b"SET", key, value.content, b"PXAT", b"%d" % entry.deadline]]
-    if value.kind == STRING:
+    elif value.kind == STRING:
         made = [[b"SET", key, value.content]]
     else:
         made = [[b"DEL", key], *(_stream(key, value) if value.kind == STREAM else _collection(key, value))]

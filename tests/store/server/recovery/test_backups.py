@@ -187,3 +187,24 @@ def test_a_store_is_founded_from_a_backup_and_from_a_killed_journal_which_stay_a
     lima.kill()
     with pytest.raises(RunError, match=r"lima\.journal holds one"):
         lima.start()
+
+
+def test_a_bitmap_larger_than_a_message_reaches_other_sites_a_joiner_and_a_restored_store(cluster, tmp_path):
+    bits = [5, 150_000_000]
+    paris = cluster.add("paris")
+    london = cluster.add("london")
+    for site, bit in zip((london, paris), bits, strict=True):
+        site.client.setbit("filter", bit, 1)
+    cluster.add("tokyo")
+    london.kill()
+    london.start()
+
+    def has_all(site):
+        return [site.client.getbit("filter", bit) for bit in bits] == [1, 1] and site.client.bitcount("filter") == 2
+
+    until(lambda: all(map(has_all, cluster.sites)))
+    assert _run(["store", "export", str(tmp_path / "out.rdb"), f"--port={paris.port}"]) == 0
+    for site in cluster.sites:
+        site.kill()
+    cluster.sites.clear()
+    assert has_all(cluster.add("lima", "--restore=out.rdb"))

@@ -33,7 +33,7 @@ _PIECES_WITHOUT: Final = b"\xff" * _PIECE_BYTES, bytes(_PIECE_BYTES)
 
 
 def _write(db: Database, key: bytes, offset: int, width: int, bits: int) -> None:
-    db.require_room((offset + width + 7) // 8)
+    db.require_string_size((offset + width + 7) // 8)
     db.patch(key, String, WHOLE, (SET_BITS, offset, width, bits))
 
 

@@ -233,7 +233,7 @@ def _incrbyfloat(client: Client, args: Arguments) -> Reply:
 @command("append", 3, _WRITE)
 def _append(client: Client, args: Arguments) -> Reply:
     size = _strlen(client, args) + len(args[2])
-    client.db.require_room(size)
+    client.db.require_string_size(size)
     client.db.patch(args[1], String, WHOLE, (APPEND, args[2]))
     client.db.notify("$", "append", args[1])
     return size
@@ -252,7 +252,7 @@ def _setrange(client: Client, args: Arguments) -> Reply:
     size = _strlen(client, args)
     if not args[3]:
         return size
-    client.db.require_room(offset + len(args[3]))
+    client.db.require_string_size(offset + len(args[3]))
     client.db.patch(args[1], String, WHOLE, (SET_RANGE, offset, args[3]))
     client.db.notify("$", "setrange", args[1])
     return max(size, offset + len(args[3]))
