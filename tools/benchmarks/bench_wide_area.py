@@ -154,7 +154,7 @@ def main() -> None:
     our_bytes = _overhead(())
     redis_bytes = _overhead(None)
     cases = [
-        Case(what, {"bytes": size, "redis_bytes": redis_bytes[what], "times_redis": size / redis_bytes[what]})
+        Case(what, {"bytes": size, "bytes_of_redis": redis_bytes[what], "times_redis": size / redis_bytes[what]})
         for what, size in our_bytes.items()
     ]
     write("wide_area_bytes", cases)

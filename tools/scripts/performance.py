@@ -134,8 +134,8 @@ HEADINGS = {
     "percent_of_a_core": "CPU (% of a core)",
     "ratio_to_last_release": "Times 0.2.0",
     "writes_per_delivery": "Writes for a delivery",
-    "redis_bytes": "Redis (bytes)",
     "bytes": "Bytes",
+    "bytes_of_redis": "Redis (bytes)",
 }
 """The heading of each column that a benchmark writes."""
 

@@ -8,7 +8,6 @@ from collections import Counter
 import pytest
 
 from causalcast import State
-from causalcast.store.data.operations import NEWEST_FORMAT
 from causalcast.store.data.rows import FORMAT_ROW, PUSH_MARK
 from causalcast.store.rdb.model import RdbKey
 from causalcast.store.rdb.reading import read_file
@@ -178,7 +177,7 @@ def test_pieces_are_stored_only_together_with_format_3():
     node(PUSH)
     world.exchange()
     assert not any(map(pieces, world.nodes))
-    node.replica.raise_format(NEWEST_FORMAT)
+    node.replica.raise_format(3)
     node(PUSH)
     world.exchange()
     assert pieces(other)

@@ -148,10 +148,8 @@ def test_a_source_that_cannot_go_on_replaces_nothing(site, source):
 
 def test_large_keys_go_in_pieces_and_one_that_no_message_holds_is_named(site, source, capsys):
     client = connect(source)
-    client.pipeline().hset("huge", "f", bytes(2**24)).setbit("filter", 2**27, 1).rpush(
-        "long", *[bytes(2**19)] * 5
-    ).execute()
-    client.expire("long", 999)
+    client.pipeline().hset("huge", "f", bytes(2**24)).setbit("filter", 2**27, 1).execute()
+    client.pipeline().rpush("long", *[bytes(2**19)] * 5).expire("long", 999).execute()
     assert _run(["store", "import", f"redis://127.0.0.1:{source}", f"--port={site.port}"]) == 1
     assert '"huge" is left behind: it has 16,777,217 bytes' in capsys.readouterr().err
     client.delete("huge")

@@ -35,6 +35,7 @@ NOT_STORED = [
     ops.Fence(LOG, TERM),
     ops.HomeSuspicion(LOG, TERM, POSITION),
     ops.HandoverOffer(LOG, TERM, "b"),
+    ops.TableVote(1, undoes=False),
 ]
 
 DELIVERIES = {"xreadgroup", "xclaim", "xautoclaim", "xgroup|createconsumer"}

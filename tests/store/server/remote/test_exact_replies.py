@@ -186,9 +186,9 @@ def test_the_leader_sees_a_change_that_is_undone_while_exec_is_on_its_way(cluste
     for line in ("watch k", "multi", "incr result"):
         connection.send_command(*line.split())
         connection.read_response()
-    let_tokyo_lag(cluster)
+    cluster.link("tokyo", "paris", round_trip=0.8)
     connection.send_command("exec")
-    cluster.advance(0.1)  # the voters have answered tokyo's barrier
+    cluster.advance(0.1)  # the request has left tokyo
     for value in (2, 1):
         ask(paris, f"set {written} {value}")
 
