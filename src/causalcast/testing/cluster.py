@@ -500,12 +500,15 @@ class Cluster:
         """Return one reason why the members have not settled, or nothing."""
         live = {group.identity: (each, group) for each in self._members.values() if (group := each.group) is not None}
         network = self._loop.network
+        for _, group in live.values():
+            for link in group.links():
+                if link.unacknowledged:
+                    group.link_health(link.peer)  # the probe brings an acknowledgement that would wait for a heartbeat
         for name, (member, group) in live.items():
             near = [peer for peer in live if peer != name and network.reaches(member.host, live[peer][0].host)]
             links = {link.peer: link for link in group.links()}
             for peer in near:
                 if peer not in links or not links[peer].connected or links[peer].unacknowledged:
-                    group.link_health(peer)  # the probe brings an acknowledgement that would wait for a heartbeat
                     return f"{name} is not through with {peer}. {group.status().conflict}".strip()
                 if isinstance(host := group._running, DynamicHost) and host.protocol.fetches_from(peer):
                     return f"{name} has yet to fetch what it lacks from {peer}"

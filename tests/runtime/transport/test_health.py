@@ -15,6 +15,7 @@ def pair(cluster, **link):
     cluster.link("near", "far", **link)
     cluster.restart("far")
     cluster.settle()
+    cluster.advance(1)  # beyond the pause after the probes of `settle`
     return near, cluster["far"]
 
 

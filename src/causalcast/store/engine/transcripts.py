@@ -66,7 +66,7 @@ class DeferredSettings:
         """The transaction as it travels."""
 
     def apply(self, runner: CommandRunner, client: Client, reply: bytes) -> Reply:
-        """Run the CLIENT commands if the transaction has run, and return the reply to EXEC. Call this within a step."""
+        """Run the CLIENT commands if the transaction has run, and return the reply to EXEC."""
         if not self._own:
             return Encoded(reply)
         first, *others = reply.partition(b"\r\n")[2].split(encode(self._mark))

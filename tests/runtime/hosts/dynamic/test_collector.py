@@ -5,12 +5,13 @@ import random
 import pytest
 
 from causalcast.audit import assert_causal
+from causalcast.protocols.ordering.idle import phantom_delay_ns
 from causalcast.runtime.limits import SILENCE_S
 from causalcast.testing import Cluster
 from causalcast.testing.network import Wire
 from tests.effort import examples
-from tests.runtime.hosts.dynamic.test_relay import Trio
 from tests.runtime.internals import host_of
+from tests.runtime.takers import Takers
 
 NAMES = "abcdefghij"
 
@@ -23,7 +24,7 @@ def cluster():
 
 @pytest.fixture
 def group(cluster):
-    group = Trio(cluster, NAMES)
+    group = Takers(cluster, NAMES)
     cluster.advance(5)
     return group
 
@@ -58,9 +59,13 @@ def test_writes_grow_with_the_members_and_not_with_their_square(cluster, group, 
     assert not group.silent
 
 
-def test_stability_is_one_hop_later_at_most(cluster, group):
+def test_stability_is_one_hop_later_at_most(cluster, group, monkeypatch):
+    hop_s = 0.02
+    monkeypatch.setattr(cluster.network, "delay", lambda *_: hop_s)
+    cluster.advance(1)
     group.send("e", 1, every_s=0)
-    assert seconds_until(cluster, lambda: not unstable(cluster)) < 0.1 + 0.06
+    without_collector_s = hop_s + phantom_delay_ns(len(NAMES)) / 1e9 + hop_s
+    assert seconds_until(cluster, lambda: not unstable(cluster)) < without_collector_s + hop_s + 0.011
 
 
 def test_an_idle_group_stays_as_it_is(cluster, group):
@@ -105,7 +110,7 @@ def test_another_member_collects_once_the_collector_has_left(cluster, group):
 
 
 def test_a_member_that_cannot_be_dialled_is_passed_over(cluster):
-    group = Trio(cluster, NAMES[1:])
+    group = Takers(cluster, NAMES[1:])
     cluster.group("a")
     group.got["a"] = {}
     group.follow("a")
@@ -122,7 +127,7 @@ def test_a_member_that_cannot_be_dialled_is_passed_over(cluster):
 def test_all_becomes_stable_through_kills_joins_and_evictions(seed, tmp_path):
     chance = random.Random(seed)
     with Cluster(seed) as cluster:
-        group = Trio(cluster, NAMES[1:], trace=tmp_path)
+        group = Takers(cluster, NAMES[1:], trace=tmp_path)
         cluster.advance(3)
         for fault in chance.sample(["kill", "kill the collector", "join", "evict", "cut"], 5):
             group.send(chance.sample(cluster.running, 2), 2, every_s=chance.choice([0, 0.05, 0.5]))

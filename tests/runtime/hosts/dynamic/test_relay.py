@@ -1,70 +1,18 @@
 """One bad link hurts only its two ends, and a slow one brings nothing twice."""
 
 import asyncio
-import random
 
 import pytest
 
-from causalcast import Delivered, MembershipChanged
 from causalcast.runtime.hosts.dynamic.repair_pacing import RepairPacing
 from causalcast.testing import Cluster
 from tests.runtime.internals import host_of
-
-noise = random.Random(1).randbytes
-
-
-class Trio:
-    """Members that take all their events, and note when."""
-
-    def __init__(self, cluster, names="abc", **options):
-        self.cluster = cluster
-        self.now = cluster.network.loop.time
-        self.got = {name: {} for name in names}
-        self.silent = set()
-        for name in names:
-            cluster.group(name, **options)
-            self.follow(name)
-        cluster.settle()
-
-    def follow(self, name):
-        async def take(group):
-            async for event in group:
-                if isinstance(event, Delivered):
-                    self.got[name][event.message.tag.origin, event.message.tag.counter] = self.now()
-                elif isinstance(event, MembershipChanged):
-                    self.silent.update(event.silent)
-
-        task = self.cluster.network.loop.create_task(take(self.cluster[name]))
-        task.add_done_callback(lambda done: done.cancelled() or done.exception())
-
-    def restart(self, name):
-        self.cluster.restart(name)
-        self.follow(name)
-
-    def cut(self, one, other):
-        self.cluster.cut(one, other)
-        self.cluster.cut(other, one)
-
-    def send(self, senders, count, size=10, every_s=0.1):
-        """Return the time at which each message was sent."""
-
-        async def sending():
-            sent = {}
-            for _ in range(count):
-                for name in senders:
-                    sent[name, (await self.cluster[name].broadcast(noise(size))).counter] = self.now()
-                await asyncio.sleep(every_s)
-            return sent
-
-        return self.cluster.run(sending())
-
-    def longest_delay(self, sent, receiver):
-        return max(self.got[receiver].get(dot, float("inf")) - at for dot, at in sent.items() if dot[0] != receiver)
+from tests.runtime.takers import Takers, noise
 
 
 def test_messages_stability_and_liveness_go_around_a_dead_link():
     with Cluster(1) as cluster:
-        trio = Trio(cluster, journal=False, grace_period=15)
+        trio = Takers(cluster, journal=False, grace_period=15)
         trio.cut("a", "c")
         cluster.advance(8)
         sent = trio.send("a", 20, every_s=1)
@@ -81,7 +29,7 @@ def test_messages_stability_and_liveness_go_around_a_dead_link():
 
 def test_a_relay_does_not_keep_a_dead_member_alive():
     with Cluster(2) as cluster:
-        trio = Trio(cluster, journal=False, grace_period=15)
+        trio = Takers(cluster, journal=False, grace_period=15)
         trio.cut("a", "c")
         cluster.advance(8)
         cluster.kill("c")
@@ -92,7 +40,7 @@ def test_a_relay_does_not_keep_a_dead_member_alive():
 @pytest.mark.parametrize("restarted", "abc")
 def test_a_relay_outlasts_a_crash_of_any_of_its_three_members(restarted):
     with Cluster(8) as cluster:
-        trio = Trio(cluster)
+        trio = Takers(cluster)
         trio.cut("a", "c")
         cluster.advance(8)
         trio.send("abc", 10, every_s=0.02)
@@ -109,7 +57,7 @@ def test_members_behind_nat_meet_through_their_hub_also_after_it_restarts():
         return request
 
     with Cluster(3) as cluster:
-        trio = Trio(cluster, ["hub", "branch", "shop"])
+        trio = Takers(cluster, ["hub", "branch", "shop"])
         for name in ("branch", "shop"):
             cluster.dial_only(name)
             cluster[name].answer_calls(echo)
@@ -128,7 +76,7 @@ def test_members_behind_nat_meet_through_their_hub_also_after_it_restarts():
 
 def test_members_whose_names_lead_to_old_addresses_are_found_where_they_were_last_seen():
     with Cluster(4) as cluster:
-        trio = Trio(cluster, "ab")
+        trio = Takers(cluster, "ab")
         for name in "ab":
             cluster.outdate_name(name, 100)
         for name in "ab":
@@ -139,7 +87,7 @@ def test_members_whose_names_lead_to_old_addresses_are_found_where_they_were_las
 
 def test_a_nearer_member_relays_what_a_slow_link_holds_up():
     with Cluster(5) as cluster:
-        trio = Trio(cluster)
+        trio = Takers(cluster)
         cluster.link("a", "c", round_trip=0.2, mbit=1)
         trio.restart("c")
         cluster.settle()
@@ -150,7 +98,7 @@ def test_a_nearer_member_relays_what_a_slow_link_holds_up():
 
 
 def carried_over_written(cluster, senders, absence):
-    trio = Trio(cluster)
+    trio = Takers(cluster)
     cluster.uplink("c", round_trip=0.2, mbit=4)
     trio.restart("c")
     cluster.settle()
@@ -203,7 +151,7 @@ def test_a_small_call_waits_neither_behind_messages_nor_behind_bulk_calls():
         return took
 
     with Cluster(7) as cluster:
-        trio = Trio(cluster, "ab")
+        trio = Takers(cluster, "ab")
         cluster.link("a", "b", round_trip=0.1, mbit=4)
         cluster["b"].answer_calls(measure)
         assert cluster.run(calls(cluster["a"])) < 1

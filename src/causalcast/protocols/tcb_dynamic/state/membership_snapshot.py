@@ -24,7 +24,7 @@ from causalcast.protocols.tcb_dynamic.wire.messages import (
     Parked,
     Payload,
     Refusal,
-    Spare,
+    SpareRequest,
     Spoken,
     Supply,
     Transfer,
@@ -58,7 +58,7 @@ AnyMessage: TypeAlias = (
     | Want
     | Have
     | TransferWithRoles
-    | Spare
+    | SpareRequest
 )
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from causalcast.protocols.ordering.idle import Idle
-from causalcast.protocols.tcb_dynamic.wire.messages import Spare, Spoken, columns_of
+from causalcast.protocols.tcb_dynamic.wire.messages import SpareRequest, Spoken, columns_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -102,11 +102,11 @@ class Phantoms:
         wanted = set(origins)
         for names, on in ((wanted - self.sparing, True), (self.sparing - wanted, False)):
             if names:
-                self._port.send(sorted(names), Spare(on))
+                self._port.send(sorted(names), SpareRequest(on))
         self.sparing = wanted
 
     def spare(self, name: ProcessId, *, on: bool, is_neighbour: bool) -> None:
-        """Handle a `Spare` of the member `name`. One that is no neighbour gets a new phantom when it becomes one."""
+        """Handle a `SpareRequest` of `name`. A member that is no neighbour gets a new phantom when it becomes one."""
         if on:
             self.spared.add(name)
         elif name in self.spared:

@@ -171,7 +171,7 @@ class Parked(WireMessage, frozen=True, array_like=True, gc=False, tag=164):
     """The sender has stopped sending broadcasts to the receiver, which must ask for them."""
 
 
-class Spare(WireMessage, frozen=True, array_like=True, gc=False, tag=173):
+class SpareRequest(WireMessage, frozen=True, array_like=True, gc=False, tag=173):
     """Whether the receiver may spare the sender its phantoms, which a collector passes on. 0.2 cannot read this."""
 
     on: bool

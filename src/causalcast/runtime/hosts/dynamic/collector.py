@@ -141,7 +141,9 @@ class Subscription:
     @property
     def covers_all(self) -> bool:
         """Whether all links rest, or this member is the collector of all."""
-        return self._collector == self._host.name or len(self._sent) == len(self._mesh.links) > 0
+        if self._collector == self._host.name:
+            return all(link.connected for link in self._mesh.links.values())
+        return len(self._sent) == len(self._mesh.links) > 0
 
     def tick(self) -> None:
         """Subscribe to the best collector, and wake the links that no collector stands for. This costs O(members)."""
@@ -231,7 +233,8 @@ class Subscription:
                 resting.append(name)
                 self.heard[name] = now - max(quiet_s, 0.0)
                 mesh.vouch_for(name, sent_before=self._sent.get(name, 0))
-        self._rest_only(filter(host.protocol.listens_to, resting))
+        sparing = host.protocol.sparing
+        self._rest_only(name for name in resting if name in sparing or host.protocol.listens_to(name))
 
     def _rest_only(self, names: Iterable[ProcessId]) -> None:
         """Have exactly the members `names` spare this one."""

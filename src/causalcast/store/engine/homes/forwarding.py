@@ -289,7 +289,7 @@ class HomeForwarding:
     ) -> Reply:
         """Return the reply to the first command or transaction of a request, after its effects on the connection."""
         reply = answer.reply or b""
-        self._writer.begin()  # whoever hands out the reply ends the step
+        self._writer.now()  # tracking asks which keys have expired
         self._tracking.shows(client, request.commands)
         if request.watched is not None and _is_array(reply):
             self._follow_selects(client, request.commands)
