@@ -132,6 +132,8 @@ class Drills:
                 self._ledger.fail("no progress: change of homes", text)
             if not (await self._world.metrics(well[-1]))["homes_settled"]:
                 self._ledger.counts["changes undone"] += 1
+                if await ask(self._world, well[-1], "set", f"{REHOMED}:closed", 1, seconds=PAUSE_S) == "OK":
+                    self._ledger.fail("changing key is written", f"{well[-1]} writes before {hung} has the change")
                 await self._require("no progress: change of homes", well[-1], "causal", "home", pattern, "")
             await self._require("no progress: change of homes", well[-1], "incr", counter, wanted=1)
             self._world.resume(hung)
