@@ -45,7 +45,7 @@ class Drills:
         if plan.homes:
             drills += [self._hand_over, self._change_beside_a_hung_site]
         if PLACED in plan.places:
-            drills += [self._pop_while_a_place_moves]
+            drills += [self._pop_while_a_place_moves, self._write_around_a_cut]
         for drill in [*drills, self._restart]:
             await drill()
             self._ledger.counts["drills judged"] += 1
@@ -97,6 +97,25 @@ class Drills:
             await self._require_job(worker, f"{REPLACED}:jobs")
         await self._require("no progress: places", site, "causal", "place", pattern, "")
         await self._require("placed write lost", holder, "lpop", f"{REPLACED}:jobs", wanted="next")
+
+    async def _write_around_a_cut(self) -> None:
+        """Two holders have no link to each other. They get each other's writes unless they share a strict place."""
+        places = await self._operator.table(self._sites[0], "places")
+        pair = places[PLACED]["holders"].split(",")[:2]
+        if len(pair) < 2 or (STRICT in places and set(pair) <= set(places[STRICT]["holders"].split(","))):
+            return
+        key = f"{PLACED}:relayed"
+
+        async def is_missing() -> bool:
+            return bool(await ask(self._world, pair[1], "get", key) != "1")
+
+        with contextlib.ExitStack() as cuts:
+            for link in (pair, pair[::-1]):
+                self._world.cut(*link)
+                cuts.callback(self._world.mend, *link)
+            await self._require("does not serve", pair[0], "set", key, 1)
+            if await eventually(self._world, is_missing, PROGRESS_S):
+                self._ledger.fail("no progress: places", f"no site relays the write of {pair[0]} to {pair[1]}")
 
     async def _hand_over(self) -> None:
         """A home goes to the site that the operator names."""

@@ -14,6 +14,7 @@ import re
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from chaos.sites.connection import Connection, Error, NoReplyError, ask
+from chaos.sites.contents import READS
 from chaos.sites.merges import APART_S, isolated
 from chaos.sites.plan import ORDINARY
 from harness.processes import ROOT
@@ -39,6 +40,8 @@ MORE_ROWS: Final = """
 | | `HSET k f 1` `EXPIREAT k 4000000000` | `SADD k x` | `TYPE k` `TTL k` | `set` `-1` |
 | | `SET k a EXAT 5000000000` | `SET k b EXAT 4000000000` | `EXPIRETIME k` | `4000000000` |
 | `SET k a EXAT 5000000000` | `EXPIREAT k 4000000000` | `APPEND k b` | `GET k` `EXPIRETIME k` | `ab` `4000000000` |
+| | `INCR k` `EXPIREAT k 4000000000` | `INCR k` `EXPIREAT k 5000000000` | `GET k` `EXPIRETIME k` | `2` `5000000000` |
+| `SADD k x` `EXPIRE k 900` | `SADD k y` `EXPIRE k 950` | `SADD k z` `EXPIRE k 990` | `SCARD k` | `3` |
 | `SET k 5 EX 900` | `DEL k` | `EXPIRE k 5000` `INCR k` | `EXISTS k` | `0` |
 | `SET k 5 PXAT SOON` | | `INCR k` | `EXISTS k` | `0` |
 | `SET k 5 PXAT SOON` | | `INCR k` `EXPIREAT k 4000000000` | `GET k` `EXPIRETIME k` | `6` `4000000000` |
@@ -52,6 +55,13 @@ SOON_S: Final = 2.5
 SWEEP_S: Final = 0.5
 _THEN: Final = ["then"]
 _WRITES_AFTERWARDS: Final = "srem"
+_NEXT_WRITES: Final = {
+    "string": ("append", "next"),
+    "hash": ("hset", "next", "1"),
+    "set": ("sadd", "next"),
+    "list": ("rpush", "next"),
+    "zset": ("zadd", "1", "next"),
+}
 _ORDER: Final = f"{ORDINARY}:example:order"
 
 
@@ -164,3 +174,17 @@ class Examples:
             # The order of two pushes goes by the identities of their sites.
             if found != row.gives and (found, row.gives) != (["x c d a b"], ["x a b c d"]):
                 self._ledger.fail("unlike the manual", f"{site} gives {found} after {row}")
+
+    async def write_again(self) -> None:
+        """A key that a merge has left takes a write as any key does: it gains the write, and keeps its deadline."""
+        site = self._chance.choice(self._ledger.plan.sites)
+        names = [row.then[0][1] for row in self._played if row.then[0][1].endswith(":k")]
+        types = await self._send(site, [["type", name] for name in names])
+        for name, kind in zip(names, types, strict=True):
+            if kind in _NEXT_WRITES:
+                verb, *words = _NEXT_WRITES[kind]
+                read, *bounds = READS[kind]
+                look = [["pexpiretime", name], [str(read), name, *map(str, bounds)]]
+                deadline, old, _, new_deadline, new = await self._send(site, [*look, [verb, name, *words], *look])
+                if deadline != new_deadline or "next" not in new or not set(old) <= set(new):
+                    self._ledger.fail("wrong after a merge", f"{name} has gone from {old!r:.200} to {new!r:.200}")

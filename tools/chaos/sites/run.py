@@ -56,6 +56,7 @@ async def run(world: World, ledger: Ledger, redis: tuple[Redis, Redis]) -> None:
                 await _lift_memory_limit(world, ledger)  # a site has been restarted
                 await checks.read_again()
                 await examples.judge()
+                await examples.write_again()
                 await programs.check()
                 await checks.check_replay()
                 checks.check_strict_place()
