@@ -174,7 +174,9 @@ def google(log: Log) -> dict[str, Any]:
 
 
 def _google_row(line: LoggedLine) -> dict[str, Any]:
-    own = {f"jsonPayload.{key}": value for key, value in (line.parsed or {}).items()} or {"textPayload": line.text}
+    own = {f"jsonPayload.{key}": value for key, value in (line.parsed or {}).items()}
+    if not own or any(isinstance(value, list) for value in own.values()):
+        own = {"textPayload": line.text}
     return {"insertId": f"x{line.millis}", **own, "resource.labels.pod_name": line.pod, "timestamp": line.nano}
 
 

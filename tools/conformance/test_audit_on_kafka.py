@@ -293,6 +293,21 @@ def incidents(broker, tmp_path_factory):
     return logs
 
 
+def test_the_guess_finds_a_listeners_losses_among_the_lines_of_spring_and_its_clients(incidents, tmp_path):
+    of_all = run_audit(incidents, mapping="guess", engine="local")
+    assert (
+        of_all.counts["lost"] == run_audit(incidents, mapping=SPRING, engine="local").counts["lost"]
+        or of_all.queue.doubts
+    )
+    for log in incidents.iterdir():
+        (tmp_path / log.name).write_text(re.sub(r".* from (?!killed|rebalance)\w+ partition .*\n", "", log.read_text()))
+
+    result = run_audit(tmp_path, mapping="guess", engine="local")
+
+    assert result.counts == run_audit(tmp_path, mapping=SPRING, engine="local").counts
+    assert {each.topic for each in result.lost} == {"killed"}
+
+
 @pytest.mark.parametrize("topic", PLAIN + ATOMIC)
 def test_with_the_topic_as_the_record_the_consumers_logs_give_the_exact_verdict(broker, spark, incidents, topic):
     expected = {

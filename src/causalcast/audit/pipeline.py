@@ -31,7 +31,15 @@ from causalcast.audit.errors import AuditError, InputUnusable
 from causalcast.audit.kafka import KafkaTopic
 from causalcast.audit.mapping.file import LogMapping, MappingSource, load_mapping
 from causalcast.audit.mapping.files import find_logs
-from causalcast.audit.mapping.offer import MOST_RECORDS, add_offer, offer_for, offer_for_rows
+from causalcast.audit.mapping.guess.offer import (
+    GUESS,
+    MappingGuess,
+    add_offer,
+    fitted_to_spans,
+    guess_for,
+    guess_for_rows,
+)
+from causalcast.audit.mapping.guess.sample import MOST_RECORDS
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.sources import Inputs, find_inputs
 from causalcast.audit.reading.storage import connectors, is_remote, output_folder
@@ -74,6 +82,7 @@ def run_audit(  # noqa: PLR0913 - the options of the command
     group: str | None = None,
     kafka_options: Mapping[str, str] | None = None,
     progress: Callable[[str], None] | None = None,
+    on_guess: Callable[[str], None] | None = None,
 ) -> AuditResult:
     """Audit traces, as `causalcast audit` does.
 
@@ -97,11 +106,13 @@ def run_audit(  # noqa: PLR0913 - the options of the command
         wildcards: the syntax of subscriptions to patterns: `nats`, `mqtt`, `amqp`, `glob`, `none`, or `auto` for the
             first of these that a subscription has the form of.
         mapping: for logs in their own shape, the path of a mapping file, the name of a preset, or the tables of a
-            mapping as a dictionary. Its options count where these arguments say nothing.
+            mapping as a dictionary. Its options count where these arguments say nothing. `guess` audits by the mapping
+            that is guessed from the logs.
         topic: for a queue, `kafka://HOST:PORT/TOPIC`: its records are what was published.
         group: the consumer group of `topic` that is audited. Its committed offsets tell skipped from waiting.
         kafka_options: further settings of the client librdkafka, such as those for authentication.
         progress: called with a short sentence at the start of each step, and from another thread while it lasts.
+        on_guess: called with the text of the guessed mapping, before the audit by that mapping begins.
 
     Raises:
         InputUnusable: the input cannot be read, or there is nothing to judge.
@@ -113,6 +124,7 @@ def run_audit(  # noqa: PLR0913 - the options of the command
     if engine == "local" and master is not None:
         raise InputUnusable(f"the local engine has no master: leave out {master}, or choose the engine spark")
     rules = AuditRules(members_throughout, grace, across_topics, wildcards)
+    sources, mapping = _guessed(sources, mapping, out, on_guess)
     audit = replace(_Audit.of(sources, crashed, processes, properties, rules, mapping), gaps=gaps)
     record = _record(audit.mapping, topic, group, kafka_options)
     with named_errors(out), contextlib.ExitStack() as stack:
@@ -171,6 +183,7 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
     group: str | None = None,
     kafka_options: Mapping[str, str] | None = None,
     progress: Callable[[str], None] | None = None,
+    on_guess: Callable[[str], None] | None = None,
 ) -> SessionAudit:
     """Audit paths or a DataFrame in a session, classic or Connect, which keeps its settings and goes on afterwards.
 
@@ -179,6 +192,8 @@ def audit_in_session(  # noqa: PLR0913 - the options of the command
     from causalcast.audit.engine.spark import as_frame, running  # noqa: PLC0415 - the local engine needs no PySpark
 
     rules = AuditRules(members_throughout, grace, across_topics, wildcards)
+    with _connectors_of(session):
+        sources, mapping = _guessed(sources, mapping, None, on_guess)
     audit = _Audit.of(sources, crashed, processes, properties, rules, mapping)
     record = _record(audit.mapping, topic, group, kafka_options)
     with named_errors(None), tempfile.TemporaryDirectory() as folder, _connectors_of(session), audit.offering(None):
@@ -328,9 +343,21 @@ class _Audit:
         inputs = find(self.names, without=out)
         is_large = inputs.size > reader.SPAN_BYTES  # reading it all, only to refuse every row, would take long
         seems_no_trace = self.mapping is None and not (inputs.recognised or inputs.imports)
-        if is_large and seems_no_trace and offer_for(self.names, out):
+        if is_large and seems_no_trace and self.offer(out):
             raise InputUnusable(f"{notes.listed(self.names)}: no file begins with the fields process, seq and event")
-        return replace(self, inputs=inputs)
+        return replace(self, inputs=inputs, mapping=self.mapping and fitted_to_spans(self.mapping, inputs.files))
+
+    def guess(self, out: str | Path | None) -> MappingGuess:
+        """Guess a mapping from the first rows or lines. Raises `InputUnusable` if the sources have no log."""
+        rows = collected(self.table.limit(MOST_RECORDS)) if is_frame(self.table) else self.table
+        return guess_for(self.names, out) if rows is None else guess_for_rows(rows)
+
+    def offer(self, out: str | Path | None) -> str:
+        """Return the text of a guessed mapping, or nothing."""
+        try:
+            return self.guess(out).text
+        except InputUnusable:
+            return ""
 
     @contextlib.contextmanager
     def offering(self, out: str | Path | None) -> Iterator[None]:
@@ -339,9 +366,22 @@ class _Audit:
             yield
         except InputUnusable as error:
             if self.mapping is None:
-                rows = collected(self.table.limit(MOST_RECORDS)) if is_frame(self.table) else self.table
-                add_offer(error, offer_for(self.names, out) if rows is None else offer_for_rows(rows))
+                add_offer(error, self.offer(out))
             raise
+
+
+def _guessed(
+    sources: Traces, mapping: MappingSource | None, out: str | Path | None, tell: Callable[[str], None] | None
+) -> tuple[Traces, MappingSource | None]:
+    """Return the sources and the mapping; for the name `GUESS`, the guessed one. Raises as `MappingGuess.mapping`."""
+    if not isinstance(mapping, str) or mapping != GUESS or os.path.isfile(mapping):
+        return sources, mapping
+    unmapped = _Audit.of(sources, (), None, None, AuditRules(), None)
+    guess = unmapped.guess(out)
+    guessed = guess.mapping(notes.listed(unmapped.names))
+    if tell is not None:
+        tell(guess.text)
+    return unmapped.names if unmapped.table is None else unmapped.table, guessed  # an iterator is read only once
 
 
 def _record(

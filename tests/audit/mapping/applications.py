@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import re
 from datetime import UTC, datetime
@@ -76,6 +77,13 @@ def recorded(*names: str) -> list[LoggedLine]:
     return sorted((e._replace(millis=START + max(e.millis - first, 0)) for e in log), key=lambda line: line.millis)
 
 
+def recorded_spans(client: str) -> list[LoggedLine]:
+    """What an official instrumentation exported in a run that lost one message."""
+    lines = gzip.decompress((RECORDED / f"spans-{client}-loss.jsonl.gz").read_bytes()).decode().splitlines()
+    return [LoggedLine("collector", START + number, text) for number, text in enumerate(lines)]
+
+
+WHOLE_RUN_OF_SPANS = {"preset": "opentelemetry", "options": {"grace": 0}}
 _OF_ORDERS = {"lost": 1, "duplicate": 1, "overlap": 1, "out-of-order": 1}
 _BY_FIELDS = {
     "fields": {"process": "$file", "event": "msg", "id": "id", "key": "key", "time": "ts"},
@@ -98,6 +106,7 @@ APPLICATIONS = {
     "broadcast": Application(
         chat(), {"patterns": {"broadcast": "sent {id}", "deliver": "got {id}"}}, {"causal-order": 1}
     ),
+    "opentelemetry": Application(recorded_spans("pika"), WHOLE_RUN_OF_SPANS, {"lost": 1}),
     **{
         preset: Application(recorded(f"{preset}-killed", f"{preset}-next"), preset, {"lost": 1})
         for preset in ("celery", "rq", "dramatiq", "sidekiq")

@@ -1,8 +1,7 @@
-"""Logs of plain text and spans: patterns, presets, and the guess."""
+"""Logs of plain text: patterns, presets, and the guess."""
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
@@ -43,7 +42,7 @@ def test_a_default_log_is_offered_its_preset(
     result = run_audit(DATA / f"{log}.log", mapping=preset)
 
     (group,) = result.queue.groups
-    assert preset.read_text() == f'preset = "{log.partition("-")[0]}"\n'
+    assert preset.read_text().startswith(f'preset = "{log.partition("-")[0]}"\n# ')
     assert (group.handled, group.redelivered, group.dead_lettered) == (handled, redelivered, dead_lettered)
     assert (result.verdict, group.not_judged, result.loss_undecided) == ("pass", not_judged, not handled)
 
@@ -111,7 +110,7 @@ def test_workers_that_cannot_be_told_apart_or_dated_are_refused_with_advice(tmp_
 
 
 @pytest.mark.parametrize(("sorters_of_each", "event"), [(1, "acknowledged"), (3, "deliver")])
-def test_a_guess_for_unknown_words_lacks_only_the_word(tmp_path: Path, sorters_of_each: int, event: str) -> None:
+def test_a_guess_needs_no_known_word(tmp_path: Path, sorters_of_each: int, event: str) -> None:
     """Neither the fields' names nor the word for handling are known. Parcel 25 is never sorted."""
     lines = ["at=2026-03-02T09:00:10Z host=sorter-0 what=boot"]
     for n in range(10, 40):
@@ -120,15 +119,14 @@ def test_a_guess_for_unknown_words_lacks_only_the_word(tmp_path: Path, sorters_o
         lines += [f"at=2026-03-02T09:00:{n}.5Z host=sorter-{each} what=sorted parcel=P{n}" for each in sorters]
     logs = write(tmp_path / "logs" / "depot.log", "\n".join(lines) + "\n").parent
 
-    guess = offered(logs, tmp_path).read_text()
-    mapping = write(tmp_path / "mapping.toml", guess.replace("WORD_FOR_HANDLING", "sorted"))
+    mapping = offered(logs, tmp_path)
 
-    assert f'{event} = "WORD_FOR_HANDLING"' in guess
+    assert f'{event} = "sorted"' in mapping.read_text()
     assert [each.message for each in run_audit(logs, mapping=mapping).lost] == ["P25"] * sorters_of_each
 
 
 def test_logs_that_allow_no_guess_get_a_form(tmp_path: Path) -> None:
-    write(tmp_path / "logs" / "app.log", "2026-03-02 09:00:00 INFO Bestellung 17 verschickt\n")
+    write(tmp_path / "logs" / "app.log", "2026-03-02 09:00:00 INFO Dienst gestartet\n")
 
     assert "[patterns]" in offered(tmp_path / "logs", tmp_path).read_text()
 
@@ -142,46 +140,6 @@ def test_templates_and_expressions_read_a_broadcast_too(tmp_path: Path, handling
 
     assert [(each.kind, each.process, each.message, each.line) for each in result.findings] == [
         ("fifo-order", "mail", "a.2", 4)
-    ]
-
-
-def export(pod: str, kind: int, second: int, attributes: dict, **more: object) -> dict:
-    def listed(values: dict) -> list[dict]:
-        typed = {key: {"intValue" if type(v) is int else "stringValue": str(v)} for key, v in values.items()}
-        return [{"key": key, "value": value} for key, value in typed.items()]
-
-    start = (1_700_000_000 + second) * 10**9
-    span = {"kind": kind, "startTimeUnixNano": str(start), "endTimeUnixNano": str(start + 10**8)}
-    span |= {"attributes": listed({"messaging.destination.name": "orders"} | attributes), **more}
-    span["links"] = [{"attributes": listed(link)} for link in more.get("links", ())]
-    resource = {"attributes": listed({"service.name": pod.partition("-")[0], "service.instance.id": pod})}
-    return {"resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": [span]}]}]}
-
-
-def test_messaging_spans_of_old_and_new_conventions_are_read(tmp_path: Path) -> None:
-    def old(offset: int) -> dict:
-        return {"messaging.kafka.destination.partition": 0, "messaging.kafka.message.offset": offset}
-
-    def new(offset: int) -> dict:
-        return {"messaging.destination.partition.id": "0", "messaging.kafka.offset": offset}
-
-    process = {"messaging.operation.type": "process"}
-    exports = [export("api-1", 4, n, old(n) | {"messaging.operation": "publish"}) for n in range(5)]
-    exports += [
-        export("billing-1", 3, 5, {"messaging.operation.type": "receive", "messaging.batch.message_count": 2}),
-        export("billing-1", 5, 6, process | {"messaging.batch.message_count": 2}, links=[new(0), new(1)]),
-        export("billing-2", 5, 8, process | new(2), status={"code": 2}),
-        export("billing-2", 5, 9, old(3)),
-        *(export(pod, 5, second, process | new(4)) for pod, second in (("billing-1", 12), ("billing-2", 15))),
-    ]
-    spans = write(tmp_path / "logs" / "spans.jsonl", "".join(json.dumps(each) + "\n" for each in reversed(exports)))
-    offered(spans.parent, tmp_path)
-
-    result = run_audit(spans.parent, mapping=tmp_path / "offered.toml", grace=0)
-
-    assert [(each.kind, each.group, each.message) for each in result.findings] == [
-        ("lost", "billing", "0/2"),
-        ("duplicate", "billing", "0/4"),
     ]
 
 

@@ -9,7 +9,7 @@ from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.patterns import EVENT, EVERY_LINE, TIME, fields_of
 from causalcast.audit.mapping.presets import is_of_preset
 from causalcast.audit.mapping.records import searched_text, without_colours
-from causalcast.audit.mapping.spans import span_records
+from causalcast.audit.mapping.spans import SENDER, SpanReader
 from causalcast.audit.mapping.times import is_newest_first
 from causalcast.audit.mapping.workers import WORKERS, JobTally, WorkerLines, may_be_about_a_job
 
@@ -30,6 +30,10 @@ class Enricher:
         self._worker = WorkerLines(mapping.preset, of_preset) if mapping.preset in WORKERS else None
         self._own_patterns = tuple(pattern for pattern in mapping.patterns if pattern not in of_preset)
         self._of_every_line = tuple(pattern for pattern in self._own_patterns if pattern.event == EVERY_LINE)
+        self._spans = SpanReader(
+            by_context=SENDER in mapping.paths("id"),
+            receiving_handles=not any(word.startswith("receive ") for word in mapping.events),
+        )
         self.jobs = JobTally() if self._worker is None else self._worker.tally
 
     def enriched(self, some: RecordChunk) -> RecordChunk:
@@ -70,7 +74,6 @@ class Enricher:
 
     def _spans_of(self, some: RecordChunk) -> RecordChunk:
         spans = replace(some, records=[], lines=[], texts=[], is_wrapped=False)
-        for line, export in zip(some.lines, some.records, strict=True):
-            for record in span_records(export):
-                spans.add(line, record, None)
+        for line, record in self._spans.records(zip(some.lines, some.records, strict=True), is_last=some.is_last):
+            spans.add(line, record, None)
         return spans

@@ -18,8 +18,8 @@ from causalcast.audit.mapping import columnar
 from causalcast.audit.mapping.enrichment import Enricher
 from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.envelopes.prefixes import pod_in
-from causalcast.audit.mapping.file import FILE, FOLDER, PLACEHOLDER
-from causalcast.audit.mapping.patterns import VALUE
+from causalcast.audit.mapping.file import FILE, FOLDER, PLACEHOLDER, SERVICE
+from causalcast.audit.mapping.patterns import TIME, VALUE, service_of
 from causalcast.audit.mapping.ranges import RANGE_FIELDS, unfit_ranges
 from causalcast.audit.mapping.records import from_rows, rows_of, values_at, without_colours
 from causalcast.audit.mapping.times import nanoseconds
@@ -175,7 +175,7 @@ class Extractor:
     def _events_of_columns(self, table: pa.Table) -> pa.Table:
         """Return what `events` would, or raise `NotPlain` before anything is counted."""
         mapping = self.mapping
-        needs_records = mapping.patterns or mapping.preset
+        needs_records = mapping.patterns or mapping.preset or not {SERVICE, TIME}.isdisjoint(mapping.paths())
         if needs_records or not table.num_rows:
             raise columnar.NotPlain
         table = columnar.flattened(table)
@@ -241,6 +241,10 @@ class Extractor:
 
     def _at(self, path: str, records: Sequence[Record], name: str) -> list[Any]:
         """Return the values at a path for the field `name`: the application's, or else the envelope's or file's."""
+        if path == SERVICE and name != "process":
+            processes = _names(self._values("process", records), {})
+            services = {process: process and service_of(process) for process in set(processes)}
+            return [services[process] for process in processes]
         values = values_at(records, path)
         if self._is_wrapped and None in values:
             entries = [record.get(ENVELOPE) for record in records]
@@ -252,6 +256,10 @@ class Extractor:
         if (constant := self._constants.get(path)) is not None:
             return [constant if value is None else value for value in values]
         return values
+
+    def origin_of(self, entry: CollectedEntry | None) -> str:
+        """Return the process that `$file` gives for a record with an entry, or without one."""
+        return (entry and self._process_of(entry)) or self._constants[FILE]
 
     def _process_of(self, entry: CollectedEntry) -> str | None:
         """Return the process of an envelope, which takes the place of the file that the process would have written."""

@@ -43,6 +43,8 @@ FILE = "$file"
 FOLDER = "$folder"
 CONTAINER = "$container"
 """Fields that no line has: the names of its file and folder, and the process that its envelope names."""
+SERVICE = "$service"
+"""The field with the name of the line's process, without what tells replicas apart."""
 _TABLES: Final = ("fields", "events", "patterns", "promise", "options")
 _QUEUE_OPTIONS: Final = ("order", "time_unit", "grace", "tolerance")
 
@@ -99,6 +101,8 @@ class LogMapping:
     promise: Promise | None = None
     """What a queue promises. `None` means that the mapping is that of a broadcast."""
     preset: str | None = None
+    doubts: tuple[str, ...] = ()
+    """Why logs can get no pass under the mapping, which was guessed."""
 
     @cached_property
     def codes(self) -> dict[str, int]:
@@ -190,6 +194,14 @@ def load_mapping(source: MappingSource) -> LogMapping:
         if name in PRESETS and not os.path.isfile(name):
             return _checked(f"the preset {name}", {"preset": name})
         return _checked(name, _parsed(name))
+    except ValueError as error:
+        raise InputUnusable(f"{name}: {error}") from None
+
+
+def mapping_in(text: str, name: str) -> LogMapping:
+    """Return the mapping with a text, which messages call `name`. Raises as `load_mapping` does."""
+    try:
+        return _checked(name, tomllib.loads(text))
     except ValueError as error:
         raise InputUnusable(f"{name}: {error}") from None
 

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 _NO_LOG: Final = re.compile(r".*\.(toml|md|rst|py|sh|ya?ml|html)", re.IGNORECASE | re.DOTALL)
 """The names of files that are no logs, although they may quote one."""
 _PARSERS: Final = {"lines": records.from_lines, "document": records.from_document, "responses": from_responses}
-_BY_NEIGHBOURS: Final = ("rq", "dramatiq")
+_BY_NEIGHBOURS: Final = ("rq", "dramatiq", "opentelemetry")
 """Presets whose lines are settled by their neighbours, which a chunk should have too if the newest come first."""
 _TIME_WITHIN: Final = 80
 """Characters at the start of a line within which a log of plain text has its time."""
@@ -76,7 +76,8 @@ def examine(mapping: LogMapping | None, entry: ListedFile) -> Sniffed:
         if not (events or _NO_LOG.fullmatch(entry.path)):
             events = table or _has_events(mapping, lines)
     partition = tuple(partition_in(entry.path)) if entry.partition is None else entry.partition
-    file = msgspec.structs.replace(sniffed.file, form=form, partition=partition)
+    is_indivisible = mapping is not None and mapping.preset in _BY_NEIGHBOURS
+    file = msgspec.structs.replace(sniffed.file, form=form, partition=partition, is_indivisible=is_indivisible)
     return replace(sniffed, file=file, events=events or form == "parquet", foreign=False, resembles=False)
 
 

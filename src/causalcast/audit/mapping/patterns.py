@@ -22,6 +22,8 @@ TIMESTAMP: Final = re.compile(rf"\d{{4}}[-/]\d\d[-/]\d\d[T ]{_CLOCK}(?: ?(?:Z\b|
 COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
 VALUE: Final = re.compile(r"(?<![\w-])(?=[\w.-]{0,80}?\d)\w(?:[\w.-]|(?<=\d)[:/](?=\d))*(?<=\w)")
 """A word with a digit in it, which is taken to vary from line to line."""
+_OF_A_REPLICA: Final = re.compile(r"(?:[-_.@](?:[a-z]*\d[a-z\d]*|[bcdfghj-np-tv-xz]{5,10}|[a-z])|(?<=[a-z])\d+)$")
+"""A number, a single letter, or a random part of a pod's name, in which Kubernetes uses no vowels."""
 _NAMED_GROUP: Final = re.compile(r"\(\?P?<(?=[^\W\d])")
 _TEMPLATE_PART: Final = re.compile(r"(\{[^\W\d]\w*\}|\*|\s+)")
 _WORD_CHARACTER: Final = re.compile(r"\w")
@@ -96,6 +98,15 @@ def _template_expression(parts: list[str]) -> str:
     if parts and _WORD_CHARACTER.match(parts[-1][-1]):
         pieces.append(r"(?!\w)")
     return "".join(pieces)
+
+
+def service_of(process: str) -> str:
+    """Return the name of a process without what tells replicas apart: `billing` for `billing-7d9f8c6b5-x2x4z`."""
+    parts = process.removesuffix(".service").split("/")
+    for at in range(len(parts)):
+        while (ending := _OF_A_REPLICA.search(parts[at])) and ending.start():
+            parts[at] = parts[at][: ending.start()]
+    return "/".join(parts)
 
 
 def fields_of(line: str, patterns: tuple[LinePattern, ...]) -> dict[str, str]:

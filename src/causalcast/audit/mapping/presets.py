@@ -60,7 +60,7 @@ PRESETS: Final[dict[str, dict[str, dict[str, Any]]]] = {
         "fields": {
             "process": ["service.instance.id", "k8s.pod.name", "{service.name}@{host.name}", "service.name"],
             "event": "$span",
-            "id": ["messaging.message.id", "messaging.message_id", "{$partition}/{$offset}"],
+            "id": ["$sender", "messaging.message.id", "messaging.message_id", "{$partition}/{$offset}"],
             "topic": ["messaging.destination.name", "messaging.source.name", "messaging.destination"],
             "group": [
                 "messaging.consumer.group.name",
@@ -78,6 +78,8 @@ PRESETS: Final[dict[str, dict[str, dict[str, Any]]]] = {
             "received": "process start",
             "acknowledged": "process end",
             "failed": "process error",
+            "retried": "process retry",
+            "dead_lettered": "process failure",
         },
         # Spans are exported when they end, and in batches.
         "options": {"order": "time", "time_unit": "ns"},

@@ -34,7 +34,7 @@ Record = Mapping[str, Any]
 
 AT_ONCE: Final = 10_000
 """The most records of a document or a table that are in memory as dictionaries at once."""
-MOST_JOINED: Final = 200_000
+MOST_JOINED: Final = 16 * 2**20
 _NOTHING: Final[Record] = {}
 _DECODE: Final = msgspec.json.Decoder(dict[str, Any]).decode
 _ARRAY: Final = re.compile(r'\[\s*\{\s*(?:"|$)')
@@ -204,8 +204,9 @@ def from_texts(lines: Sequence[bytes], before: int = 0) -> RecordChunk:
 
 
 def joined_chunks(chunks: Iterable[RecordChunk]) -> Iterator[RecordChunk]:
-    """Yield the same records in chunks of about `MOST_JOINED`."""
+    """Yield the same records in chunks of about `MOST_JOINED` bytes."""
     whole = None
+    size = 0
     for some in chunks:
         if whole is None:
             whole = some
@@ -214,9 +215,11 @@ def joined_chunks(chunks: Iterable[RecordChunk]) -> Iterator[RecordChunk]:
                 getattr(whole, name).extend(getattr(some, name))
             whole.end = some.end
             whole.is_last = some.is_last
-        if len(whole.lines) >= MOST_JOINED:
+        size += sum(len(text or "") for text in some.texts)
+        if size >= MOST_JOINED or len(whole.lines) >= 10 * AT_ONCE:
             yield whole
             whole = None
+            size = 0
     if whole is not None:
         yield whole
 

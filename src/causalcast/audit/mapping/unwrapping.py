@@ -45,7 +45,7 @@ class Unwrapper:
         """Return the application's records. A chunk without envelopes is returned as it is."""
         if not self._parts and _KEYS.isdisjoint(set().union(*some.records)):
             return some
-        inner = RecordChunk(end=some.end, broken=some.broken, pages=some.pages)
+        inner = RecordChunk(end=some.end, broken=some.broken, is_last=some.is_last, pages=some.pages)
         for line, record, text in zip(some.lines, some.records, some.texts, strict=True):
             if entry := record.get(ENVELOPE) or entry_in(record):
                 if not isinstance(entry, CollectedEntry):  # a field of that name in the log

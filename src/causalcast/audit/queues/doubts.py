@@ -60,6 +60,8 @@ class Doubts:
         if promises_publisher and "published" not in seen and not (terms.checks_gaps or terms.has_record):
             yield f"no line shows a publishing: correct published in {table}, add the publisher's log, or remove it"
         needs_matches = terms.orders_by_time and "published" in seen and not (terms.checks_gaps or mapping.preset)
+        if mapping.preset == "opentelemetry" and "published" in seen:  # its field offset is seldom filled
+            needs_matches = not self.database.value("SELECT count(first_offset) FROM readers")
         for row in self.database.rows(f"""
             SELECT "group", sum(published + unpublished) AS owed, sum(not_judged) AS open, sum(lost) AS lost,
                 min(CASE WHEN unpublished > 0 THEN topic END) AS topic, sum(published) AS published,

@@ -55,6 +55,8 @@ class File(msgspec.Struct, frozen=True):
     """Whether the first line is only the `completion` of the file that was rotated before this one."""
     completion: bytes = b""
     """The rest of the last line, which a rotation moved to the start of the next file."""
+    is_indivisible: bool = False
+    """Whether the meaning of a line depends on its neighbours, so that one task must read all lines."""
 
     @property
     def size(self) -> int:
@@ -69,7 +71,8 @@ class File(msgspec.Struct, frozen=True):
     @property
     def appendable(self) -> bool:
         """Whether the file is plain lines in UTF-8, so that reading can begin at any line."""
-        return self.form == "lines" and self.utf8 and not (self.compression or self.headless or self.completion)
+        is_plain = self.form == "lines" and self.utf8 and not (self.compression or self.headless or self.completion)
+        return is_plain and not self.is_indivisible
 
 
 @dataclass(frozen=True, slots=True)

@@ -115,6 +115,10 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     across_topics: AcrossOption = None,
     wildcards: WildcardsOption = "auto",
     mapping: MappingOption = None,
+    guess: Annotated[
+        bool,
+        typer.Option("--guess", help="Audit logs in their own shape by a guessed mapping, and print that mapping."),
+    ] = False,
     topic: Annotated[
         str | None,
         typer.Option(metavar="URL", help="For a queue: kafka://HOST:PORT/TOPIC is the record of what was published."),
@@ -135,6 +139,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
 
     - `causalcast audit paris.jsonl london.jsonl --crashed london --out build/audit`
 
+    - `causalcast audit logs --guess`
+
     - `causalcast audit logs --mapping mapping.toml`
 
     - `causalcast audit worker-logs --mapping celery --engine local`
@@ -150,6 +156,8 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
         raise CommandError(
             f"--master: {master!r} is no Spark master; write local[N], spark://HOST:PORT, sc://HOST or yarn", 2
         )
+    if guess and mapping is not None:
+        raise CommandError("--guess takes the place of --mapping: give only one of them", 2)
     engine = engine or ("spark" if master else default_engine())
     if engine == "local":
         from causalcast.audit.engine.imports import spare_pandas  # noqa: PLC0415 - needs pyarrow
@@ -181,12 +189,13 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
                 members_throughout=members_throughout,
                 grace=grace,
                 across_topics=across_topics,
-                mapping=mapping,
+                mapping="guess" if guess else mapping,
                 topic=topic,
                 group=group,
                 kafka_options=kafka_options(kafka_option),
                 wildcards=wildcards,
                 progress=progress,
+                on_guess=_print_guess,
             )
     except AuditError as error:
         raise CommandError(str(error), error.exit_code, error.offer) from error
@@ -202,6 +211,11 @@ def audit(  # noqa: PLR0913, PLR0917 - the options of the command
     except BrokenPipeError:
         forget_stdout()
     raise typer.Exit(exit_status(result))
+
+
+def _print_guess(text: str) -> None:
+    heading = "The guessed mapping. To change it, save it and give it with --mapping FILE:"
+    stderr_console().print(f"{heading}\n\n{text}", markup=False, highlight=False, emoji=False, soft_wrap=True)
 
 
 def default_engine() -> Literal["spark", "local"]:

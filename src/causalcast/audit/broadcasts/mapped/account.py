@@ -98,6 +98,7 @@ class MappingAccount:
 
     def doubts(self) -> Iterator[str]:
         """Yield the reasons for which the logs can get no pass, whatever their events show."""
+        yield from self.mapping.doubts
         yield from missing_pages([(self.paths[file], page) for file, _, tally in self.spans for page in tally.pages])
         words = _total(tally.words for tally in self._tallies)
         ends = sum(number for word, number in words.items() if self.mapping.events[word] == "acknowledged")

@@ -36,8 +36,8 @@ _CONTAINER: Final = re.compile(rf"\[pod/(?P<pod>[^/\s]++)/[^\]\s]++\] ?|{_NO_LEV
 _STAMP: Final = re.compile(rf"({_TIME})(?: |$)")
 _BARE_STAMP: Final = re.compile(rf"({_SECOND}\.\d{{9}}{_ZONE})(?: |$)|({_TIME}) {_ANOTHER_START}")
 _CRI: Final = re.compile(rf"({_TIME}) (stdout|stderr) ([FP])(?: |$)")
-_LOGCLI: Final = re.compile(rf'({_TIME}) \{{((?:\w++="(?:[^"\\]|\\.)*+"(?:, )?)*+)\}} ++')
-_LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*+)"')
+_LOGCLI: Final = re.compile(rf'({_TIME}) \{{((?:\w++="(?:[^"\\]|\\.)*"(?:, )?)*)\}} ++')
+_LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 _SYSLOGS: Final = (
     re.compile(
         rf"(?:<\d+>)?(?P<time>(?:{'|'.join(MONTHS)}) [ \d]\d \d\d:\d\d:\d\d(?:\.\d+)?) "
@@ -46,7 +46,7 @@ _SYSLOGS: Final = (
     re.compile(rf"(?:<\d+>)?(?P<time>{_TIME}) {_HOST} {_PROGRAM}(?:\[(?P<pid>\d+)\]:(?: |$)|: {_ANOTHER_START})"),
     re.compile(
         r"(?:\d+ )?<\d+>1 (?P<time>\S++) (?P<host>\S++) (?P<program>\S++) (?P<pid>\S++) \S++ "
-        r'(?:-|(?:\[(?:[^\]"]|"(?:[^"\\]|\\.)*+")*+\])++)(?: \ufeff?|$)'
+        r'(?:-|(?:\[(?:[^\]"]|"(?:[^"\\]|\\.)*")*\])+)(?: \ufeff?|$)'
     ),
 )
 _ANY: Final = re.compile(

@@ -1,0 +1,306 @@
+"""Guesses a mapping file: a preset if one fits, and else the reading under which most ids have a sensible life."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import re
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, Final
+
+import pyarrow as pa
+
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.mapping import records
+from causalcast.audit.mapping.enrichment import Enricher
+from causalcast.audit.mapping.file import load_mapping, mapping_in
+from causalcast.audit.mapping.files import find_logs
+from causalcast.audit.mapping.guess.kinds import is_a_case_of, pattern_for, ways_to_sort
+from causalcast.audit.mapping.guess.lives import readings_of
+from causalcast.audit.mapping.guess.sample import MOST_RECORDS, first_of, first_records, sample_lines
+from causalcast.audit.mapping.guess.system import PLACE, add_sentence_fields, name_processes, system_of
+from causalcast.audit.mapping.patterns import EVENT, EVERY_LINE, TIME
+from causalcast.audit.mapping.presets import PRESETS
+from causalcast.audit.mapping.promise import QUEUE_EVENTS
+from causalcast.audit.mapping.spans import SENDER
+from causalcast.audit.reading import reader
+from causalcast.audit.reading.formats import TRACE_NAME
+from causalcast.audit.reading.values import FileRefused, field_named
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+    from pathlib import Path
+
+    from causalcast.audit.mapping.file import LogMapping
+    from causalcast.audit.mapping.guess.kinds import LineKind, Slot
+    from causalcast.audit.mapping.guess.lives import Reading
+    from causalcast.audit.mapping.guess.system import GuessedSystem
+    from causalcast.audit.mapping.records import RecordChunk
+    from causalcast.audit.reading.formats import File
+
+GUESS: Final = "guess"
+"""The name of the mapping that is guessed from the logs."""
+_LINES_FOR_A_PRESET: Final = 3000
+_LONGEST_SAMPLE: Final = 160
+_RIVAL: Final = 0.5
+"""The share of the best score from which on a reading of other lines raises a doubt."""
+_OF_BROADCAST: Final = {
+    "published": "broadcast",
+    "acknowledged": "deliver",
+    "subscribed": "subscribe",
+    "unsubscribed": "unsubscribe",
+}
+_HINTS: Final = {"delivery": 'or "at-least-once", "at-most-once"', "order": 'one of "none", "key", "partition"'}
+_OF_A_QUEUE: Final = """
+[options]
+tolerance = 1.0  # seconds by which the clocks of two processes may differ
+# grace = 60  # seconds within which a message must be handled; 0 if the logs hold a whole run"""
+_OF_A_BROADCAST: Final = """\
+across_topics = true  # a message is handled after its causes in other topics too
+# This mapping expects every process to handle every message. If consumers share the work, as on a queue,
+# rename broadcast to published and deliver to acknowledged, and remove [options]."""
+_TO_FILL_IN: Final = "TEXT FOR "
+_FORM: Final = """\
+[fields]
+process = "$file"
+
+[patterns]  # write the lines as your services log them, with {id} for the id of the message
+published = "TEXT FOR PUBLISHING {id}"
+acknowledged = "TEXT FOR HANDLING {id}"
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class MappingGuess:
+    """The text of a mapping file, which is empty for traces and for what is no log, and what is in doubt about it."""
+
+    text: str = ""
+    doubts: tuple[str, ...] = ()
+
+    def mapping(self, sources: str) -> LogMapping:
+        """Return the mapping for an audit, which gets no pass while there are doubts.
+
+        Raises:
+            InputUnusable: there is no guess, or that of a broadcast is in doubt. The message calls the logs `sources`.
+        """
+        mapping = (
+            None if not self.text or f'"{_TO_FILL_IN}' in self.text else mapping_in(self.text, "the guessed mapping")
+        )
+        if mapping is not None and (mapping.promise is not None or not self.doubts):
+            return replace(mapping, doubts=tuple(f"the guess is in doubt: {each}" for each in self.doubts))
+        reason = f"the guess is in doubt: {self.doubts[0]}" if self.doubts else "no lines seem to be about messages"
+        advice = "Complete this mapping, and give it with --mapping FILE:" if self.text else "A trace needs no --guess."
+        error = InputUnusable(f"{sources}: {reason}. {advice}")
+        error.offer = self.text
+        raise error
+
+
+def add_offer(error: InputUnusable, offer: str) -> None:
+    """Add a mapping file, if there is one, to a refusal."""
+    if offer:
+        advice = (
+            "Logs in their own shape need a mapping. Check this guess, then audit by it with --guess, "
+            "or save it and give it with --mapping FILE:"
+        )
+        reason = re.sub(r": no trace file in this folder .*", ": the files are not causalcast traces", str(error))
+        error.args = (f"{reason.rstrip('.')}. {advice}",)
+        error.offer = offer
+
+
+def guess_for(sources: Sequence[str], without: str | Path | None = None) -> MappingGuess:
+    """Guess from the logs in `sources`.
+
+    Raises:
+        InputUnusable: the sources cannot be listed, or have no log.
+    """
+    files = find_logs(None, sources, without).files
+    guess = _guess(list(first_records(files)))
+    has_plain_logs = any(not TRACE_NAME.fullmatch(file.path) for file in files)
+    return MappingGuess() if guess.text == _FORM and not has_plain_logs else guess
+
+
+def guess_for_rows(rows: Iterable[Any]) -> MappingGuess:
+    """Guess from records or an Arrow table. A column `value` is a line of a log."""
+    with contextlib.suppress(FileRefused):
+        if isinstance(rows, pa.Table):
+            rows = records.rows_of(rows.slice(0, MOST_RECORDS), rows.column_names)
+        first = list(map(reader.as_mapping, itertools.islice(rows, MOST_RECORDS)))
+        lines = [
+            row.get("value") if isinstance(row, dict) and (len(row) == 1 or "offset" in row) else None for row in first
+        ]
+        chunks: Iterable[RecordChunk] = records.from_rows(first)
+        if lines and all(isinstance(line, str | bytes) for line in lines):
+            chunks = [records.from_texts([line.encode() if isinstance(line, str) else line or b"" for line in lines])]
+        guess = _guess([("rows", first_of(chunks))])
+        return MappingGuess() if guess.text == _FORM else guess
+    return MappingGuess()
+
+
+def fitted_to_spans(mapping: LogMapping, files: Sequence[File]) -> LogMapping:
+    """Return a mapping of spans that goes by their attributes alone, if these match more messages than contexts do.
+
+    That is so where only consumers are traced, where no context travels with a message, or where one span sends many.
+    """
+    if SENDER not in mapping.fields["id"] or len(mapping.fields["id"]) == 1:
+        return mapping
+    ids = tuple(selector for selector in mapping.fields["id"] if selector != SENDER)
+    by_attributes = replace(mapping, fields=mapping.fields | {"id": ids})
+    sample = [some for _, some in first_records(files)]
+
+    def matches(candidate: LogMapping, *paths: str) -> tuple[int, int]:
+        sent: set[tuple[str, ...]] = set()
+        taken: set[tuple[str, ...]] = set()
+        for record in (record for some in sample for record in Enricher(candidate).enriched(some).records):
+            name = tuple(str(record.get(path)) for path in paths)
+            if record.get(paths[-1]) is not None:
+                (sent if record["$span"] == "send" else taken).add(name)
+        return len(sent & taken), 0 if sent else len(taken)
+
+    named = (("messaging.message.id",), ("messaging.message_id",), ("$partition", "$offset"))
+    matched, consumed_alone = max(matches(by_attributes, *paths) for paths in named)
+    by_context, has_no_sender = matches(mapping, SENDER)
+    return by_attributes if matched > by_context or (consumed_alone and has_no_sender) else mapping
+
+
+def _guess(chunks: Sequence[tuple[str, RecordChunk]]) -> MappingGuess:
+    if preset := _preset([some for _, some in chunks]):
+        return preset
+    sample = [line for path, some in chunks for line in sample_lines(path, some)]
+    paths = {path for line in sample for path in line.fields}
+    if not sample or {"origin", "counter", "seq"} <= set(map(field_named, paths)) or _has_spans(chunks):
+        return MappingGuess()
+    probes = add_sentence_fields(sample)
+    process = name_processes(sample)
+    readings = [each for way in ways_to_sort(sample) for each in readings_of(*way) if each.score]
+    if not readings:
+        return MappingGuess(_FORM)
+    best = max(readings, key=lambda each: each.score)
+    mapped = {line for _, line in best.lines(*QUEUE_EVENTS)}
+    for rival in (each for each in readings if each.score >= _RIVAL * best.score):
+        if mapped.isdisjoint(line for _, line in rival.lines(*QUEUE_EVENTS)):
+            label = rival.of("acknowledged")[0].kind.label
+            best.doubts.append(f"the lines {label!r} seem to be about other messages: choose which are audited")
+            break
+    return _written(best, system_of(best), process, probes)
+
+
+def _has_spans(chunks: Sequence[tuple[str, RecordChunk]]) -> bool:
+    return any("resourceSpans" in record for _, some in chunks for record in some.records)
+
+
+def _preset(chunks: Sequence[RecordChunk]) -> MappingGuess | None:
+    """Return the preset that knows the most lines, with one line for each of its events."""
+    most = _LINES_FOR_A_PRESET // max(len(chunks), 1) + 100
+    best: list[tuple[str, str]] = []
+    chosen = None
+    for name in PRESETS:
+        mapping = load_mapping({"preset": name})
+        found = []
+        for some in chunks:
+            first = replace(some, records=some.records[:most], lines=some.lines[:most], texts=some.texts[:most])
+            enriched = Enricher(mapping).enriched(first)
+            for index, record in enumerate(enriched.records):
+                if word := mapping.word_for(record.get(EVENT) or record.get("$span") or ""):
+                    found.append((mapping.events[word], record.get("$span") or enriched.text(index)))
+        is_telling = name != "rq" or "acknowledged" in dict(found)  # its start of a job looks like many a line
+        if is_telling and len(found) > len(best):
+            best = found
+            chosen = name
+    if chosen is None:
+        return None
+    examples = dict(reversed(best))
+    comments = (f"# {event}: {_comment(examples[event])}\n" for event in QUEUE_EVENTS if event in examples)
+    return MappingGuess(f'preset = "{chosen}"\n{"".join(comments)}')
+
+
+def _written(
+    reading: Reading,
+    system: GuessedSystem,
+    process: list[str],
+    probes: dict[str, list[str]],
+) -> MappingGuess:
+    """Return a reading as a mapping file. `probes` has the patterns that give fields to sentences."""
+    doubts = [*reading.doubts, *system.doubts]
+    events = list(_events(reading, is_broadcast=system.promise is None))
+    fields = {"process": process, "event": [reading.event_field] if reading.event_field else []}
+    fields |= {"id": _id_selectors(reading, system), **system.fields}
+    if reading.event_field is None and fields["time"] == [TIME]:
+        del fields["time"]
+    lines = ["[fields]", *(f"{name} = {_toml(selectors)}" for name, selectors in fields.items() if selectors)]
+    used = {path for selectors in fields.values() for path in selectors}
+    paths = dict.fromkeys(path for _, line in reading.lines(*QUEUE_EVENTS) for path in line.fields)
+    if others := [path for path in paths if path not in {*used, *probes, PLACE}]:
+        lines.append(f"# other fields: {_toml(others[:12])}")
+    lines += ["", "[events]" if reading.event_field else "[patterns]"]
+    for event, kinds in events:
+        rest = [kind for kind in reading.kinds if not any(is_a_case_of(kind, own) for own in kinds)]
+        words = {kind: kind.word or pattern_for(kind, slot, rest) for kind, slot in kinds.items()}
+        doubts += [f"no pattern sets {kind.label!r} apart: write one for {event}" for kind in kinds if not words[kind]]
+        texts = list(dict.fromkeys(word or f"{_TO_FILL_IN}{event.upper()} {{id}}" for word in words.values()))
+        lines += [f"# {_comment(next(iter(kinds)).lines[0].shown)}", f"{event} = {_toml(texts)}"]
+    named = {kind for _, kinds in events for kind in kinds}
+    if unmapped := [kind.label[:60] for kind in reading.kinds if kind not in named and kind.label]:
+        lines.append(f"# other lines: {_toml(unmapped[:6])}")
+    # A pattern fills every field that it names, so one that names a field which was rejected is left out.
+    rejected = {text for name in probes.keys() & fields.keys() if name not in used for text in probes[name]}
+    if every_line := list(
+        dict.fromkeys(t for name in probes if name in used for t in probes[name] if t not in rejected)
+    ):
+        lines += [*(["", "[patterns]"] if reading.event_field else []), f"{EVERY_LINE} = {_toml(every_line)}"]
+    lines += _promises(system)
+    head = "".join(f"# IN DOUBT: {_comment(doubt, 2 * _LONGEST_SAMPLE)}\n" for doubt in doubts)
+    return MappingGuess(head + "\n".join(lines) + "\n", tuple(doubts))
+
+
+def _events(reading: Reading, *, is_broadcast: bool) -> Iterator[tuple[str, dict[LineKind, Slot | None]]]:
+    """Yield each event that the mapping names, with its kinds and the slots of their ids."""
+    stepping = {step.kind for step in reading.steps if step.event}
+    for event in _OF_BROADCAST if is_broadcast else QUEUE_EVENTS:
+        kinds: dict[LineKind, Slot | None] = {step.kind: step.slot for step in reading.of(event)}
+        if event.endswith("subscribed") and reading.event_field:
+            kinds = {kind: None for kind in reading.kinds if kind.verb == event and kind not in stepping}
+        if kinds:
+            yield _OF_BROADCAST[event] if is_broadcast else event, kinds
+
+
+def _id_selectors(reading: Reading, system: GuessedSystem) -> list[str]:
+    """Return the selectors of the id, in an order in which each kind of line finds its own first."""
+    steps = [step for step in reading.steps if step.event]
+    paths = list(dict.fromkeys(step.slot if isinstance(step.slot, str) else "id" for step in steps))
+    if paths == ["id"] and all(isinstance(step.slot, int) for step in steps):
+        return []
+    paths.sort(key=lambda path: sum(step.slot != path and path in step.kind.lines[0].fields for step in steps))
+    place = "/".join(f"{{{path}}}" for name in ("partition", "offset") for path in system.fields.get(name, ())[:1])
+    return [place or PLACE if path == PLACE else path for path in paths]
+
+
+def _promises(system: GuessedSystem) -> Iterator[str]:
+    if system.promise is not None:
+        yield "\n[promise]  # say what your queue promises"
+        for key, value in system.promise.items():
+            yield f"{key} = {_toml(value)}" + (f"  # {_HINTS[key]}" if key in _HINTS else "")
+        yield _OF_A_QUEUE
+        return
+    yield "\n[options]  # keep what your system promises"
+    if system.grace is None:
+        yield "members_throughout = true  # all ran and subscribed from start to end; else: grace = SECONDS"
+        yield "# window = true  # the logs are cut at both ends; needs grace"
+    else:
+        yield f"window = true  # the logs are cut at both ends\ngrace = {system.grace}  # seconds under way, at most"
+    yield _OF_A_BROADCAST
+
+
+def _comment(line: str, longest: int = _LONGEST_SAMPLE) -> str:
+    printable = "".join(each if each.isprintable() else " " for each in records.without_colours(line)[: longest + 1])
+    return printable.strip() if len(printable) <= longest else f"{printable[: longest - 3]}..."
+
+
+def _toml(value: str | Sequence[str] | dict[str, Any]) -> str:
+    if isinstance(value, dict):
+        return f"{{ {', '.join(f'{_toml(key)} = {_toml(each)}' for key, each in value.items())} }}"
+    if not isinstance(value, str):
+        return _toml(value[0]) if len(value) == 1 else f"[{', '.join(map(_toml, value))}]"
+    if "\\" in value and "'" not in value and value.isprintable():
+        return f"'{value}'"
+    return json.dumps(value.encode(errors="replace").decode(), ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -1,0 +1,162 @@
+"""The first lines of logs, unwrapped, with each value as text under its dotted path."""
+
+from __future__ import annotations
+
+import contextlib
+import csv
+import itertools
+import re
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from causalcast.audit.errors import InputUnusable
+from causalcast.audit.mapping import records
+from causalcast.audit.mapping.envelopes.entry import ENVELOPE
+from causalcast.audit.mapping.extraction import Extractor
+from causalcast.audit.mapping.file import FILE, load_mapping
+from causalcast.audit.mapping.files import records_in
+from causalcast.audit.mapping.guess.words import named_like
+from causalcast.audit.mapping.patterns import TIME, TIMESTAMP
+from causalcast.audit.mapping.times import time_of
+from causalcast.audit.mapping.unwrapping import Unwrapper
+from causalcast.audit.reading import reader
+from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, SEPARATORS, CsvHeader
+from causalcast.audit.reading.formats import head_of
+from causalcast.audit.reading.quarantine import Facts
+from causalcast.audit.reading.values import FileRefused
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from causalcast.audit.mapping.records import Record, RecordChunk
+    from causalcast.audit.reading.formats import File
+
+MOST_FILES: Final = 200
+MOST_RECORDS: Final = 20_000
+"""The most records that are looked at, in all files together."""
+_MOST_PATHS: Final = 200
+"""Values that are looked at in one record."""
+_LONGEST_TITLE: Final = 6
+"""The most words of a column's title."""
+_ANY_LOG: Final = load_mapping({"fields": {"process": FILE}, "patterns": {"acknowledged": "{id} has no such line"}})
+"""A mapping that reads all columns of a table, and names a process as `$file` does."""
+
+
+@dataclass(slots=True, eq=False)
+class SampleLine:
+    """One record of the sample."""
+
+    origin: str
+    """The process as `$file` names it."""
+    text: str
+    """What patterns would see; empty for a row of a table."""
+    shown: str
+    fields: dict[str, str]
+    time_path: str | None
+    time: int
+    """Nanoseconds since 1970, or 0."""
+    place: int = 0
+    """A number that orders the lines of one file from the oldest on."""
+    topic: str = ""
+    """What may be the topic. Several topics may have the same ids."""
+    process: str = ""
+    """The process under the guessed mapping."""
+
+
+def first_records(files: Sequence[File]) -> Iterator[tuple[str, RecordChunk]]:
+    """Yield the path and the first unwrapped records of some of the files. A file that cannot be read is left out."""
+    files = files[:: len(files) // MOST_FILES + 1]
+    for file in files:
+        with contextlib.suppress(InputUnusable, FileRefused):
+            yield file.path, first_of(_chunks(file), MOST_RECORDS // len(files))
+
+
+def first_of(chunks: Iterable[RecordChunk], most: int = MOST_RECORDS) -> RecordChunk:
+    """Return the first unwrapped records of some chunks."""
+    first = records.RecordChunk()
+    for some in map(Unwrapper().unwrapped, chunks):
+        for row in itertools.islice(zip(some.lines, some.records, some.texts, strict=True), most - len(first.lines)):
+            first.add(*row)
+        if len(first.lines) == most:
+            break
+    return first
+
+
+def sample_lines(path: str, some: RecordChunk) -> list[SampleLine]:
+    """Return the unwrapped records of one file as lines of the sample."""
+    extractor = Extractor(_ANY_LOG, path)
+    lines = []
+    for index, (record, written) in enumerate(zip(some.records, some.texts, strict=True)):
+        entry = record.get(ENVELOPE)
+        text = "" if isinstance(written, _Row) else records.without_colours(records.searched_text(record, written))
+        fields = _flat(record)
+        time_path, time = _time_in(fields, text)
+        if not time and entry is not None and entry.time is not None:
+            time_path = TIME
+            time = time_of(entry.time) or 0
+        lines.append(SampleLine(extractor.origin_of(entry), text, some.text(index), fields, time_path, time))
+    times = [line.time for line in lines if line.time]
+    balance = sum((later > earlier) - (later < earlier) for earlier, later in itertools.pairwise(times))
+    for place, line in enumerate(lines[::-1] if balance < 0 else lines):
+        line.place = place
+    return lines
+
+
+class _Row(str):
+    """The text of a row of an application's own CSV file, which no pattern should be made for."""
+
+    __slots__ = ()
+
+
+def _chunks(file: File) -> Iterator[RecordChunk]:
+    span = reader.FileSpan(file, 0, file.size if file.appendable else -1)
+    top = []
+    if file.form in ("lines", "csv"):
+        top = list(itertools.islice(records.lines_of([head_of(file.path, file.compression)]), MOST_TITLE_LINES))
+    if (header := _header(top)) is None:
+        yield from records_in(span, _ANY_LOG)
+        return
+    below = itertools.islice(records.lines_of(reader.text_of(span, Facts())), header.line, None)
+    for some in records.from_csv((line.encode() for line in below), _ANY_LOG, header):
+        some.texts = [_Row(text) for text in some.texts]
+        yield some
+
+
+def _header(lines: Sequence[str]) -> CsvHeader | None:
+    """Return the first of the lines with the most cells that could be titles, unless most lines are records."""
+    if export := records.header_in(lines, _ANY_LOG):
+        return export
+    headers = []
+    for (number, line), separator in itertools.product(enumerate(lines, start=1), SEPARATORS):
+        with contextlib.suppress(csv.Error):
+            cells = [cell.strip() for cell in next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])]
+            is_sentence = any(cell.count(" ") >= _LONGEST_TITLE for cell in cells)
+            if not is_sentence and all(re.fullmatch(r"([@_]?[^\W\d][\w .:/-]{0,60})?", cell) for cell in cells):
+                headers.append(CsvHeader(number, separator, cells))
+    best = max(headers, key=lambda header: sum(map(bool, header.titles)), default=None)
+    if best is None or sum(map(bool, best.titles)) < 2:
+        return None
+    return best if 2 * sum(best.separator in line for line in lines[best.line :]) > len(lines) - best.line else None
+
+
+def _flat(record: Record) -> dict[str, str]:
+    flat = {}
+    waiting = [(str(key), value) for key, value in record.items() if key != ENVELOPE]
+    for path, value in itertools.islice(waiting, _MOST_PATHS):
+        if isinstance(value, dict | list) or (isinstance(value, str) and ("=" in value or "{" in value)):
+            waiting += [(f"{path}.{key}", each) for key, each in records.opened(value).items()]
+        if not isinstance(value, list | dict | bool | None) and (text := str(value).strip()):
+            flat[path] = text
+    return flat
+
+
+def _time_in(fields: dict[str, str], text: str) -> tuple[str | None, int]:
+    """Return the selector of a line's time, and the time. One without a date is 0, which leaves it to the envelope."""
+    for path in named_like(fields, "time"):
+        if time := time_of(fields[path]):
+            return path, time
+    for path, value in fields.items():
+        if TIMESTAMP.fullmatch(value) and (time := time_of(value)):
+            return path, time
+    found = TIMESTAMP.search(text)
+    return (TIME, time_of(found[0]) or time_of(f"1970-01-02 {found[0]}") or 0) if found else (None, 0)

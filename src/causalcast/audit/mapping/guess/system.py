@@ -1,0 +1,288 @@
+"""Tells from the best reading of a sample what wrote the logs: a queue, a pipeline or a broadcast, and its fields."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final
+
+from causalcast.audit.mapping.file import FILE, SERVICE
+from causalcast.audit.mapping.guess.lives import ENDINGS
+from causalcast.audit.mapping.guess.words import named_like
+from causalcast.audit.mapping.patterns import compile_pattern, service_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from causalcast.audit.mapping.guess.lives import Reading
+    from causalcast.audit.mapping.guess.sample import SampleLine
+
+_Lines = list[tuple[str, "SampleLine"]]
+
+_PROBES: Final = tuple(
+    compile_pattern(text, "")
+    for text in (
+        r"\b(?P<topic>[\w.-]+)-(?P<partition>\d+)@(?P<offset>\d+)",
+        r"\b[Pp]artition:? +\[?(?P<partition>\d+)\b",
+        r"\b[Oo]ffset:? +(?P<offset>\d+)\b",
+        r"\b(?:topic|queue):? +['\[]?(?P<topic>[A-Za-z][\w.-]*\w)",
+        r"\bgroup:? +['\[]?(?P<group>[A-Za-z][\w.-]*\w)",
+        r"\b(?:to|from|on) (?P<channel>[A-Za-z][\w.-]*\w)",
+    )
+)
+"""Patterns for the fields that sentences name. What one finds is added to a line's fields."""
+_BRACKETS: Final = compile_pattern(r"\[(?P<process>[A-Za-z][\w.-]*)\]", "")
+PLACE: Final = "{partition}/{offset}"
+"""The pseudo-field with both, which names a message where no id does."""
+_MOST: Final = 0.8
+_SOME: Final = 0.2
+"""The shares of messages from which on something is the rule, and below which it is an exception."""
+_FEW_INVERSIONS: Final = 0.1
+"""The share of neighbours out of order up to which a queue is taken to promise an order."""
+_SIDE_TOPIC: Final = re.compile(r"[-._](retry|dlt|dlq)", re.IGNORECASE)
+
+
+@dataclass
+class GuessedSystem:
+    """The tables of a mapping beside its events."""
+
+    fields: dict[str, list[str]]
+    promise: dict[str, Any] | None = None
+    """`None` for a broadcast."""
+    grace: int | None = None
+    """For a broadcast whose logs are cut, the seconds that a message may be under way."""
+    doubts: list[str] = field(default_factory=list)
+
+
+def add_sentence_fields(sample: Sequence[SampleLine]) -> dict[str, list[str]]:
+    """Add the fields that sentences name to their lines. Return, for each such field, the patterns that found it."""
+    used: dict[str, dict[str, None]] = {}
+    has_one_origin = len({line.origin for line in sample}) == 1
+    for line in sample:
+        is_nameless = has_one_origin and not named_like(line.fields, "process")
+        for probe in (*_PROBES, _BRACKETS) if is_nameless else _PROBES:
+            for name, value in (probe.fields_in(line.text) or {}).items():
+                if name not in line.fields:
+                    line.fields[name] = value
+                    used.setdefault(name, {})[probe.text] = None
+        place = [line.fields[path] for name in ("partition", "offset") for path in named_like(line.fields, name)[:1]]
+        if len(place) == 2:
+            line.fields[PLACE] = "/".join(place)
+        line.topic = _first(line, named_like(line.fields, "topic")) or ""
+    return {name: list(texts) for name, texts in used.items()}
+
+
+def name_processes(sample: Sequence[SampleLine]) -> list[str]:
+    """Give each line its process, and return the selectors: a field, unless files or envelopes tell more."""
+    values: dict[str, set[str]] = {}
+    for line in sample:
+        for path in named_like(line.fields, "process"):
+            values.setdefault(path, set()).add(line.fields[path])
+    usable = [path for path in named_like(values, "process") if len(values[path]) <= max(10, len(sample) // 4)]
+    paths = _covering(sorted(usable, key=lambda path: len(values[path]) < 2), sample)
+    pairs = {(line.origin, _first(line, paths)) for line in sample if _first(line, paths)}
+    origins = {origin for origin, _ in pairs}
+    if len(pairs) == len(origins) > len({name for _, name in pairs}):
+        paths = []
+    for line in sample:
+        line.process = _first(line, paths) or line.origin
+    return paths if paths and all(_first(line, paths) for line in sample if line.fields) else [*paths, FILE]
+
+
+def system_of(reading: Reading) -> GuessedSystem:
+    """Return the fields beside process, event and id, and what the system seems to promise."""
+    sent = reading.lines("published")
+    handled = reading.lines("acknowledged")
+    consumed = [line for _, line in reading.lines("received", "failed", "retried", *ENDINGS)]
+    subscribing = [line for kind in reading.kinds if kind.verb in ("subscribed", "unsubscribed") for line in kind.lines]
+    events = [*consumed, *(line for _, line in sent)]
+    ids = {step.slot for step in reading.steps if step.event}
+    paths = [
+        path for path in dict.fromkeys(p for line in (*events, *subscribing) for p in line.fields) if path != PLACE
+    ]
+    fields = {
+        "topic": _topic(named_like([path for path in paths if path not in ids], "topic"), reading, subscribing),
+        "time": list(dict.fromkeys(line.time_path for line in events if line.time_path)),
+        "group": _covering(named_like(paths, "group"), consumed),
+        "key": _covering(named_like([path for path in paths if path not in ids], "key"), events),
+        **{name: _covering(_numeric(named_like(paths, name), events), events) for name in ("partition", "offset")},
+    }
+    system = GuessedSystem(fields)
+    if sent and not (fields["group"] or fields["offset"]) and _is_broadcast(reading, fields["topic"]):
+        system.fields = {name: fields[name] for name in ("topic", "time")}
+        system.grace = _grace_of_window(sent, handled)
+        return system
+    _add_groups(system, handled, named_like(paths, "service"))
+    system.promise = {"delivery": "exactly-once", "order": _order(reading, fields)}
+    _add_routes(system, sent, handled)
+    _check_offsets(system, handled, has_publisher=bool(sent))
+    return system
+
+
+def _first(line: SampleLine, paths: Iterable[str]) -> str | None:
+    if SERVICE in paths:
+        return service_of(line.process)
+    return next((line.fields[path] for path in paths if path in line.fields), None)
+
+
+def _covering(paths: Iterable[str], lines: Sequence[SampleLine]) -> list[str]:
+    """Return the paths that cover some lines: each occurs in a line that has none of the earlier paths."""
+    chosen = []
+    for path in paths:
+        if len(rest := [line for line in lines if path not in line.fields]) < len(lines):
+            chosen.append(path)
+        lines = rest
+    return chosen
+
+
+def _numeric(paths: Iterable[str], lines: Sequence[SampleLine]) -> list[str]:
+    return [path for path in paths if all(line.fields.get(path, "0").lstrip("-").isdecimal() for line in lines)]
+
+
+def _topic(named: Sequence[str], reading: Reading, subscribing: Sequence[SampleLine]) -> list[str]:
+    """Return the fields of the topic, unless a publisher's and a consumer's differ, as exchange and queue do."""
+    sent = reading.lines("published")
+    got = reading.lines("received", "acknowledged")
+    lines = [line for _, line in (*sent, *got)]
+    # What follows a mere preposition counts only if it is the same on both sides, or tells messages apart.
+    for candidates in ([path for path in named if path != "channel" or len(named) == 1], named):
+        paths = _covering(candidates, [*lines, *subscribing])
+        published = {(message, topic) for message, line in sent if (topic := _first(line, paths))}
+        ids = {message for message, _ in published}
+        taken = {(message, topic) for message, line in got if message in ids and (topic := _first(line, paths))}
+        if taken and len({message for message, _ in taken & published}) >= _MOST * len({each for each, _ in taken}):
+            return paths
+        is_preposition = any(" " + line.fields.get("channel", "\0") in line.text for line in lines)
+        if not taken and paths and (not is_preposition or _tells_apart(paths, got)):
+            return paths
+    return []
+
+
+def _tells_apart(paths: Sequence[str], lines: _Lines) -> bool:
+    """Return whether many messages that differ in a field have one id, or one partition and offset."""
+    values: dict[str, set[str | None]] = {}
+    for message, line in lines:
+        values.setdefault(line.fields.get(PLACE, message), set()).add(_first(line, paths))
+    return sum(len(some) > 1 for some in values.values()) > _SOME * len(values)
+
+
+def _is_broadcast(reading: Reading, topic: Sequence[str]) -> bool:
+    """Return whether each process gets each message, and does the same with it."""
+    publishers: dict[str, set[str]] = {}
+    for message, line in reading.lines("published"):
+        publishers.setdefault(message, set()).add(line.process)
+    handlers: dict[tuple[str, str | None], set[str]] = {}
+    for message, line in reading.lines("acknowledged"):
+        handlers.setdefault((message, _first(line, topic)), set()).add(line.process)
+    is_handed_on = sum(len(some) > 1 for some in publishers.values()) > _SOME * len(publishers)
+    ends = reading.of("acknowledged")
+    is_alike = len(ends) == 1 or len({step.kind.verb or step.kind.label for step in ends}) == 1
+    if is_handed_on or not is_alike:
+        return False
+    everyone = set().union(*handlers.values())
+    if len(everyone) == 2 and everyone == set().union(*publishers.values()):  # two peers get each other's messages
+        return not any(some & publishers.get(message, set()) for (message, _), some in handlers.items())
+    pods = Counter(map(service_of, everyone))
+    taken = Counter(each for some in handlers.values() for each in Counter(map(service_of, some)).items())
+    shares_work = any(2 * taken[service, 1] > len(handlers) for service, number in pods.items() if number > 2) or any(
+        taken[service, 1] > _MOST * len(handlers) for service, number in pods.items() if number == 2
+    )
+    return not shares_work and 2 * sum(len(some) > 1 for some in handlers.values()) > len(handlers)
+
+
+def _grace_of_window(sent: _Lines, handled: _Lines) -> int | None:
+    """Return twice the longest lag in seconds, if the logs begin with messages that were published before."""
+    born = {message: line.time for message, line in sent}
+    first = min(handled, key=lambda each: each[1].time)
+    if first[0] in born or not first[1].time:
+        return None
+    return 2 * max((line.time - born[message] for message, line in handled if message in born), default=0) // 10**9 + 1
+
+
+def _add_groups(system: GuessedSystem, handled: _Lines, named_services: Sequence[str]) -> None:
+    """Take each service for a group, if several services handle one message."""
+    fields = system.fields
+    if fields["group"]:
+        return
+    selectors = [path for path in named_services if all(path in line.fields for _, line in handled)][:1]
+    for candidate in filter(None, (selectors, [SERVICE])):
+        services = Counter(message for message, _ in {(message, _first(line, candidate)) for message, line in handled})
+        shared = sum(number > 1 for number in services.values())
+        if shared > max(2, _SOME * len(services)):
+            fields["group"] = candidate
+            if shared < _MOST * len(services) and not fields["topic"]:
+                system.doubts.append("only some messages go to several services: name the topic, or remove the group")
+            return
+
+
+def _order(reading: Reading, fields: dict[str, list[str]]) -> str:
+    """Return the order that nearly all messages keep. A queue that retries later keeps none."""
+    if reading.of("retried", "failed"):
+        return "none"
+    facts: dict[tuple[str, str | None], dict[str, str]] = {}
+    for message, line in reading.lines("published", "received", "acknowledged"):
+        known = {name: value for name in ("key", "partition", "offset") if (value := _first(line, fields[name]))}
+        for key in ((message, None), (message, _first(line, fields["topic"]))):
+            facts[key] = facts.get(key, {}) | known
+    born = {message: (line.time, line.place) for message, line in reading.lines("published")}
+    for lane in ("partition", "key"):
+        handlings: dict[tuple[str | None, ...], dict[str, tuple[int, int]]] = {}
+        for message, line in sorted(reading.lines("acknowledged"), key=lambda each: (each[1].time, each[1].place)):
+            known = facts[message, _first(line, fields["topic"])]
+            rank = (int(known["offset"]), 0) if "offset" in known else born.get(message)
+            if lane in known and rank and (lane == "key" or "offset" in known):
+                where = (known[lane], _first(line, fields["group"]), _first(line, fields["topic"]))
+                handlings.setdefault(where, {}).setdefault(message, rank)
+        pairs = [pair for ranks in handlings.values() for pair in itertools.pairwise(ranks.values())]
+        is_telling = 2 * len(pairs) > len(reading.lines("acknowledged"))
+        if is_telling and sum(earlier > later for earlier, later in pairs) <= _FEW_INVERSIONS * len(pairs):
+            return lane
+    return "none"
+
+
+def _add_routes(system: GuessedSystem, sent: _Lines, handled: _Lines) -> None:
+    """Add the hops of a pipeline: a group publishes what it handles on one topic to another."""
+    topic = system.fields["topic"]
+    group = system.fields["group"]
+    onward: dict[tuple[str, str], set[str]] = {}
+    for message, line in sent:
+        if (target := _first(line, topic)) and not _SIDE_TOPIC.search(target):
+            onward.setdefault((message, line.process), set()).add(target)
+    taken = Counter[tuple[str, str | None]]()
+    passed = Counter[tuple[str, str | None, str]]()
+    for message, line in handled:
+        if source := _first(line, topic):
+            taken[source, _first(line, group)] += 1
+            targets = onward.get((message, line.process), set()) - {source}
+            passed.update((source, _first(line, group), target) for target in sorted(targets))
+    assert system.promise is not None
+    for (source, name, target), number in passed.items():
+        if number >= _MOST * taken[source, name] and name is not None:
+            system.promise.setdefault("routes", {}).setdefault(source, {}).setdefault(name, []).append(target)
+        elif number >= _SOME * taken[source, name]:
+            system.doubts.append(
+                f"{number:,} of {taken[source, name]:,} messages on {source} go on to {target}: "
+                "if all must, add this hop to routes in [promise]"
+            )
+
+
+def _check_offsets(system: GuessedSystem, handled: _Lines, *, has_publisher: bool) -> None:
+    """Leave out offsets that repeat for want of a partition, and notice gaps that are too regular to be losses."""
+    fields = system.fields
+    lanes: dict[tuple[str | None, ...], dict[int, str]] = {}
+    clashes = 0
+    for message, line in handled:
+        if offset := _first(line, fields["offset"]):
+            lane = lanes.setdefault((_first(line, fields["topic"]), _first(line, fields["partition"])), {})
+            clashes += lane.setdefault(int(offset), message) != message
+    assert system.promise is not None
+    steps = [later - earlier for lane in lanes.values() for earlier, later in itertools.pairwise(sorted(lane))]
+    if clashes > _SOME * len(handled):
+        fields["offset"] = []
+        system.promise["order"] = "none"
+    elif sum(step > 1 for step in steps) > max(2, _SOME * len(steps)):
+        system.promise["offsets"] = "sparse"
+        if not has_publisher:
+            system.doubts.append('many offsets are skipped, as transactions do: if not, set offsets = "consecutive"')

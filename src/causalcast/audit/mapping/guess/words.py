@@ -1,0 +1,64 @@
+"""What the words of logs usually mean. These are only hints: the order of an id's lines can overrule them."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+_VERBS: Final = {
+    "dead_lettered": r"dead.?letter\w*|dlq|dlt|g[ai]v(e|es|ing) up|exhausted",
+    "retried": r"retr(y|ying|ied)|re.?(queu|schedul)(e|ed|ing)|nack(ed|ing)?|back(ing)?.?off",
+    "aborted": r"abort(ed|ing)?|roll(ed|ing)? ?back",
+    "failed": r"fail(s|ed|ure)?|error|exception|unhandled|cannot|could not|unable|timed.?out|timeout",
+    "unsubscribed": r"unsub\w*",
+    "subscribed": r"sub|subscrib(e|ed|ing)",
+    "published": r"pub|publish(ed|ing)?|produc(e|ed|ing)|sen[dt]|sending|emit(ted|ting)?|broadcast\w*|(en)?queu(ed|ing)"
+    r"|enqueue",
+    "acknowledged": r"ack(ed)?|acknowledged?|done|handled|processed|succe(ss|eded|ssful)|completed?|finish(ed)?"
+    r"|commit(ted)?",
+    "received": r"recv|receiv(e|ed|ing)|handl(e|ing)|process(ing)?|consum(e|ed|ing)|got|deliver(ed|ing|y)?"
+    r"|start(ed|ing)?|begin|dequeued?|fetched|picked",
+}
+"""The verbs of each event. A text means the first event whose verb it contains."""
+_EXPRESSIONS: Final = {event: re.compile(rf"\b(?:{verbs})\b") for event, verbs in _VERBS.items()}
+_NAMES: Final = {
+    "event": r"event|action|op|operation|kind|type|msg|message|status|state|name",
+    "process": r"process|instance|pod|container|worker|consumer|node|service|svc|app|application|component"
+    r"|host|hostname",
+    "id": r"msg_?id|message_?id|event_?id|job_?id|task_?id|uuid|id|key|offset",
+    "topic": r"topic|subject|channel|routing_?key|queue|stream|destination",
+    "time": r"timestamp|time|ts|date|datetime|at",
+    "group": r"group",
+    "service": r"service|svc|app|application",
+    "key": r"(?<!routing_)key",
+    "partition": r"partition|shard",
+    "offset": r"offset",
+    "request": r"request|req|trace|span|session|thread|user",
+}
+"""Words in the name of a field, the most telling first. `request` has those of ids that are seldom a message's."""
+LEVELS: Final = frozenset({"TRACE", "DEBUG", "INFO", "NOTICE", "WARN", "WARNING", "ERROR", "CRITICAL", "FATAL"})
+
+
+@lru_cache(maxsize=4096)
+def event_meant_by(text: str) -> str | None:
+    """Return the event that a word or sentence seems to mean."""
+    spaced = re.sub(r"(?<=[a-z])(?=[A-Z])|_", " ", text).lower()
+    return next((event for event, verbs in _EXPRESSIONS.items() if verbs.search(spaced)), None)
+
+
+@lru_cache(maxsize=4096)
+def rank_of(path: str, field: str) -> int | None:
+    """Return how well a path's name fits a field, where 0 is best, or `None` if the name does not fit."""
+    words = re.sub(r"(?<=[a-z])(?=[A-Z])|\W", "_", path).lower()
+    hints = enumerate(_NAMES[field].split("|"))
+    return next((rank for rank, hint in hints if re.search(rf"(^|_){hint}(_?name|_?id)?$", words)), None)
+
+
+def named_like(paths: Iterable[str], field: str) -> list[str]:
+    """Return the paths whose names fit a field, the best first."""
+    ranks = {path: rank for path in paths if (rank := rank_of(path, field)) is not None}
+    return sorted(ranks, key=ranks.__getitem__)

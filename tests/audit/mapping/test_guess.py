@@ -1,0 +1,195 @@
+"""The guess gives the findings of the true mapping, or says what it doubts and gives no pass."""
+
+from __future__ import annotations
+
+import json
+import tomllib
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from benchmarks.log_envelopes import ENVELOPES, LoggedLine, plain, write_files
+from benchmarks.log_guesses import KNOWN_WORDINGS, outcome
+from benchmarks.queue_runs import simulate
+from causalcast.audit import InputUnusable
+from causalcast.audit.mapping.guess.offer import guess_for, guess_for_rows
+from causalcast.audit.mapping.patterns import service_of
+from tests.audit.internals import run_command
+from tests.audit.local import run_audit
+from tests.audit.mapping.applications import APPLICATIONS, START
+from tests.effort import examples
+
+
+def logs(folder, life, number: int = 40):
+    """Write the lines that `life` gives for each message, as a pod and a text, a tenth of a second apart."""
+    lines = [
+        LoggedLine(pod, START + n * 5000 + step * 100, text)
+        for n in range(number)
+        for step, (pod, text) in enumerate(life(n))
+    ]
+    return write_files(folder, plain([line._replace(text=f"{line.iso} {line.text}") for line in lines]))
+
+
+def guessed(folder):
+    texts = []
+    result = run_audit(folder, mapping="guess", on_guess=texts.append)
+    return result, tomllib.loads(texts[0])
+
+
+@pytest.mark.parametrize("wording", examples(gate=["spring", "pino"], full=KNOWN_WORDINGS))
+def test_a_simulated_loss_is_found_in_any_words(wording: str) -> None:
+    assert outcome(simulate(3, "burst"), KNOWN_WORDINGS[wording]) == "right"
+
+
+@pytest.mark.parametrize("envelope", examples(gate=["kibana csv"], full=ENVELOPES))
+@pytest.mark.parametrize("name", APPLICATIONS)
+def test_each_application_is_recognised_in_any_envelope(tmp_path, name: str, envelope: str) -> None:
+    log = APPLICATIONS[name].log
+
+    def meaning(folder) -> tuple:
+        tables = tomllib.loads(guess_for([str(folder)]).text)
+        return tables.get("preset"), {*tables.get("events", ()), *tables.get("patterns", ())}, tables.get("promise")
+
+    preset, events, _ = expected = meaning(write_files(tmp_path / "plain", plain(log)))
+
+    assert meaning(write_files(tmp_path / "wrapped", ENVELOPES[envelope](log))) == expected
+    assert preset == name or events in ({"published", "received", "acknowledged"}, {"broadcast", "deliver"})
+
+
+def test_a_key_is_taken_for_a_promise_of_order(tmp_path) -> None:
+    log, _, counts = APPLICATIONS["json"]
+
+    assert guessed(write_files(tmp_path, plain(log)))[0].counts == counts
+
+
+@pytest.mark.parametrize(
+    "line", ['{{"msg": "{verb}", "topic": "{topic}", "id": "o{n}"}}', "INFO {verb} order o{n} {way} {topic}"]
+)
+def test_a_pipeline_gets_its_routes_and_a_drop_between_hops_is_found(tmp_path, line: str) -> None:
+    def life(n):
+        steps = [("api", "published", "raw"), (f"enrich-{n % 2}", "processed", "raw")]
+        steps += [(f"enrich-{n % 2}", "published", "rich"), ("sink", "processed", "rich")] * (n != 20)
+        ways = {"published": "to", "processed": "from"}
+        return [(pod, line.format(verb=verb, topic=topic, n=n, way=ways[verb])) for pod, verb, topic in steps]
+
+    result, mapping = guessed(logs(tmp_path, life))
+
+    assert mapping["promise"]["routes"] == {"raw": {"enrich": "rich"}}
+    assert [(each.receiver, each.message) for each in result.lost] == [("sink", "o20")]
+
+
+def test_services_that_each_get_every_message_are_groups(tmp_path) -> None:
+    def life(n):
+        pods = [f"billing-7d9f8c6b5-{'xz'[n % 2]}2x4k", *([f"mail-{n % 3}"] * (n != 20))]
+        return [("api", f"Published order {n}"), *((pod, f"Handled order {n}") for pod in pods)]
+
+    result, _ = guessed(logs(tmp_path, life))
+
+    assert [(each.receiver, each.message) for each in result.lost] == [("mail", "20")]
+
+
+def test_replicas_that_each_get_every_message_are_a_broadcast_even_in_cut_logs(tmp_path) -> None:
+    def life(n):
+        sent = [("api", f"Published price {n}")] * (n > 0)
+        return [*sent, *((f"cache-{k}", f"Applied price {n}") for k in range(3) if (n, k) != (20, 1))]
+
+    result, mapping = guessed(logs(tmp_path, life))
+
+    assert mapping["patterns"].keys() == {"broadcast", "deliver"}
+    assert [(each.receiver, each.message) for each in result.lost] == [("cache-1", "20")]
+
+
+def test_a_clients_settings_and_other_numbers_are_no_events(tmp_path) -> None:
+    def life(n):
+        settings_ = "ConsumerConfig values:\n\tsend.buffer.bytes = 131072\n\treceive.buffer.bytes = 65536"
+        where = f"order o-{n} from partition 0 at offset {n}"
+        lines = [settings_] * (n == 0) + [f"Received {where}", f"Processed {where}"] * (n not in (20, 21))
+        return [("billing", text) for text in (*lines, f"Sent heartbeat {n * 7 % 40 + 100}")]
+
+    result, mapping = guessed(logs(tmp_path, life))
+
+    assert "published" not in mapping["patterns"]
+    assert result.counts == {"lost": 2}
+
+
+def test_topics_that_a_sentence_names_may_have_the_same_ids(tmp_path) -> None:
+    def life(n):
+        topics = ("orders", "refunds", "returns", "quotes")[: 3 if n == 20 else 4]
+        return [
+            ("w", f"{verb} a-{n} from {t} partition 0 offset {n}") for t in topics for verb in ("Billing", "Billed")
+        ]
+
+    result, _ = guessed(logs(tmp_path, life))
+
+    assert [(each.topic, each.message) for each in result.lost] == [("quotes", "0/20")]
+
+
+@pytest.mark.parametrize(
+    ("life", "doubt"),
+    [
+        (
+            lambda n: [("w", f"Got job {n}"), ("w", f"Job {n} {'shelved' if n == 9 else 'done'}")],
+            "end with 'Job shelved'",
+        ),
+        (lambda n: [("a", f"Tick x{n}"), ("b", f"Tock x{n}")], "may be a consumer's"),
+        (lambda n: [("w", f"Widget w{n} polished")], "nothing shows"),
+        (
+            lambda n: [("w", f"{verb} {what}{n}") for what in ("job j", "the mail m") for verb in ("Got", "Done")],
+            "other messages",
+        ),
+    ],
+)
+def test_a_guess_in_doubt_says_what_to_choose_and_gives_no_pass(tmp_path, life, doubt: str) -> None:
+    result, _ = guessed(logs(tmp_path, life))
+
+    assert result.verdict != "pass"
+    assert doubt in result.queue.doubts[0]
+
+
+def test_one_option_audits_by_the_guess_and_prints_it(tmp_path, capsys) -> None:
+    command = ["audit", str(write_files(tmp_path, plain(APPLICATIONS["text"].log))), "--engine", "local", "--guess"]
+
+    assert run_command([*command, "--json"]) == 1
+
+    printed = capsys.readouterr()
+    assert json.loads(printed.out)["counts"]["lost"] == 1
+    assert 'INFO Finished order o-0 for "a", in a café\nacknowledged = "Finished order {id}"' in printed.err
+    assert run_command([*command, "--mapping", "celery"]) == 2
+
+
+def test_logs_without_messages_are_refused_with_a_form(tmp_path) -> None:
+    with pytest.raises(InputUnusable, match=r"(?s)no lines seem to be about messages.*\[patterns\]"):
+        guessed(logs(tmp_path, lambda _: [("a", "INFO all is well")]))
+
+
+@pytest.mark.parametrize("name", ["billing-2", "billing2", "billing-7d9f8c6b5-x2x4z", "billing-bcdfg", "billing_a"])
+def test_replicas_share_their_service(name: str) -> None:
+    assert service_of(name) == "billing"
+
+
+PARTS = st.sampled_from(
+    [
+        "sent",
+        "done",
+        "got",
+        "failed",
+        "Job",
+        "{n}",
+        "x{n}",
+        "{k}",
+        *["{{", "}}", "*", "\\", "[", "]", "=", '"', "'", "(?<a>", "é"],
+    ]
+)
+
+
+@settings(max_examples=examples(gate=30, full=1500), deadline=None)
+@given(st.lists(st.lists(PARTS, max_size=6), min_size=1, max_size=4), st.sampled_from(["", " "]))
+def test_any_lines_give_a_mapping_that_loads_or_a_refusal(shapes: list[list[str]], space: str) -> None:
+    forms = [f"pod=p{at % 2} {space.join(shape)}" for at, shape in enumerate(shapes)]
+    lines = [form.format(n=n, k=n % 2) for n in range(12) for form in forms]
+
+    guess = guess_for_rows({"value": line} for line in lines)
+
+    if guess.text and not guess.doubts:
+        assert guess.mapping("lines").events
