@@ -124,7 +124,6 @@ markdown_extensions:
 hooks:
   - tools/scripts/api_reference.py
   - tools/scripts/option_reference.py
-  - tools/scripts/probe_reference.py
 
 plugins:
   - search

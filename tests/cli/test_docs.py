@@ -20,7 +20,6 @@ from causalcast.audit.mapping.file import FIELDS
 from causalcast.audit.mapping.presets import PRESETS
 from causalcast.audit.mapping.promise import QUEUE_EVENTS, QUEUE_FIELDS
 from causalcast.cli.app import app
-from causalcast.lab.metrics import PROBES
 from causalcast.protocols import STACKS
 from causalcast.testing import Cluster
 from causalcast.trace import EVENTS, TraceEvent
@@ -69,12 +68,6 @@ def test_the_built_page_of_options_has_the_help_of_every_option(monkeypatch: pyt
     helps = [each.help for command in commands().values() for each in command.params if each.help]
     assert len(helps) > 100
     assert [text for text in helps if " ".join(text.split()) not in built] == []
-
-
-def test_the_built_page_of_probes_has_the_meaning_of_every_metric(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.syspath_prepend(ROOT / "tools/scripts")
-    built = importlib.import_module("probe_reference").on_page_markdown(page("reference/probes.md"))
-    assert [each.name for probe in PROBES.values() for each in probe.metrics if f"| `{each.name}` |" not in built] == []
 
 
 def test_every_command_line_in_the_pages_has_only_options_that_exist() -> None:

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 import api_reference
 import option_reference
 import performance
-import probe_reference
 from causalcast.cli.research.lab import RESULTS
 from causalcast.cli.research.stacks import StackRow, stack_rows
 from causalcast.lab.experiment import current_names, load
+from causalcast.lab.metrics import PROBES
 from causalcast.lab.model.references import FORMULA, MEASUREMENT
 from causalcast.lab.sweeps import summary
 from causalcast.lab.verdicts.claims import claims
@@ -112,6 +112,16 @@ def fields(path: str, heading: str) -> str:
     return table((heading, "Type", "Meaning"), ((name, kind, meaning) for name, kind, _, meaning in rows))
 
 
+def probes() -> str:
+    """Each probe with its options and metrics."""
+    rows = []
+    for name, probe in PROBES.items():
+        taken = ", ".join(inspect.signature(probe).parameters)
+        for place, metric in enumerate(probe.metrics):
+            rows.append(("" if place else f"`{name}({taken})`", f"`{metric.name}`", metric.what))
+    return table(("Probe and options", "Metric", "Meaning"), rows)
+
+
 def account() -> Iterator[tuple[str, str]]:
     """The claims of the works, and the outcomes of the bundled results by work, each with the name of its mark."""
     experiments = {name: load(name) for name in current_names()}
@@ -150,7 +160,7 @@ def sections() -> Iterator[tuple[str, str, str]]:
     yield "audit/trace.md", "the fields", fields("trace.TraceEvent", "Field")
     yield "audit/mapping.md", "the options", fields("audit.mapping.file.MappingOptions", "Key")
     yield "reference/limits.md", "the limits", bounds()
-    yield "reference/probes.md", "the probes", probe_reference.index()
+    yield "reference/probes.md", "the probes", probes()
     yield from (("research/reproduction.md", *each) for each in account())
     yield from performance.sections()
 
