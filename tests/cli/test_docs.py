@@ -135,6 +135,17 @@ def test_every_link_between_pages_and_from_the_readme_leads_somewhere() -> None:
             assert not anchor or f'id="{anchor}"' in rendered(target), f"{source.name}: {file}#{anchor}"
 
 
+def test_no_link_of_the_built_site_leaves_the_manual(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(ROOT / "tools/scripts")
+    names = re.findall(r"- tools/scripts/(\w+)\.py", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"))
+    for path in (ROOT / "docs").rglob("*.md"):
+        text = path.read_text(encoding="utf-8")
+        for name in names:
+            text = importlib.import_module(name).on_page_markdown(text)
+        targets = [(path.parent / file).resolve() for file in re.findall(r"\]\((\.\./[^)#]+)", text)]
+        assert [each for each in targets if not each.is_relative_to(ROOT / "docs")] == [], path.name
+
+
 def test_every_test_named_for_a_situation_or_an_erratum_is_there() -> None:
     source = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "tests").rglob("test_*.py"))
     named = re.findall(r"`(test_\w+)`", page("../tests/README.md") + page("research/errata.md"))
