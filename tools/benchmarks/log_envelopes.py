@@ -224,6 +224,7 @@ ENVELOPES: Final[dict[str, Callable[[Log], Files]]] = {
     "syslog, RFC 5424": _lines("syslog", lambda e: f'<14>1 {e.iso} {e.pod} app 812 - [a b="c\\]"] {e.text}'),
     "cloudwatch": _document(cloudwatch),
     "cloudwatch, fluent bit": _document(lambda log: cloudwatch([_fluent_bit(line) for line in log]), None),
+    "aws logs tail": _lines("all.log", lambda e: f"{e.iso[:-1]}000+00:00 ecs/app/{e.pod} {e.text}"),
     "cloudwatch csv": _table(lambda e: {"timestamp": e.millis, "message": e.text, "logStreamName": e.pod}),
     "insights": _document(insights),
     "insights csv": _table(_insights_row),

@@ -18,8 +18,11 @@ from benchmarks import log_envelopes
 from benchmarks.log_envelopes import ENVELOPES, plain, write_files
 from causalcast.audit import InputUnusable, pipeline
 from causalcast.audit.broadcasts.live import follow
+from causalcast.audit.engine.spark import running
 from causalcast.audit.mapping import unwrapping
 from causalcast.audit.mapping.file import load_mapping
+from causalcast.audit.mapping.files import find_logs
+from causalcast.audit.queues import reading
 from causalcast.audit.reading import archives, reader
 from tests.audit.local import run_audit
 from tests.audit.mapping.applications import APPLICATIONS
@@ -57,13 +60,31 @@ def test_an_envelope_changes_no_finding(tmp_path, expected, application: str, en
 
 
 @pytest.mark.usefixtures("spark")
-@pytest.mark.parametrize(("application", "envelope"), random.Random(0).sample(PAIRS, examples(gate=3, full=len(PAIRS))))
+@pytest.mark.parametrize(("application", "envelope"), random.Random(0).sample(PAIRS, examples(gate=2, full=len(PAIRS))))
 def test_an_envelope_changes_no_finding_on_spark(tmp_path, expected, application: str, envelope: str) -> None:
     log, mapping, _ = APPLICATIONS[application]
 
     result = pipeline.run_audit(write_files(tmp_path, ENVELOPES[envelope](log)), mapping=mapping, engine="spark")
 
     assert essence(result) == expected[application]
+
+
+@pytest.mark.parametrize("application", examples(gate=["json"], full=sorted(APPLICATIONS.keys() - {"broadcast"})))
+def test_the_executors_read_every_envelope_as_the_driver_does(spark, tmp_path, application: str) -> None:
+    """Behind the reading, a queue's audit knows no envelopes. So one job does for all of them."""
+    log, source, _ = APPLICATIONS[application]
+    mapping = load_mapping(source)
+    for number, envelope in enumerate(ENVELOPES.values()):
+        write_files(tmp_path / str(number), envelope(log))
+    files = [file for folder in sorted(tmp_path.iterdir()) for file in find_logs(mapping, [folder]).files]
+    spans = list(enumerate(reading.spans_of(files)))
+    read = partial(reading.read_spans, mapping)
+
+    with running(spark, None, None) as engine:
+        on_spark = engine.run("Reading", read, [spans]).results
+
+    assert on_spark == list(read(spans))
+    assert sum(isinstance(each, reading.Receipt) for each in on_spark) == len(spans) >= len(ENVELOPES)
 
 
 @pytest.mark.parametrize("envelope", ["kubectl --prefix", "kubelet", "loki", "kibana csv", "logcli -o jsonl", "tar"])

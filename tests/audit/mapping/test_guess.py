@@ -158,6 +158,12 @@ def test_one_option_audits_by_the_guess_and_prints_it(tmp_path, capsys) -> None:
     assert run_command([*command, "--mapping", "celery"]) == 2
 
 
+def test_only_the_start_of_a_long_line_is_looked_at(tmp_path) -> None:
+    result, _ = guessed(logs(tmp_path, lambda n: [("w", f"Done with job {n}: {'a-' * 20_000}")]))
+
+    assert result.deliveries == 40
+
+
 def test_logs_without_messages_are_refused_with_a_form(tmp_path) -> None:
     with pytest.raises(InputUnusable, match=r"(?s)no lines seem to be about messages.*\[patterns\]"):
         guessed(logs(tmp_path, lambda _: [("a", "INFO all is well")]))

@@ -8,6 +8,7 @@
 | the Container Runtime Interface (CRI) | `TIME stdout F LINE`, with `P` for each part but the last of a split line |
 | syslog (RFC 3164), `journalctl` | `Mar  2 09:00:00 HOST PROGRAM[PID]: LINE`, also with a time of ISO 8601 |
 | syslog (RFC 5424) | `<14>1 TIME HOST PROGRAM PID MSGID [DATA] LINE` |
+| `aws logs tail` | `TIME STREAM LINE`, where the stream's name has slashes, as those of ECS and Lambda do |
 | `logcli query` | `TIME {LABELS} LINE` |
 
 An application's own prefix may look like one of these. So a level is never a name, and a bare time counts only where
@@ -37,6 +38,7 @@ _STAMP: Final = re.compile(rf"({_TIME})(?: |$)")
 _BARE_STAMP: Final = re.compile(rf"({_SECOND}\.\d{{9}}{_ZONE})(?: |$)|({_TIME}) {_ANOTHER_START}")
 _CRI: Final = re.compile(rf"({_TIME}) (stdout|stderr) ([FP])(?: |$)")
 _LOGCLI: Final = re.compile(rf'({_TIME}) \{{((?:\w++="(?:[^"\\]|\\.)*"(?:, )?)*)\}} ++')
+_AWS_TAIL: Final = re.compile(rf"({_SECOND}(?:\.\d{{3}}000)?\+00:00) (\w[^\s/=]*+/[^\s=]+/[^\s=]+)(?: |$)")
 _LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 _SYSLOGS: Final = (
     re.compile(
@@ -50,7 +52,7 @@ _SYSLOGS: Final = (
     ),
 )
 _ANY: Final = re.compile(
-    rf"{_SECOND}(?:\.\d{{9}}|[.\d]*+{_ZONE} (?:std|[{{\[\d]|\S++ \S+:))"
+    rf"{_SECOND}(?:\.\d{{9}}|[.\d]*+{_ZONE} (?:std|[{{\[\d]|[^\s/]++(?:/|\s\S+:)))"
     r"|\[pod/|[\w.-]++ ++\||(?:\d+ )?<\d|\w{3} [ \d]\d \d"
 )
 """Matches every line that has a prefix, and few others. Most lines of plain logs are tested against this alone."""
@@ -70,6 +72,8 @@ def entry_on(line: str) -> CollectedEntry | None:
     if found := _LOGCLI.match(line):
         labels = dict(_LABEL.findall(found[2]))
         return CollectedEntry(line[found.end() :], process_in_labels(labels), found[1], labels, is_exported=True)
+    if found := _AWS_TAIL.match(line):
+        return CollectedEntry(line[found.end() :], found[2], found[1])
     for syslog in _SYSLOGS:
         if found := syslog.match(line):
             tag = f"{found['host']}/{found['program']}"

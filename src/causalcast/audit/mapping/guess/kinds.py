@@ -146,7 +146,8 @@ def _shape_of(tokens: list[str]) -> _Shape:
             shape.append(" ")
             continue
         is_value = at > 1 and tokens[at - 1] == "=" and token[0].isalpha() and rank_of(tokens[at - 2], "event") is None
-        shape.append(_HOLE if _DIGIT.search(token) or (is_value and not event_meant_by(token)) else token)
+        varies = len(token) > _LONGEST_WORD or _DIGIT.search(token) or (is_value and not event_meant_by(token))
+        shape.append(_HOLE if varies else token)
     return tuple(shape)
 
 

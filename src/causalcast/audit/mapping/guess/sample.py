@@ -16,7 +16,7 @@ from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.file import FILE, load_mapping
 from causalcast.audit.mapping.files import records_in
 from causalcast.audit.mapping.guess.words import named_like
-from causalcast.audit.mapping.patterns import TIME, TIMESTAMP
+from causalcast.audit.mapping.patterns import SEARCHED, TIME, TIMESTAMP
 from causalcast.audit.mapping.times import time_of
 from causalcast.audit.mapping.unwrapping import Unwrapper
 from causalcast.audit.reading import reader
@@ -88,7 +88,11 @@ def sample_lines(path: str, some: RecordChunk) -> list[SampleLine]:
     lines = []
     for index, (record, written) in enumerate(zip(some.records, some.texts, strict=True)):
         entry = record.get(ENVELOPE)
-        text = "" if isinstance(written, _Row) else records.without_colours(records.searched_text(record, written))
+        text = (
+            ""
+            if isinstance(written, _Row)
+            else records.without_colours(records.searched_text(record, written)[:SEARCHED])
+        )
         fields = _flat(record)
         time_path, time = _time_in(fields, text)
         if not time and entry is not None and entry.time is not None:

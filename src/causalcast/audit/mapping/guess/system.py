@@ -24,7 +24,7 @@ _Lines = list[tuple[str, "SampleLine"]]
 _PROBES: Final = tuple(
     compile_pattern(text, "")
     for text in (
-        r"\b(?P<topic>[\w.-]+)-(?P<partition>\d+)@(?P<offset>\d+)",
+        r"(?<![\w.-])(?P<topic>[\w.-]+)-(?P<partition>\d+)@(?P<offset>\d+)",
         r"\b[Pp]artition:? +\[?(?P<partition>\d+)\b",
         r"\b[Oo]ffset:? +(?P<offset>\d+)\b",
         r"\b(?:topic|queue):? +['\[]?(?P<topic>[A-Za-z][\w.-]*\w)",
