@@ -40,6 +40,10 @@ def test_jobs_with_an_end_and_no_start_are_reported_and_too_many_make_no_pass(tm
     assert re.search(r"Jobs that end without a start, .*: \w{8}-", " ".join(one.notes))
     assert every.verdict == "inconclusive"
     assert "14 of 14 jobs end without a start" in every.queue.doubts[0]
+    mended = audit(
+        tmp_path, "celery", lambda log: log.replace("] received", "] came"), patterns={"received": "{topic}[{id}] came"}
+    )
+    assert (mended.counts, mended.queue.doubts) == ({"lost": 1}, ())
 
 
 def test_skipped_errors_are_listed_by_their_shape(tmp_path) -> None:

@@ -27,8 +27,8 @@ class Enricher:
     def __init__(self, mapping: LogMapping) -> None:
         self._mapping = mapping
         of_preset = [pattern for pattern in mapping.patterns if is_of_preset(mapping.preset, pattern.text)]
-        self._worker = WorkerLines(mapping.preset, of_preset) if mapping.preset in WORKERS else None
         self._own_patterns = tuple(pattern for pattern in mapping.patterns if pattern not in of_preset)
+        self._worker = WorkerLines(mapping.preset, of_preset, self._own_patterns) if mapping.preset in WORKERS else None
         self._of_every_line = tuple(pattern for pattern in self._own_patterns if pattern.event == EVERY_LINE)
         self._spans = SpanReader(
             by_context=SENDER in mapping.paths("id"),

@@ -56,14 +56,15 @@ def may_be_about_a_job(text: str) -> bool:
 
 
 class WorkerLines:
-    """Reads the lines of one span of a worker's log with the `patterns` of its preset."""
+    """Reads the lines of one span of a worker's log with the `patterns` of its preset, beside the user's `own`."""
 
-    def __init__(self, preset: str, patterns: Sequence[LinePattern]) -> None:
+    def __init__(self, preset: str, patterns: Sequence[LinePattern], own: Sequence[LinePattern]) -> None:
         self.tally = JobTally()
         self._preset = preset
         self._prefix = _PREFIXES[preset]
         self._patterns = patterns
         self._event_of = {pattern.text: pattern.event for pattern in patterns}
+        self._halves_of_user = {each.text: each.event for each in own if each.event in ("received", "acknowledged")}
         self._being_retried: set[str] = set()
         self._logs_elapsed = False
 
@@ -96,6 +97,8 @@ class WorkerLines:
         failures: dict[str, dict[str, Any]] = {}
         for record in records:
             if (event := self._event_of.get(record.get(EVENT, ""))) is None:
+                if (half := self._halves_of_user.get(record.get(EVENT, ""))) and isinstance(record.get("id"), str):
+                    self._pair(record["id"], half)
                 continue
             job = record["id"]
             if self._logs_elapsed and event in ("acknowledged", "retried") and "elapsed" not in record:

@@ -172,7 +172,14 @@ def _joined(anchor: Step, of_kinds: Iterable[list[Step]]) -> list[Step]:
                 steps.append(best)
                 waiting.remove(some)
                 first_seen = {message: lines[0].time for message, lines in best.lines.items()} | first_seen
-    return steps
+    # Lines that differ only behind the id, as by a job's result, may share no id with any others.
+    beginnings = {_beginning(step) for step in steps if step.kind.verb and isinstance(step.slot, int)}
+    return steps + [step for some in waiting for step in some if _beginning(step) in beginnings]
+
+
+def _beginning(step: Step) -> tuple[str | None, ...]:
+    """Return the verb of a step, and its shape up to the id."""
+    return step.kind.verb, *(step.kind.shape[: step.slot] if isinstance(step.slot, int) else ("", step.slot))
 
 
 def _stages(steps: Sequence[Step]) -> list[list[Step]]:
