@@ -133,7 +133,7 @@ def account() -> Iterator[tuple[str, str]]:
             each.says,
             each.where,
             each.verdict,
-            f"{each.agreeing} of {len(each.rows)}",
+            f"{each.agreeing} of {len(each.judged)}",
             each.measurements,
         )
         for each in claims(compared)

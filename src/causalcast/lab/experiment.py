@@ -90,6 +90,8 @@ class ExperimentAnswer(_ExperimentPart, frozen=True):
     """Whether the reason shows, from the cited work's own data, that its value is wrong."""
     one_run: bool = False
     """Whether the value was published from a single run, so that the spread of ours judges it."""
+    not_comparable: str = ""
+    """How our run differs from the published one, in a way that moves the result. The checks then judge nothing."""
 
     @property
     def reference(self) -> Reference:

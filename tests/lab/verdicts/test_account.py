@@ -56,7 +56,7 @@ def test_formulas_are_counted_apart_from_measurements() -> None:
 
 def test_the_readme_has_the_counts_of_the_account(compared) -> None:
     readme = " ".join((Path(__file__).parents[3] / "README.md").read_text(encoding="utf-8").split())
-    measurements = [row.outcome for row in compared.rows if row.checks and row.kind == MEASUREMENT]
+    measurements = [row.outcome for row in compared.rows if row.is_judged and row.kind == MEASUREMENT]
     verdicts = [claim.verdict for claim in claims(compared)]
     assert f"{measurements.count('agree')} of the {len(measurements)} published measurements" in readme
     assert (
@@ -80,6 +80,19 @@ def test_a_claim_follows_its_values(limits: str, verdict: str) -> None:
     ]
     compared = compare({"made": experiment(*answers)}, {"made": results(a_4=[1.0])}, everything=True)
     assert [claim.verdict for claim in claims(compared)] == [verdict]
+
+
+@pytest.mark.parametrize("limit", ["<2", "<1"])
+def test_a_run_that_is_not_comparable_counts_neither_way(limit: str) -> None:
+    answers = [
+        ExperimentAnswer(name, (size(tolerance=limit),), not_comparable="Too short.") for name in ("TCB-11", "TCB-19")
+    ]
+    compared = compare({"made": experiment(*answers)}, {"made": results(a_4=[1.0])}, everything=False)
+    assert [(row.outcome, row.measured, row.account) for row in compared.rows] == [
+        ("not comparable", 1.0, "Too short.")
+    ] * 2
+    assert "agree: 0 of 0" in compared.agreement
+    assert [claim.verdict for claim in claims(compared)] == ["not comparable"]
 
 
 def test_values_bounds_and_ratios_are_marked_on_their_lines() -> None:

@@ -102,3 +102,11 @@ def test_a_message_that_no_member_sends_is_refused_and_leaves_nothing(counter, c
     with pytest.raises(ProtocolViolationError):
         bob.receive("ann", TaggedMessage("ann", counter, context, b""))
     assert bob.ordering.describe() == []
+
+
+def test_with_two_members_a_dot_of_the_other_is_stable_at_delivery():
+    world = World(stack("tcb-printed"), NAMES[:2])
+    world.broadcast("ann")
+    world.do(Receive("ann", "bob"))
+    take_all(world)
+    assert [entry.tag.dot for entry in world.logs["bob"] if entry.kind == "stable"] == [("ann", 1)]

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from causalcast.lab.model.references import MEASUREMENT
+from causalcast.lab.verdicts.compare import NOT_COMPARABLE
 from causalcast.lab.works import WORKS, Work
 
 if TYPE_CHECKING:
@@ -25,19 +26,29 @@ class PublishedClaim(NamedTuple):
     rows: tuple[ComparedRow, ...]
 
     @property
+    def judged(self) -> tuple[ComparedRow, ...]:
+        """The rows of this claim that compare like with like."""
+        return tuple(row for row in self.rows if row.is_judged)
+
+    @property
     def agreeing(self) -> int:
-        """The number of this claim's rows that agree."""
-        return sum(all(check.holds for check in row.checks) for row in self.rows)
+        """The number of this claim's judged rows that agree."""
+        return sum(all(check.holds for check in row.checks) for row in self.judged)
 
     @property
     def measurements(self) -> int:
-        """The number of this claim's rows that are measurements, and not formulas or worked examples."""
-        return sum(row.kind == MEASUREMENT for row in self.rows)
+        """The number of this claim's judged rows that are measurements, and not formulas or worked examples."""
+        return sum(row.kind == MEASUREMENT for row in self.judged)
 
     @property
     def verdict(self) -> str:
-        """It `holds` if all rows agree, `does not hold` if none does, and otherwise `holds in part`."""
-        return "holds" if self.agreeing == len(self.rows) else "holds in part" if self.agreeing else "does not hold"
+        """It `holds` if all rows agree, `does not hold` if none does, and otherwise `holds in part`.
+
+        A claim none of whose rows is judged is `not comparable`.
+        """
+        if not self.judged:
+            return NOT_COMPARABLE
+        return "holds" if self.agreeing == len(self.judged) else "holds in part" if self.agreeing else "does not hold"
 
 
 def claims(comparison: PaperComparison) -> list[PublishedClaim]:

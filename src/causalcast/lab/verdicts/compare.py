@@ -3,7 +3,7 @@
 - `met`: all checks of the answer hold.
 - `missed`: one does not. Nothing is tuned to fit: the row says by how much.
 - `explained`: one does not, or none can be made, and the answer says why: the cited work contradicts itself, or leaves
-  out what decides it.
+  out what decides it. A row whose run is too small or too short to compare is `explained`, whatever its checks say.
 - `unanswered`: no experiment answers the row, or its results are not there.
 
 People read the `outcome`, which tells a difference from a mistake of the publication.
@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 Verdict: TypeAlias = Literal["met", "missed", "explained", "unanswered"]
 VERDICTS: Final[tuple[Verdict, ...]] = ("met", "missed", "explained", "unanswered")
 MISTAKE: Final = "publication's mistake"
-OUTCOMES: Final = ("agree", "differ", MISTAKE, "not comparable", "not tried")
+NOT_COMPARABLE: Final = "not comparable"
+OUTCOMES: Final = ("agree", "differ", MISTAKE, NOT_COMPARABLE, "not tried")
 SPREAD_RUNS: Final = 20
 """Runs from which on their range judges a value of one run. One more run falls within it in 19 of 21 cases or more."""
 NO_ANSWER: Final = "no experiment answers it"
@@ -88,6 +89,11 @@ class ComparedRow(msgspec.Struct, frozen=True):
         return min(self.checks, key=lambda check: bool(check.holds), default=None)
 
     @property
+    def is_judged(self) -> bool:
+        """Whether the row has checks, and they compare like with like."""
+        return bool(self.checks) and self.outcome != NOT_COMPARABLE
+
+    @property
     def account(self) -> str:
         """The reason, and how far it can be trusted."""
         if self.guess:
@@ -109,7 +115,7 @@ class PaperComparison(msgspec.Struct, frozen=True):
     @property
     def agreement(self) -> str:
         """A line that counts measurements apart from formulas, whose agreement says much less."""
-        checked = Counter(row.kind for row in self.rows if row.checks)
+        checked = Counter(row.kind for row in self.rows if row.is_judged)
         agreeing = [row for row in self.rows if row.outcome == "agree"]
         measurements = [row for row in agreeing if row.kind == MEASUREMENT]
         of_one_run = sum(row.repetitions == 1 for row in measurements)
@@ -143,7 +149,7 @@ def row(reference: Reference, answer: ExperimentAnswer, name: str, summary: Summ
     """Return the verdict on one reference value."""
     if not answer.checks:
         found = _row(reference, "explained", answer.explained, name)
-        return msgspec.structs.replace(found, outcome=MISTAKE if answer.mistake else "not comparable")
+        return msgspec.structs.replace(found, outcome=MISTAKE if answer.mistake else NOT_COMPARABLE)
     if summary is None:
         return _row(reference, "unanswered", f"no results of it yet: run `causalcast lab run {name}`", name)
     try:
@@ -152,6 +158,10 @@ def row(reference: Reference, answer: ExperimentAnswer, name: str, summary: Summ
         return _row(reference, "unanswered", str(error), name)
     failed = [check for check in checks if not check.holds]
     decides = failed[0] if failed else checks[0]
+    if answer.not_comparable:
+        reason = f"{answer.not_comparable} {answer.explained}"
+        found = _row(reference, "explained", reason, name, decides, checks, decides.repetitions)
+        return msgspec.structs.replace(found, outcome=NOT_COMPARABLE, tested=answer.tested, older=summary.older)
     verdict: Verdict = "met" if not failed else "explained" if answer.explained else "missed"
     reason = "" if not failed else answer.explained or "; ".join(check.off for check in failed)
     explained = verdict == "explained"

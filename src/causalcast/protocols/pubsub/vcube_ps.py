@@ -65,6 +65,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import replace
+
 from causalcast.model import (
     Delivered,
     NotAMemberError,
@@ -118,6 +120,8 @@ WAVE_PUBLICATIONS: Final = 256
 _PUBLICATION_BYTES: Final = 32
 """The most that a message adds to a publication's names, barrier and payload."""
 _NUMBER_BYTES: Final = 9
+_NO_WAVE: Final = 0
+"""Waves are numbered from 1."""
 
 _ASKING_ALL: Final = Stage.ASKING_ALL
 _IN: Final = Stage.IN
@@ -511,7 +515,8 @@ class VCubePS(Dissemination):
             return
         membership = self._membership
         if slot != membership.slot:
-            self._port.send((membership.roster.names[slot],), ack)
+            # With the number of its wave, the subscriber would take it for this process's own acknowledgement.
+            self._port.send((membership.roster.names[slot],), replace(ack, number=_NO_WAVE))
             return
         topic = self._topic(ack.topic)
         if topic is not None and topic.viewing:
