@@ -6,6 +6,7 @@ import pytest
 
 from harness.releases import environment_of
 from harness.store_sites import Cluster, until
+from tests.store.server.remote.test_hash_tags import release, settle
 
 
 def causal(site, field):
@@ -46,3 +47,21 @@ def test_homes_change_beside_a_site_of_0_2_0_and_format_4_begins_after_its_upgra
         assert count_everywhere(cluster, "a:1") == [3, 4]
         assert [causal(site, "store_format") for site in cluster.sites] == [4, 4]
         assert len(old.client.execute_command("causal", "homes")) == 4
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("last_release")
+def test_the_keys_of_a_table_of_0_2_0_stay_where_they_are(tmp_path):
+    with Cluster(tmp_path, "--home=lock*=paris,tokyo", direct=True) as cluster:
+        for name in ("paris", "tokyo"):
+            cluster.add(name, environment=environment_of("0.2.0"))
+        for site in cluster.sites:
+            site.end()
+            site.environment = None
+            site.start()
+        paris = cluster.sites[0]
+        settle(cluster)
+        paris.causal("HOME", "other*", "paris")
+        assert release(paris) == "CROSSHOME"
+        paris.causal("HOME", "*{lock*}*", "paris,tokyo")
+        assert release(paris) == 1

@@ -155,7 +155,7 @@ PLANTED: Final = (
     Planted(
         "home-change-closes-no-key",
         "store/engine/homes/changes.py",
-        "home_in(each.table.homes, key) == home for",
+        'home_in(table.homes, key, tag if table.covers_tags else b"") == home for',
         "True for",
         ("homes",),
         ("stalled change",),

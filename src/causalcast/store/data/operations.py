@@ -336,6 +336,8 @@ class Table(_Operation, tag=20):
     """Of format 4: for each home whose log goes on, the version with which that log has begun."""
     voters: list[str] = []
     """Of format 4: the identities that vote on this version."""
+    covers_tags: bool = False
+    """Of format 4: whether a pattern also matches a key by the key's hash tag."""
 
 
 class TableVote(_Operation, tag=27):

@@ -32,6 +32,7 @@ def rules_of(server: RedisServer, report: Report | None = None) -> BackupRules |
             report.record_lacking(f"the places that {server.title} does not hold", "allow its user CAUSAL")
         return None
     rules = BackupRules("", [(row[b"pattern"], row[b"sites"].decode()) for row in map(_as_dict, homes)], [], [])
+    rules.covers_tags = figures.get("homes_cover_tags") == "1"
     for row in map(_as_dict, places):
         if row[b"sites"]:  # else the place is only planned
             rules.places.append(Place(row[b"pattern"], tuple(row[b"sites"].decode().split(",")), bool(row[b"strict"])))

@@ -20,7 +20,7 @@ VERSION: Final = 1
 """The first byte of the field. The rest is a `BackupRules` in MessagePack, to which optional fields may be added."""
 
 
-class BackupRules(msgspec.Struct, dict=True):
+class BackupRules(msgspec.Struct, dict=True, omit_defaults=True):
     """The homes and places of a store, and which of the places a copy of the store lacks."""
 
     store_id: str
@@ -29,13 +29,21 @@ class BackupRules(msgspec.Struct, dict=True):
     """The places in the order of their table, and without holders."""
     lacking: list[bytes]
     """The patterns of the places whose keys the copy does not have."""
+    covers_tags: bool = False
+    """Whether the patterns of `homes` also match keys by their hash tags."""
 
     @classmethod
     def at_site(
-        cls, identity: str, store_id: str, homes: Iterable[tuple[bytes, str]], places: Iterable[Place]
+        cls,
+        identity: str,
+        store_id: str,
+        homes: Iterable[tuple[bytes, str]],
+        places: Iterable[Place],
+        *,
+        covers_tags: bool,
     ) -> BackupRules:
         """Return the rules for a copy of what the site with this identity holds."""
-        rules = cls(store_id, list(homes), [], [])
+        rules = cls(store_id, list(homes), [], [], covers_tags)
         for place in places:
             rules.places.append(Place(place.pattern, place.sites, place.strict))
             if identity not in place.holders:
@@ -59,7 +67,7 @@ class BackupRules(msgspec.Struct, dict=True):
     def having(self, patterns: Iterable[bytes]) -> BackupRules:
         """Return the rules for this copy together with the keys of these patterns."""
         added = set(patterns)
-        return BackupRules(self.store_id, self.homes, self.places, [each for each in self.lacking if each not in added])
+        return msgspec.structs.replace(self, lacking=[each for each in self.lacking if each not in added])
 
     def fields(self) -> dict[bytes, bytes]:
         """Return the auxiliary fields for a file. A store without homes and places needs none."""

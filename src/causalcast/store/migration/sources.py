@@ -14,7 +14,7 @@ from causalcast.store.data.exchange.portable import value_of
 from causalcast.store.data.keys.keyspace import LIBRARIES
 from causalcast.store.data.operations import NEVER, key_of
 from causalcast.store.data.replication.replica import SiteReplica
-from causalcast.store.engine.homes.directory import stored_homes
+from causalcast.store.engine.homes.directory import stored_table
 from causalcast.store.engine.places.directory import stored_places
 from causalcast.store.engine.places.table import may_overlap
 from causalcast.store.errors import StoreError
@@ -159,9 +159,13 @@ class JournalRows:
         if not state:
             raise StoreError(f"{title} is the journal of no store")
         replica = SiteReplica("", state, 0, "")
-        homes = stored_homes(state)
+        table = stored_table(state)
+        homes = table.homes if table else []
+        covers_tags = table is not None and table.covers_tags
         places = stored_places(state)
-        self.rules: BackupRules | None = BackupRules.at_site(identity, replica.store_id, homes, places)
+        self.rules: BackupRules | None = BackupRules.at_site(
+            identity, replica.store_id, homes, places, covers_tags=covers_tags
+        )
         self._databases = [Database(replica, number, lambda *_: None) for number in range(LIBRARIES + 1)]
 
     def batches(self) -> Iterator[Batch]:

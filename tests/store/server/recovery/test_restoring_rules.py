@@ -61,6 +61,13 @@ def files(store):
     return [site.folder / f"{site.name}.rdb" for site in store]
 
 
+def test_every_kind_of_copy_says_that_the_homes_cover_tags(store, files, tmp_path):
+    exported = tmp_path / "exported.rdb"
+    assert _run(["store", "export", str(exported), f"--port={store[0].port}", "--partial"]) == 0
+    covering = [open_file(file, KeySelection()).rules.covers_tags for file in (exported, *files, STORED)]
+    assert covering == [True, True, True, False]
+
+
 def test_export_gets_the_places_of_other_sites_and_its_status_tells_of_strict_ones(store, tmp_path, capsys):
     paris, file = store[0], tmp_path / "all.rdb"
     expected = KEYS["paris"] | {b"jp:1", b"jp:2"}

@@ -105,9 +105,10 @@ class TableHistory(msgspec.Struct, array_like=True):
         """Return whether a log is over, so that none of its entries will be decided any more."""
         return log.version < self.in_force and all(logs_of(table).get(log.home) != log for table in self.tables)
 
-    def agrees_on(self, key: bytes, home: str | None) -> bool:
-        """Return whether all pending versions give a key this home."""
-        return all(home_in(each.table.homes, key) == home for each in self.pending)
+    def agrees_on(self, key: bytes, tag: bytes, home: str | None) -> bool:
+        """Return whether all pending versions give this home to a key with this hash tag."""
+        tables = [each.table for each in self.pending]
+        return all(home_in(table.homes, key, tag if table.covers_tags else b"") == home for table in tables)
 
     def take(self, table: Table) -> None:
         """Take a version, from another site or from this one."""

@@ -27,12 +27,14 @@ from causalcast.store.engine.homes.patterns import (
     TABLE_FORMAT,
     Patterns,
     format_of,
+    hash_tag,
     home_in,
+    row_in,
+    tags_matter,
     with_row,
 )
 from causalcast.store.engine.homes.terms import HomeLog, HomeTerms, sites_of
 from causalcast.store.errors import ReplyError, shown
-from causalcast.store.patterns import matcher
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -50,6 +52,7 @@ MAX_TABLE_BYTES: Final = 128 * 1024
 MAX_LISTED: Final = 9
 GRACE_MS: Final = 2000
 """How long after its start a site keeps quiet about listed sites that have not joined."""
+_BRACE: Final = ord("{")
 _TABLE_ROW: Final = "!homes"
 _LOG_ROW: Final = "!home:"
 _FLUSHES: Final = frozenset(("flushdb", "flushall"))
@@ -69,11 +72,10 @@ def check_home(home: str) -> str:
     return home
 
 
-def stored_homes(rows: Mapping[str, bytes]) -> Patterns:
-    """Return the table of homes in the rows of a site that does not run."""
+def stored_table(rows: Mapping[str, bytes]) -> Table | None:
+    """Return the newest table of homes in the rows of a site that does not run."""
     row = rows.get(_TABLE_ROW)
-    table = msgspec.msgpack.decode(row, type=StoredTables).table if row else None
-    return table.homes if table else []
+    return msgspec.msgpack.decode(row, type=StoredTables).table if row else None
 
 
 def replaced(sites: Sequence[str], old: str, new: str) -> list[str]:
@@ -137,6 +139,7 @@ class HomeDirectory:
         self._history = TableHistory()
         self._rows: Patterns = []
         """The rows of the version in force, or else those that `--home` gives."""
+        self._rows_cover_tags = False
         self._voter: tuple[str, int] | None = None
         """See `StoredTables.voter`. A site that has never had a table has none."""
         self._are_flags_undone = False
@@ -159,8 +162,9 @@ class HomeDirectory:
                 self._save()
         elif self.flags and not replica.timeline.seen and not self._sites.others():
             # The founder's table is in force at once, and joiners copy it.
-            replica.raise_format(format_of(self.flags))
-            table = Table(self._next_version(), self.flags, self.flags, self._name)
+            covers_tags = tags_matter(self.flags)
+            replica.raise_format(FORMAT_4 if covers_tags else format_of(self.flags))
+            table = Table(self._next_version(), self.flags, self.flags, self._name, covers_tags=covers_tags)
             self._history = TableHistory(table, [], table.version)
             self._voter = replica.identity, replica.timeline.horizon
             self._save()
@@ -220,6 +224,7 @@ class HomeDirectory:
             home: self.terms(log) for home, log in history.open_logs(self._replica.timeline.horizon).items()
         }
         self._rows = history.base.homes if history.base else [(each, sites_of(home)[0]) for each, home in self.flags]
+        self._rows_cover_tags = history.base is not None and history.base.covers_tags
         self.patterns = self._rows_during_change() if self.changing else self._rows
         home = dict(self.patterns).get(EVERY_KEY)
         self.exact_home = home if is_staged(home) and self._replica.format >= EXACT_FORMAT else None
@@ -248,6 +253,11 @@ class HomeDirectory:
     def listed(self) -> Patterns:
         """The patterns with their whole lists of sites: those of the newest table, or else those of `--home`."""
         return self.table.homes if self.table else self.flags
+
+    @property
+    def covers_tags(self) -> bool:
+        """Whether the patterns in `listed` also match keys by their hash tags."""
+        return self.table is not None and self.table.covers_tags
 
     def all_patterns(self) -> list[bytes]:
         """Return the patterns that have a home now, and those that the newest table gives one."""
@@ -294,10 +304,17 @@ class HomeDirectory:
 
     def of(self, key: bytes) -> str | None:
         """Return the home of a key, or `CHANGING` if the key is closed."""
-        home = home_in(self._rows, key)
-        if self.changing and ((home and home not in self.current) or not self._history.agrees_on(key, home)):
+        tag = self._tag_of(key) if _BRACE in key else b""
+        home = home_in(self._rows, key, tag if self._rows_cover_tags else b"")
+        if self.changing and ((home and home not in self.current) or not self._history.agrees_on(key, tag, home)):
             return CHANGING
         return home
+
+    def _tag_of(self, key: bytes) -> bytes:
+        """Return the hash tag by which a key may have a home. A key that has or gets a place has no home."""
+        if self._places.table.of(key) or self._places.is_frozen(key):
+            return b""
+        return hash_tag(key)
 
     def is_exact(self, key: bytes) -> bool:
         """Return whether a key belongs to `exact_home`, or may do so before or after a change."""
@@ -311,7 +328,9 @@ class HomeDirectory:
         """Return the pattern that gives a key its home, or `None` if the key has none or is closed."""
         if self.of(key) in (None, CHANGING):
             return None
-        return next(pattern for pattern, _ in self._rows if matcher(pattern)(key))
+        row = row_in(self._rows, key, self._tag_of(key) if self._rows_cover_tags else b"")
+        assert row is not None
+        return row[0]
 
     def stages(self, key: bytes) -> bool:
         """Whether only entries may write a key."""
@@ -483,15 +502,15 @@ class HomeDirectory:
                 homes[pattern] = ",".join(replaced(sites_of(home), old, new))
         self._send_changed(homes)
 
-    def restore(self, homes: Patterns) -> None:
+    def restore(self, homes: Patterns, *, covers_tags: bool) -> None:
         """Make the homes of a backup the table, at a founder that is alone. The `--home` adds only other patterns."""
         restored = dict(reversed(homes))  # of equal patterns the first counts
         for pattern, home in self.flags:
             if pattern not in restored:
                 homes = with_row(homes, pattern, home)
                 restored[pattern] = home
-        self._replica.raise_format(format_of(homes))
-        self._send(homes, self.flags, self._name)
+        self._replica.raise_format(FORMAT_4 if covers_tags else format_of(homes))
+        self._send(homes, self.flags, self._name, covers_tags=covers_tags)
 
     def _require_all_sites(self, named: list[str]) -> None:
         """Raise `ReplyError` unless the named sites are members, and all members can take part in a change."""
@@ -518,16 +537,25 @@ class HomeDirectory:
             raise ReplyError(f"ERR the table of homes has at most {MAX_TABLE_BYTES} bytes; use fewer, wider patterns")
         self._formats.require(format_of(list(homes.items())), "this table of homes")
         table = self.table or Table(0, self.flags, self.flags, self._name)
-        self._send(list(homes.items()), table.flags, table.seeder, renewed)
+        rows = list(homes.items())
+        self._send(rows, table.flags, table.seeder, renewed, covers_tags=self._may_cover_tags(rows))
 
-    def _send(self, homes: Patterns, flags: Patterns, seeder: str, renewed: str | None = None) -> None:
+    def _may_cover_tags(self, homes: Patterns) -> bool:
+        """Return whether the next version covers tags. It begins to only if no key of an earlier row then moves."""
+        if self.covers_tags:
+            return True
+        return tags_matter(homes) and not tags_matter(self.listed) and self._formats.adopt(FORMAT_4)
+
+    def _send(
+        self, homes: Patterns, flags: Patterns, seeder: str, renewed: str | None = None, *, covers_tags: bool
+    ) -> None:
         """Send a new version of the table, and take it.
 
         `seeder` is the site whose `--home` has made the first version, and `renewed` a home that gets a new log.
         """
         self._writer.make_way()
         others = self._sites.others()
-        table = Table(self._next_version(), homes, flags, seeder)
+        table = Table(self._next_version(), homes, flags, seeder, covers_tags=covers_tags)
         # Format 4 ends the way back to 0.2.0, so a first table that only repeats `--home` does without it.
         if (self.table or not self.flags) and others and self._formats.adopt(FORMAT_4):
             table.voters = [self._replica.identity, *others]
@@ -572,7 +600,7 @@ class HomeDirectory:
             try:
                 for pattern in (pattern for pattern, home in self.flags if home):
                     self._places.require_apart(pattern)
-                self._send(self.flags, self.flags, self._name)
+                self._send(self.flags, self.flags, self._name, covers_tags=self._may_cover_tags(self.flags))
             except ReplyError as error:
                 self._warn_once(f"--home has no effect: {str(error).partition(' ')[2]}")
 

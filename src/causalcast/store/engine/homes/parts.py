@@ -96,6 +96,7 @@ class Homes:
             ),
             "homes_unreachable": sum(not self.asking.reachable(home) for home in homes),
             "homes_settled": int(directory.is_settled),
+            "homes_cover_tags": int(directory.covers_tags),
             "missing_homes": as_field("; ".join(self.contention.missing_homes())),
         }
 

@@ -5,6 +5,10 @@ A row is a pattern with a list of sites. Two kinds of row need format 3:
 - `EVERY_KEY` is the last row of an *exact* store, which behaves as one Redis. Its home also takes the requests that
   name no key, and the reads of its keys pass a barrier (see `reading`).
 - A *free* pattern has the list `FREE`. Its keys have no home, although a later row matches them.
+
+In a table that *covers tags*, which needs format 4, a pattern also matches a key by the key's hash tag. Libraries name
+side keys so for Redis Cluster, as in `latch:{lock:report}`. A table that 0.2.0 has made never covers tags, since its
+keys would move.
 """
 
 from __future__ import annotations
@@ -28,12 +32,30 @@ def format_of(rows: Patterns) -> int:
     return EXACT_FORMAT if is_newer else TABLE_FORMAT
 
 
-def home_in(rows: Patterns, key: bytes) -> str | None:
-    """Return the home of a key: that of the first pattern that matches. A free pattern gives none."""
-    for pattern, home in rows:
-        if matcher(pattern)(key):
-            return home or None
+def hash_tag(key: bytes) -> bytes:
+    """Return what stands between the first `{` of a key and the next `}`, as Redis Cluster does. It may be empty."""
+    tag, closing, _ = key.partition(b"{")[2].partition(b"}")
+    return tag if closing else b""
+
+
+def tags_matter(rows: Patterns) -> bool:
+    """Return whether some key may get another home if these rows cover tags."""
+    return any(pattern.strip(b"*") for pattern, _ in rows)
+
+
+def row_in(rows: Patterns, key: bytes, tag: bytes = b"") -> tuple[bytes, str] | None:
+    """Return the first row whose pattern matches a key, or the tag if one is given."""
+    for row in rows:
+        matches = matcher(row[0])
+        if matches(key) or (tag and matches(tag)):
+            return row
     return None
+
+
+def home_in(rows: Patterns, key: bytes, tag: bytes = b"") -> str | None:
+    """Return the home in the `row_in` of a key. A free pattern gives none."""
+    row = row_in(rows, key, tag)
+    return (row[1] or None) if row else None
 
 
 def with_row(rows: Patterns, pattern: bytes, home: str) -> Patterns:

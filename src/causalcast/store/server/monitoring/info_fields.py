@@ -34,6 +34,7 @@ CAUSAL_FIELDS: Final = {
     "homes_here": "Homes whose leader is this site.",
     "homes_unreachable": "Homes whose leader this site cannot reach.",
     "homes_settled": "0 while the table of homes changes, or this site does not vote yet.",
+    "homes_cover_tags": "1 if the patterns of homes also match keys by their hash tags.",
     "places_here": "Places that this site holds.",
     "places_elsewhere": "Places that this site does not hold.",
     "places_unreachable": "Places of which this site can reach no holder.",

@@ -270,7 +270,9 @@ class Backups:
     def _rules(self) -> BackupRules:
         homes = self._home_directory.listed
         places = self._places.table.places
-        return BackupRules.at_site(self._replica.identity, self._replica.store_id, homes, places)
+        covers_tags = self._home_directory.covers_tags
+        replica = self._replica
+        return BackupRules.at_site(replica.identity, replica.store_id, homes, places, covers_tags=covers_tags)
 
     async def _encode_under_one_table(self, spool: IO[bytes]) -> tuple[BackupSnapshot, bool]:
         """Return a snapshot and the result of `_encode`.

@@ -149,7 +149,7 @@ class Restore:
                 raise StoreError("the restore that was cut short had other places: remove its journal, and try again")
         engine.places.directory.flags = self._flags  # the site was given the whole table in their place
         if rules.homes:
-            engine.homes.directory.restore(rules.homes)
+            engine.homes.directory.restore(rules.homes, covers_tags=rules.covers_tags)
         named = [name for _, home in rules.homes for name in sites_of(home)]
         named += [name for place in rules.places for name in place.sites]
         if awaited := sorted(set(named) - {self._founder}):
