@@ -141,7 +141,7 @@ class Reader:
         elif MEMBER.match(command) or command.endswith("&"):
             self.start(command.removesuffix("&"))
         else:
-            status = int(next(iter(re.findall(r"# exits with (\d+)", line)), 0))
+            status = int(next(iter(re.findall(r"# (?:after a moment, )?exits with (\d+)", line)), 0))
             self.check(command, status, shown, waits=WAITS in line)
 
     def check(self, command, status, shown, *, waits):

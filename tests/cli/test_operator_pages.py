@@ -52,8 +52,8 @@ def test_the_runbook_recovers_from_a_restored_disk(tmp_path):
         run(
             "redis-cli -p 6379 set greeting bonjour", "redis-cli -p 6381 get greeting  # after a moment, prints bonjour"
         ),
-        steps("Check the store"),
         steps("Replay lost writes"),
+        steps("Check the store"),
         run(
             "redis-cli -p 6380 get visits  # after a moment, prints 16",
             "redis-cli -p 6380 smembers cart  # after a moment, prints tea",

@@ -26,6 +26,13 @@ ARTIFACTS: Final = {
     "kafka": ("org.apache.kafka:kafka_2.13:4.4.0", *_LOGGING),
     "hdfs": ("org.apache.hadoop:hadoop-client-minicluster:3.5.0", "ch.qos.reload4j:reload4j:1.2.22", *_LOGGING),
     "spring": ("org.springframework.boot:spring-boot-starter-kafka:4.2.0",),
+    "clients": (
+        "redis.clients:jedis:8.0.2",
+        "io.lettuce:lettuce-core:7.9.0.RELEASE",
+        "org.redisson:redisson:4.8.0",
+        "org.springframework.session:spring-session-data-redis:4.2.0",
+        *_LOGGING,
+    ),
 }
 _DEPENDENCY: Final = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
 _PROJECT: Final = """<project><modelVersion>4.0.0</modelVersion>

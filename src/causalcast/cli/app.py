@@ -36,6 +36,8 @@ EXIT_INTERRUPTED: Final = 130
 
 _COMMANDS: Final = {
     "store": "store.command:store",
+    "check-store": "store.checking:check_store",
+    "recover": "store.recovering:recover",
     "node": "members.node:node",
     "status": "members.admin:status",
     "members": "members.admin:members",

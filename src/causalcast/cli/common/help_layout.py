@@ -7,6 +7,8 @@ from typing import Final, NamedTuple
 COMMAND_GROUPS: Final = {
     "A Redis at several sites": {
         "store": "Run a site, or import and export its data.",
+        "check-store": "Check all sites, and name each problem with its remedy.",
+        "recover": "Bring back what a site has set aside when it resynchronized.",
     },
     "Replicated data and causal broadcast": {
         "node": "Run one member of a group, or a replica that keeps its data.",

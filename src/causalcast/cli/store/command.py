@@ -9,7 +9,6 @@ import re
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
-from urllib.parse import quote
 
 import typer
 
@@ -17,11 +16,12 @@ import causalcast
 from causalcast.cli.common import settings
 from causalcast.cli.common.errors import CommandError
 from causalcast.cli.store import process, redis_conf
+from causalcast.cli.store.site_options import site_url
 from causalcast.extras import require
 from causalcast.store.config import Config, byte_count
 from causalcast.store.data.operations import Place
 from causalcast.store.data.rows import MAX_SITE_NAME_BYTES
-from causalcast.store.engine.access.acl import Users, read_password
+from causalcast.store.engine.access.acl import Users
 from causalcast.store.engine.homes.library_homes import PATTERNS
 from causalcast.store.engine.homes.patterns import EVERY_KEY, FREE, Patterns, with_row
 from causalcast.store.errors import ReplyError
@@ -164,9 +164,7 @@ def store(  # noqa: PLR0913, PLR0917 - the options of the command
 
     chosen = migration.selection(db, match or [])
     if name in {"import", "export"}:
-        site = site or f"redis://127.0.0.1:{port}"
-        if password_file and "@" not in site:
-            site = site.replace("://", f"://:{quote(read_password(password_file), safe='')}@", 1)
+        site = site_url(site, port, password_file)
         secured = partial(migration.with_tls, authority=tls_authority, certificate=tls_certificate, key=tls_key)
         job = migration.Migration(secured(url), secured(site), chosen, from_journal, follow, in_part, only_missing)
         raise typer.Exit(0 if migration.run(name, job) else EXIT_INCOMPLETE)

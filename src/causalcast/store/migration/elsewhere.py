@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from causalcast.store.data.keys.keyspace import DATABASES
 from causalcast.store.data.operations import Place
 from causalcast.store.errors import ReplyError
 from causalcast.store.migration.rules import BackupRules, listed
-from causalcast.store.migration.servers import fields_of
+from causalcast.store.migration.servers import as_dict, fields_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,18 +31,14 @@ def rules_of(server: RedisServer, report: Report | None = None) -> BackupRules |
         if report is not None and figures["places_elsewhere"] != "0":
             report.record_lacking(f"the places that {server.title} does not hold", "allow its user CAUSAL")
         return None
-    rules = BackupRules("", [(row[b"pattern"], row[b"sites"].decode()) for row in map(_as_dict, homes)], [], [])
+    rules = BackupRules("", [(row[b"pattern"], row[b"sites"].decode()) for row in map(as_dict, homes)], [], [])
     rules.covers_tags = figures.get("homes_cover_tags") == "1"
-    for row in map(_as_dict, places):
+    for row in map(as_dict, places):
         if row[b"sites"]:  # else the place is only planned
             rules.places.append(Place(row[b"pattern"], tuple(row[b"sites"].decode().split(",")), bool(row[b"strict"])))
             if figures["site"].encode("latin-1") not in row[b"holders"].split(b","):
                 rules.lacking.append(row[b"pattern"])
     return rules
-
-
-def _as_dict(row: list[Any]) -> dict[bytes, Any]:
-    return dict(zip(row[::2], row[1::2], strict=True))
 
 
 class PlacesElsewhere:

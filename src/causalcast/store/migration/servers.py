@@ -62,31 +62,44 @@ def printable(text: bytes) -> str:
     return repr(text[:300])[2:-1].replace("\\'", "'")
 
 
+def as_dict(row: list[Any]) -> dict[bytes, Any]:
+    """Return a map that came in RESP2, as a flat list."""
+    return dict(zip(row[::2], row[1::2], strict=True))
+
+
+def connection_to(url: str, address: tuple[str, int] | None, timeout_s: float) -> Any:
+    """Return a connection of redis-py that is not open yet. `address` replaces that of the URL. Raises `StoreError`."""
+    try:
+        parts = urlsplit(url)
+        if parts.scheme != "unix" and "@" in parts.path + parts.fragment:
+            raise ValueError  # the password has ended the address
+        pool = redis.ConnectionPool.from_url(url, protocol=2, socket_timeout=timeout_s, retry=Retry(NoBackoff(), 0))
+        if address and parts.scheme == "unix":
+            pool.connection_class = redis.Connection
+            del pool.connection_kwargs["path"]
+        if address:
+            pool.connection_kwargs["host"], pool.connection_kwargs["port"] = address
+        return pool.make_connection()
+    except (ValueError, TypeError):  # their texts may quote a part of the password
+        raise StoreError(
+            "a URL is not like redis://USER:PASSWORD@HOST:PORT/DB; in a password, write / ? # @ as %2F %3F %23 %40"
+        ) from None
+
+
+def title_of(connection: Any) -> str:
+    """Return how messages name the server of a connection of redis-py."""
+    return str(getattr(connection, "path", "") or f"{connection.host}:{connection.port}")
+
+
 class RedisServer:
     """One connection to a Redis or a site. Methods raise `StoreError`. `address` replaces the address in the URL."""
 
     def __init__(self, url: str, address: tuple[str, int] | None = None) -> None:
-        try:
-            parts = urlsplit(url)
-            if parts.scheme != "unix" and "@" in parts.path + parts.fragment:
-                raise ValueError  # the password has ended the address
-            pool = redis.ConnectionPool.from_url(url, protocol=2, socket_timeout=TIMEOUT_S, retry=Retry(NoBackoff(), 0))
-            settings = pool.connection_kwargs
-            if address:
-                settings["host"], settings["port"] = address
-            self._connection: Any = pool.make_connection()
-        except (ValueError, TypeError):  # their texts may quote a part of the password
-            raise StoreError(
-                "a URL is not like redis://USER:PASSWORD@HOST:PORT/DB; in a password, write / ? # @ as %2F %3F %23 %40"
-            ) from None
+        self._connection = connection_to(url, address, TIMEOUT_S)
         self.url = url
         self.address = address
-        self.title = (
-            parts.path
-            if parts.scheme == "unix"
-            else f"{settings.get('host', 'localhost')}:{settings.get('port', 6379)}"
-        )
-        self.database: int | None = settings.get("db")
+        self.title = title_of(self._connection)
+        self.database: int | None = redis.ConnectionPool.from_url(url).connection_kwargs.get("db")
         """The database that the URL names, if it names one."""
         self.patience = 0.0
         """For so many seconds a request is repeated on a new connection. Set it only where all requests read."""

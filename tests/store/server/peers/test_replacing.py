@@ -47,7 +47,7 @@ def test_one_command_replaces_a_dead_site_in_all_lists(tmp_path):
         await sites.connected()
         for refused, text in (
             ("london berlin", "only london holds 'uk:*'"),
-            ("londn berlin", "no home and no place lists 'londn'"),
+            ("londn berlin", "is it london?"),
             ("london berln FORCE", "is it berlin?"),
             ("berlin berlin", "name the site"),
         ):
@@ -67,6 +67,17 @@ def test_one_command_replaces_a_dead_site_in_all_lists(tmp_path):
         assert await berlin.pipeline("GET eu:1", "GET uk:1") == ["kept", "new"]
 
     run(tmp_path, scenario, FOUR, HOMES, PLACES)
+
+
+def test_it_replaces_a_site_that_no_list_names(tmp_path):
+    async def scenario(sites):
+        tokyo = await sites.dial("tokyo")
+        await sites.kill("london")
+        await sites.connected()
+        assert await tokyo("CAUSAL REPLACE london berlin") == "OK"
+        assert sorted(sites.engine("tokyo").peers.member_names()) == ["berlin", "paris", "tokyo"]
+
+    run(tmp_path, scenario, FOUR)
 
 
 def test_a_living_site_hands_its_keys_over_and_stays(tmp_path):

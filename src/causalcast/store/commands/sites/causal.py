@@ -171,7 +171,7 @@ def _replace(client: Client, args: Arguments) -> Reply:
     if old == new:
         raise ReplyError(f"ERR name the site that is to replace {old}, after {old}")
     if not (engine.homes.directory.lists(old) or engine.places.directory.listing(old)):
-        raise ReplyError(f"ERR no home and no place lists '{old:.128}'; CAUSAL EVICT removes a site that has none")
+        engine.peers.require_members([old])
     if absent := _absent(engine, old):
         raise ReplyError(f"ERR the change needs {absent}, which cannot be reached: bring it back, or use CAUSAL EVICT")
     for place in engine.places.directory.listing(old) if not forced else ():
@@ -186,7 +186,7 @@ def _replace(client: Client, args: Arguments) -> Reply:
                 raise ReplyError(f"TIMEOUT {obstacle}")
             await _replace_in_lists(client, old, new)
         except ReplyError as error:
-            raise ReplyError(f"{error}. {old} is still in some lists: repeat CAUSAL REPLACE") from None
+            raise ReplyError(f"{error}. {old} is still in some lists, or a member: repeat CAUSAL REPLACE") from None
         return "OK"
 
     return Wait(outcome, finite=True)

@@ -63,6 +63,7 @@ class KeptCopies:
     def __init__(self, journal: Path, read_state: Callable[[Path], State]) -> None:
         """`read_state` returns the rows of a journal that is closed, or raises `JournalError`."""
         self._read_state = read_state
+        self.journal = journal
         self._previous_journal = Path(f"{journal}.previous")
         self._former: _FormerIncarnation | None = None
         self._folder = journal.parent

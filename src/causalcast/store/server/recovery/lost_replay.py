@@ -20,9 +20,11 @@ from causalcast.store.engine.coordination.replay import (
 )
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import Arguments, Encoded, Reply, RequestParser, quoted
+from causalcast.store.server.recovery.folders import folders_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
+    from pathlib import Path
 
     from causalcast.store.engine.engine import Engine
     from causalcast.store.server.recovery.lost_writes import Entries, LostWrites
@@ -53,7 +55,16 @@ async def listing(lost: LostWrites, engine: Engine) -> Reply:
         b"unproven-batches": shown[UNPROVEN],
         b"given-up": lost.given_up,
         b"other-lines": lost.other_lines,
+        b"old-journals": await asyncio.to_thread(_old_journals, lost.path.with_suffix("")),
     }
+
+
+def _old_journals(journal: Path) -> list[Reply]:
+    """Return the old journals with given-up writes that nobody has imported. Blocks. Raises `ReplyError`."""
+    try:
+        return [bytes(folder.journal) for folder in folders_of(journal) if folder.awaits_import]
+    except OSError as error:
+        raise ReplyError(f"ERR cannot read {error.filename}: {error.strerror}") from None
 
 
 async def replay(lost: LostWrites, client: Client, *, unproven: bool) -> Reply:

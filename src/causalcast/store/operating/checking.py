@@ -1,0 +1,83 @@
+"""This module asks each site of a store for its problems. A site that is not asked counts as a problem itself."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import redis
+
+from causalcast.store.errors import StoreError
+from causalcast.store.migration.servers import as_dict, connection_to, fields_of, title_of
+from causalcast.store.operating.problems import LOST_WRITES, SITE_DOWN, Problem, links_of, problems_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+ANSWER_S: Final = 10.0
+"""How long a site may take for each answer."""
+_URL_REMEDY: Final = "If it runs, give its URL and password as they are from here."
+
+
+class _Answers(NamedTuple):
+    """What one site says of itself."""
+
+    info: dict[str, str]
+    has_lost_writes: bool
+    others: list[tuple[str, int]]
+    """The addresses at which the sites that it reaches serve clients."""
+
+
+def check(urls: Sequence[str]) -> list[tuple[str, Problem]]:
+    """Return the problems of the sites at these URLs, and of all sites that these name, each after its site.
+
+    Sites are asked one after the other. Raises `StoreError` for a malformed URL.
+    """
+    found: list[tuple[str, Problem]] = []
+    checked: set[str] = set()
+    connected: set[str] = set()
+    tried: set[str] = set()
+    waiting: deque[tuple[str, tuple[str, int] | None]] = deque((url, None) for url in urls)
+    while waiting:
+        url, address = waiting.popleft()
+        if address and connected <= checked:
+            break
+        connection = connection_to(url, address, ANSWER_S)
+        if (title := title_of(connection)) in tried:
+            continue
+        tried.add(title)
+        try:
+            answers = _ask(connection)
+        except (redis.RedisError, StoreError) as error:
+            if address is None:  # a site that was only named is reported below, by its name
+                found.append((title, Problem(f"is not checked: {error}", _URL_REMEDY, SITE_DOWN)))
+            continue
+        if (site := answers.info["site"]) not in checked:
+            checked.add(site)
+            found += [(site, problem) for problem in problems_of(answers.info)]
+            found += [(site, LOST_WRITES)] * answers.has_lost_writes
+            connected.update(link["site"] for link in links_of(answers.info) if link["up"] == "1")
+            waiting += [(url, other) for other in answers.others]
+    unasked = Problem("is not checked, since it does not answer from here", _URL_REMEDY, SITE_DOWN)
+    return found + [(site, unasked) for site in sorted(connected - checked)]
+
+
+def _ask(connection: Any) -> _Answers:
+    """Ask one site, and close the connection. Raises `redis.RedisError`, and `StoreError` if the server is no site."""
+
+    def reply_to(*words: str) -> Any:
+        connection.send_command(*words)
+        return connection.read_response()
+
+    with contextlib.ExitStack() as exits:
+        exits.callback(connection.disconnect)
+        info = fields_of(reply_to("INFO", "everything"))
+        if "site" not in info:
+            raise StoreError("it is no site of causalcast")
+        if info.get("loading") == "1":
+            return _Answers(info, False, [])
+        lost = as_dict(reply_to("CAUSAL", "LOST", "LIST"))
+        has_lost_writes = bool(lost[b"certain"] or lost[b"unproven"] or lost.get(b"old-journals"))
+        others = map(as_dict, reply_to("SENTINEL", "SENTINELS", "mymaster"))
+        return _Answers(info, has_lost_writes, [(each[b"ip"].decode(), int(each[b"port"])) for each in others])

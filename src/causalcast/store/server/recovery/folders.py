@@ -1,0 +1,94 @@
+"""This module keeps a folder for each resynchronization of a site: `JOURNAL.recovery-1`, `JOURNAL.recovery-2`, ...
+
+The runtime leaves the old journal at `JOURNAL.previous`, where the next resynchronization would replace it. So the site
+moves the old journal into a new folder, and leaves a symbolic link under the released name. Only the operator removes
+a folder. All functions block.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from causalcast.store.errors import StoreError
+from causalcast.whole_files import rename, replacing, sync_folder
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from causalcast import Gap
+
+logger = logging.getLogger("causalcast")
+
+
+@dataclass(frozen=True)
+class RecoveryFolder:
+    """The files of one resynchronization."""
+
+    path: Path
+
+    @property
+    def journal(self) -> Path:
+        """The journal that the site had before."""
+        return self.path / "journal"
+
+    @property
+    def given_up(self) -> Path:
+        """A list of stable batches whose writes only `journal` has. It exists only if there are such batches."""
+        return self.path / "given-up"
+
+    @property
+    def applied(self) -> Path:
+        """The report of `causalcast recover --apply`."""
+        return self.path / "applied"
+
+    @property
+    def awaits_import(self) -> bool:
+        """Whether `journal` has keys that the store may lack, and nobody has imported them."""
+        return self.given_up.exists() and self.journal.exists() and not self.applied.exists()
+
+
+def folders_of(journal: Path) -> list[RecoveryFolder]:
+    """Return the folders of a journal, oldest first. Raises `OSError`."""
+    return [RecoveryFolder(path) for _, path in _numbered(journal)]
+
+
+def _numbered(journal: Path) -> list[tuple[int, Path]]:
+    name = re.compile(rf"{re.escape(journal.name)}\.recovery-([0-9]+)")
+    return sorted((int(found[1]), path) for path in journal.parent.iterdir() if (found := name.fullmatch(path.name)))
+
+
+def new_folder(journal: Path) -> RecoveryFolder:
+    """Make the next folder, which only its owner can read. Raises `OSError`."""
+    number, path = max(_numbered(journal), default=(0, None))
+    if path is None or RecoveryFolder(path).journal.exists() or RecoveryFolder(path).applied.exists():
+        path = Path(f"{journal}.recovery-{number + 1}")  # else a crash has left the last folder unfinished
+        path.mkdir(mode=0o700)
+        sync_folder(path)
+    return RecoveryFolder(path)
+
+
+def collect_previous(journal: Path, given_up: Sequence[Gap] = ()) -> None:
+    """Move `JOURNAL.previous` into a new folder, unless it is missing or a link. Raises `StoreError`."""
+    previous = Path(f"{journal}.previous")
+    if previous.is_symlink() or not previous.exists():
+        return
+    try:
+        folder = new_folder(journal)
+        if given_up:
+            with replacing(folder.given_up) as file:
+                file.writelines(f"{gap.origin}:{gap.first}-{gap.last}\n".encode() for gap in given_up)
+        with contextlib.suppress(FileNotFoundError):
+            rename(Path(f"{previous}-backlog"), Path(f"{folder.journal}-backlog"))
+        rename(previous, folder.journal)
+    except OSError as error:
+        raise StoreError(
+            f"cannot move {previous} into a folder: {error.strerror}; make room, or move it away"
+        ) from None
+    with contextlib.suppress(OSError):  # not every file system has links
+        previous.symlink_to(folder.journal.relative_to(journal.parent))
+    logger.warning("the old journal is kept in %s; see `causalcast recover %s`", folder.path, journal)

@@ -1,0 +1,76 @@
+"""Each resynchronization leaves a folder of its own, and `causalcast recover` brings back what is in all of them."""
+
+import contextlib
+
+import pytest
+import redis
+
+from causalcast import Gap
+from causalcast.cli.app import _run
+from causalcast.store.server.recovery import folders
+from harness.store_sites import Cluster, until
+
+
+def test_a_crash_at_any_step_of_the_move_loses_no_journal(tmp_path, monkeypatch):
+    journal = tmp_path / "j"
+    previous = tmp_path / "j.previous"
+    for crash_at, step in enumerate(("sync_folder", "replacing", "rename")):
+        previous.unlink(missing_ok=True)
+        previous.write_text(step)
+        with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):  # noqa: PT012
+            patch.setattr(folders, step, lambda *_: 1 / 0)
+            folders.collect_previous(journal, [Gap("a", 1, 2)])
+        for _ in range(2):
+            folders.collect_previous(journal, [Gap("a", 1, 2)])
+        assert previous.read_text() == step
+        assert len(folders.folders_of(journal)) == crash_at + 1
+    kept = [(each.journal.read_text(), each.awaits_import) for each in folders.folders_of(journal)]
+    assert kept == [("sync_folder", True), ("replacing", True), ("rename", True)]
+
+
+def split_and_resynchronize(cluster, paris, tokyo, key):
+    """Have the sites evict each other, and tokyo give up a stable write to `key`."""
+    identity = tokyo.client.info("causal")["identity"]
+    with cluster.apart(tokyo):
+        for site, other in ((paris, tokyo), (tokyo, paris)):
+            with contextlib.suppress(redis.ResponseError):  # PENDING
+                site.causal("EVICT", other.name)
+            until(lambda site=site: site.client.info("causal")["sites"] == 1, "the eviction")
+        paris.client.set("both", f"paris before {key}")
+        tokyo.client.mset({key: "tokyo", "both": "tokyo"})
+        until(lambda: not any(site.client.info("causal")["unstable_batches"] for site in cluster.sites), "stability")
+    until(lambda: tokyo.client.info("causal")["causal_conflict"], "the conflict")
+    tokyo.causal("RESYNC", "paris")
+    until(lambda: tokyo.client.info("causal")["identity"] not in {"", identity}, "the resynchronization")
+    cluster.converge()
+
+
+def test_the_keys_of_two_split_brains_come_back_by_one_command(tmp_path, capsys):
+    def run(*arguments):
+        return _run([*arguments, f"--port={tokyo.port}"]), capsys.readouterr().out
+
+    with Cluster(tmp_path) as cluster:
+        paris = cluster.add("paris")
+        tokyo = cluster.add("tokyo")
+        journal = str(tmp_path / "tokyo.journal")
+        assert run("recover", journal) == (0, "Nothing is left to recover.\n")
+        for key in ("first", "second"):
+            split_and_resynchronize(cluster, paris, tokyo, key)
+        assert "tokyo: has writes that the store lacks" in run("check-store")[1]
+
+        status, preview = run("recover", journal)
+        assert status == 1
+        assert [line.strip() for line in preview.splitlines() if line.startswith(" ")] == ["second", "first"]
+        assert tokyo.client.keys() == [b"both"]
+        assert run("recover", str(tmp_path / "paris.journal"), "--apply") == (2, "")
+
+        assert run("recover", journal, "--apply")[0] == 0
+        cluster.converge()
+        assert paris.client.mget("first", "second", "both") == [b"tokyo", b"tokyo", b"paris before second"]
+        paris.client.delete("first")
+        cluster.converge()
+        assert run("recover", journal, "--apply") == (0, "Nothing is left to recover.\n")
+        assert not tokyo.client.exists("first")
+        assert "has writes" not in run("check-store")[1]
+
+        assert run("store", "import", f"{journal}.previous", "--only-missing") == (0, "imported 0 keys\n")
