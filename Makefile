@@ -7,7 +7,7 @@ ifndef PARALLEL
 .NOTPARALLEL:
 endif
 TOGETHER := --no-print-directory --jobs=4 PARALLEL=1
-.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos simulate simulate-planted simulate-mutants simulate-unreached fuzz test test-all test-thorough test-quick test-beside test-outside test-oldest test-spark pins lint bench bench-audit docs dist java browser clean
+.PHONY: help compile test-pure demo demo-gossip demo-pubsub demo-store conformance chaos simulate simulate-planted simulate-mutants simulate-unreached fuzz test test-all test-thorough test-quick test-beside test-outside test-oldest test-newest test-spark pins lint bench bench-audit docs dist java browser clean
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -130,7 +130,13 @@ docs: $(VENV)/.has-docs ## Build the documentation site in site/
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
 	@echo "site/index.html"
 
-dist: $(VENV)/.has-dev $(VENV)/.has-redis ## Build the sdist and the wheel in dist/, and try the README's three ways in on each and on a git URL
+NEWEST_PYTHON := $(firstword $(foreach minor,19 18 17 16 15 14 13 12 11,$(shell command -v python3.$(minor))))
+test-newest: ## The quick tests on the newest Python on the PATH and the newest libraries, with warnings as errors
+	$(NEWEST_PYTHON) -m venv --upgrade build/newest
+	@LUPA_WITH_LUA_DLOPEN=true build/newest/bin/python -m pip install --quiet --disable-pip-version-check --upgrade -e '.[dev,speed]'
+	build/newest/bin/python -m pytest --quick -W error -n auto --dist worksteal $(TESTS)
+
+dist: $(VENV)/.has-dev $(VENV)/.has-redis ## Build the sdist and a compiled, repaired wheel in dist/, and try the README's three ways in on each and on a git URL
 	@$(BIN)/python -m tests.compat.distribution
 
 java: $(VENV)/.has-audit ## Find or install a Java for Spark

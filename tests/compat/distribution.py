@@ -3,8 +3,9 @@
 Each way in gets a new environment outside the clone, from each source: the wheel, the sdist and a git URL. Its install
 command and its example are read from the README.
 
-The store's core is compiled once, when pip builds the wheel from the sdist. The other installs skip the compilation.
-Each must have the wheel's files byte for byte, so compiling it would give the same core.
+The store's core is compiled once, when pip builds the wheel from the sdist. auditwheel gives that wheel a tag that an
+index takes. The other installs have no compiler. Each must have the wheel's sources byte for byte, so compiling them
+would give the same core.
 """
 
 import argparse
@@ -21,11 +22,14 @@ import zipfile
 from pathlib import Path
 
 from causalcast.store import compiled
+from scripts.compile_store import MUST_COMPILE_VARIABLE
 from scripts.package_metadata import REPOSITORY_VARIABLE, repository, version
 from tests.cli.reader import INSTALL, ROOT, carry_out
 
 SOURCES = ("wheel", "sdist", "git")
 PLAIN = {compiled.PURE_VARIABLE: "1"}
+NO_COMPILER = {"CC": "false"}
+RELEASE_TOOLS = ("auditwheel>=6,<7", "patchelf; sys_platform == 'linux'", "twine>=6")
 # pip would take an earlier build of the same sdist from its cache, compiled or not.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("CAUSALCAST_", "PYTHON"))}
 ENVIRONMENT |= {"PIP_NO_CACHE_DIR": "1", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
@@ -75,7 +79,9 @@ def is_source(name):
 def sources_in_wheel(wheel):
     with zipfile.ZipFile(wheel) as files:
         return {
-            name: files.read(name) for name in files.namelist() if name.startswith("causalcast/") and is_source(name)
+            each.filename: files.read(each)
+            for each in files.infolist()
+            if each.filename.startswith("causalcast/") and is_source(each.filename) and not each.is_dir()
         }
 
 
@@ -102,19 +108,30 @@ class Distribution:
         print(f"{self.sdist.name}: {self.sdist.stat().st_size / 10**6:.1f} MB", flush=True)
 
         build_wheel = (sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", built, self.sdist)
-        took = timed(*build_wheel, folder=scratch, variables={} if compiles else PLAIN)
+        took = timed(*build_wheel, folder=scratch, variables={MUST_COMPILE_VARIABLE: "1"} if compiles else PLAIN)
         (self.wheel,) = built.glob("*.whl")
+        if compiles:
+            self._make_fit_for_an_index()
         print(f"{self.wheel.name}: {self.wheel.stat().st_size / 10**6:.1f} MB, built in {took}", flush=True)
-        is_plain = self.wheel.name.endswith("-none-any.whl")
-        assert is_plain != compiles, "the store's core was not compiled; `make compile` says why"
+
+    def _make_fit_for_an_index(self):
+        """Repair the wheel, since an index refuses the tag `linux_x86_64`, and check the metadata of both files."""
+        tools = self.scratch / "tools" / "bin"
+        call(sys.executable, "-m", "venv", tools.parent, folder=self.scratch)
+        call(tools / "pip", "install", *RELEASE_TOOLS, folder=self.scratch)
+        if sys.platform == "linux":
+            repaired = self.scratch / "repaired"
+            path = {"PATH": f"{tools}{os.pathsep}{os.environ['PATH']}"}
+            call(tools / "auditwheel", "repair", "-w", repaired, self.wheel, folder=self.scratch, variables=path)
+            (self.wheel,) = repaired.glob("*-manylinux*.whl")
+        call(tools / "twine", "check", "--strict", self.sdist, self.wheel, folder=self.scratch)
 
     def try_way_in(self, source, section):
         """Install as a section of the README says, but from `source`, and run its example. Return what that took."""
         git_url = self.clone.as_uri().replace("file://", "git+file://localhost")  # older pips want a host
         urls = {"wheel": self.wheel.as_uri(), "sdist": self.sdist.as_uri(), "git": git_url}
         variables, extras = install_command(section)
-        if "store" in extras:
-            variables |= PLAIN  # the wheel stands for this compilation
+        variables |= NO_COMPILER
         with tempfile.TemporaryDirectory(dir=self.scratch) as name:
             folder = Path(name)
             environment = folder / "venv"

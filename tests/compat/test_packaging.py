@@ -177,6 +177,15 @@ def test_the_extra_for_developers_has_what_the_store_of_an_earlier_release_impor
     assert needed <= required_names((ROOT / "pyproject.toml").read_text(encoding="utf-8"), "dev")
 
 
+def test_a_build_that_must_compile_fails_without_a_compiler(tmp_path):
+    line = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path]
+    variables = os.environ | {"CC": "false", "CAUSALCAST_PURE": "1", "CAUSALCAST_MUST_COMPILE": "1"}
+    done = subprocess.run(line, cwd=ROOT, env=variables, capture_output=True, text=True, check=False)
+    assert done.returncode
+    assert "cannot be compiled: false or Python's headers are missing" in done.stderr
+    assert not list(tmp_path.iterdir())
+
+
 def test_pytest_finds_the_plug_in():
     (entry,) = entry_points(group="pytest11", name="causalcast")
     assert entry.load().causal_cluster

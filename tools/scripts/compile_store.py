@@ -1,7 +1,8 @@
 """Compile the store's core with Cython: in place as `make compile`, and into a wheel as a build hook of Hatch.
 
-A wheel is pure Python if there is no C compiler, or with `CAUSALCAST_PURE=1`. In place, what has not changed is taken
-from a cache that all clones of a user share, and only an error in the sources is a failure.
+A wheel is pure Python if there is no C compiler, or with `CAUSALCAST_PURE=1`. With `CAUSALCAST_MUST_COMPILE=1` the
+build fails instead. In place, what has not changed is taken from a cache that all clones of a user share, and only an
+error in the sources is a failure.
 """
 
 from __future__ import annotations
@@ -43,12 +44,15 @@ GC_THRESHOLD = 200_000
 CACHE_KEEPS_S = 14 * 24 * 3600
 """A file of the cache that no build has used for this long is removed."""
 PURE = "causalcast store will run as plain Python, several times slower"
+MUST_COMPILE_VARIABLE = "CAUSALCAST_MUST_COMPILE"
 
 
 def compiler() -> list[str]:
     """Return the command that makes an extension module of C code."""
     command = shlex.split(sysconfig.get_config_var("LDSHARED") or "cc -shared")
     command[:1] = shlex.split(os.environ.get("CC", command[0]))
+    # The modules link no library, and a search path would carry the builder's folder into a wheel.
+    command = [word for word in command if not word.startswith("-Wl,-rpath")]
     return [
         *command,
         *FLAGS,
@@ -131,11 +135,16 @@ def build(target: Path, cache: Path) -> None:
     (target / marker).touch()
 
 
+def _is_set(variable: str) -> bool:
+    return os.environ.get(variable, "") not in {"", "0"}
+
+
 class CompileStore(BuildHookInterface):  # type: ignore[type-arg]
     """This hook adds the compiled core to a wheel, or says why not."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        if version == "editable" or os.environ.get(CORE["PURE_VARIABLE"], "") not in {"", "0"}:
+        must_compile = _is_set(MUST_COMPILE_VARIABLE)
+        if version == "editable" or (_is_set(CORE["PURE_VARIABLE"]) and not must_compile):
             return
         self._folder = tempfile.TemporaryDirectory()
         built = Path(self._folder.name, "built")
@@ -144,6 +153,8 @@ class CompileStore(BuildHookInterface):  # type: ignore[type-arg]
                 build(built, built.with_name("cache"))
         except RuntimeError as error:
             problem = str(error)
+        if problem and must_compile:
+            raise RuntimeError(f"{MUST_COMPILE_VARIABLE} is set, and the store's core cannot be compiled: {problem}")
         if problem:
             self.app.display_warning(f"{PURE}: {problem}")
             return

@@ -11,7 +11,7 @@ import lupa.lua51
 import pytest
 
 from causalcast.store import compiled
-from causalcast.store.lua import shortcuts
+from causalcast.store.lua import runner, shortcuts
 from tests.store.world import World
 
 WIDE = "local t = {} for _ = 1, 15 do t = {t, t, t, t, t, t, t, t} end"
@@ -33,6 +33,19 @@ def gives_round_trip(node):
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere lupa may not export the functions of Lua")
 def test_the_compiled_core_has_shortcuts():
     assert (shortcuts.library() is not None) == compiled.in_use()
+
+
+@pytest.mark.skipif(not compiled.in_use(), reason="only the compiled core has shortcuts")
+def test_a_lupa_that_cannot_load_the_shortcuts_is_reported_once(monkeypatch, caplog):
+    def without_dlopen(**options):
+        lua = lupa.lua51.LuaRuntime(**options)
+        lua.execute(b"package.loadlib = function() end")
+        return lua
+
+    runner._warn_of_no_shortcuts.cache_clear()  # noqa: SLF001
+    monkeypatch.setattr(runner, "LuaRuntime", without_dlopen)
+    assert all(gives_round_trip(World().nodes[0]) for _ in range(2))
+    assert caplog.text.count("LUPA_WITH_LUA_DLOPEN=true") == 1
 
 
 @pytest.mark.parametrize("call", VAST_CALLS)

@@ -239,6 +239,7 @@ end
 local ON_DEMAND = {bit = true, cjson = true, cmsgpack = true, struct = true}
 local reset_cjson
 local make_shortcut = host.shortcuts and package.loadlib(host.shortcuts, "causalcast_shortcut")
+if host.is_compiled and not make_shortcut then host.warn_of_no_shortcuts() end
 local is_shortcut = {}
 
 -- A copy of a library with the shortcuts that this build has: see `shortcuts.py`.
