@@ -17,7 +17,7 @@ from conformance.java_servers import JAVA, class_path
 from conformance.redis_suite import FOLDER
 from conformance.servers import program
 from harness.processes import running
-from harness.store_sites import Cluster, redis_server, until
+from harness.store_sites import PATIENCE_S, Cluster, redis_server, until
 
 pytestmark = pytest.mark.timeout(1_800)  # the first test builds its program
 
@@ -117,9 +117,11 @@ class Work:
 
     def drain(self, lost=0):
         """Stop the producer, wait until all but `lost` acknowledged jobs are taken, and return the counts."""
-        with contextlib.suppress(TimeoutError):
-            until(lambda: self.counts("rest")["waiting"] <= lost)
+        deadline = time.monotonic() + PATIENCE_S
         counts = self.counts("rest")
+        while counts["waiting"] > lost and time.monotonic() < deadline:
+            time.sleep(0.1)
+            counts = self.counts("rest")
         assert counts["waiting"] <= lost, counts
         assert counts["overlaps"] == 0, counts
         return counts
