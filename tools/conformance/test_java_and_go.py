@@ -37,7 +37,7 @@ STEP_JOBS = 50
 STALL_S = 3
 FEATURES = {
     "batch": "2000",
-    "atomic_batch": "2000",
+    "atomic_batch": "20",
     "is_locked": "false",
     "permits": "[true, false]",
     "sum": "42",

@@ -201,3 +201,16 @@ def test_a_cache_keeps_no_value_that_changed_while_its_reply_was_under_way(clust
         return value
 
     assert {cluster.run(scenario(step / 100)) for step in range(12)} == {"old", "new"}
+
+
+@pytest.mark.parametrize("name", ["paris", "tokyo"])
+def test_the_replies_to_a_pipelined_transaction_come_in_one_piece(cluster, name):
+    async def first_piece():
+        reader, writer = await asyncio.open_connection(name, 6379)
+        writer.write(b"MULTI\r\nSET exact:piece 1\r\nEXEC\r\n")
+        try:
+            return await reader.read(100)
+        finally:
+            writer.close()
+
+    assert cluster.run(first_piece()) == b"+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n"

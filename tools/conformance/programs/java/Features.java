@@ -25,6 +25,8 @@ import org.springframework.session.events.SessionDestroyedEvent;
  */
 public class Features {
     static final int INCREMENTS = 2_000;
+    /** Redisson needs all replies to such a batch in one packet, from Redis too. */
+    static final int ATOMIC_INCREMENTS = 20;
     static final int SESSIONS = 10;
 
     static RedissonClient redisson(String address) {
@@ -33,9 +35,9 @@ public class Features {
         return Redisson.create(config);
     }
 
-    static long countInBatch(RedissonClient client, String key, BatchOptions options) {
+    static long countInBatch(RedissonClient client, String key, BatchOptions options, int increments) {
         var batch = client.createBatch(options.skipResult());
-        for (int each = 0; each < INCREMENTS; each++) batch.getAtomicLong(key).incrementAndGetAsync();
+        for (int each = 0; each < increments; each++) batch.getAtomicLong(key).incrementAndGetAsync();
         batch.execute();
         return client.getAtomicLong(key).get();
     }
@@ -81,9 +83,9 @@ public class Features {
 
     static void printAll(String address, String otherAddress) throws Exception {
         var client = redisson(address);
-        print("batch", countInBatch(client, "plain", BatchOptions.defaults()));
+        print("batch", countInBatch(client, "plain", BatchOptions.defaults(), INCREMENTS));
         var atomic = BatchOptions.defaults().executionMode(BatchOptions.ExecutionMode.REDIS_WRITE_ATOMIC);
-        print("atomic_batch", countInBatch(client, "atomic", atomic));
+        print("atomic_batch", countInBatch(client, "atomic", atomic, ATOMIC_INCREMENTS));
 
         var lock = client.getLock("lock:report");
         lock.lock();

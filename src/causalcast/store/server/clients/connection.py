@@ -42,6 +42,7 @@ READ_AHEAD_BYTES: Final = 256 * 1024
 """With more unparsed bytes than this, the socket is not read."""
 LINGER_S: Final = 10.0
 """How long a closed client may take to read its last replies."""
+_QUEUED: Final = b"+QUEUED\r\n"
 
 
 def _answer(client: Client, requests: deque[Arguments], output: bytearray) -> tuple[Arguments, Reply] | None:
@@ -255,6 +256,10 @@ class ClientConnection(Client):
                 self.close()
         elif self._ended and self._waits_in is not None and not self._finite:
             self.close()
+        awaits_exec = self._waits_in is not None and self._output.endswith(_QUEUED)
+        if awaits_exec and not (self.wrote or self._closing):
+            # Redis answers a pipelined transaction in one write. Redisson's `skipResult` reads no second one.
+            return
         if self.wrote and not self._scheduled:
             self._replies.answer(self)
         elif self.wrote or self._closing or self._replies.unsaved():
