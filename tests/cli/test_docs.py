@@ -74,7 +74,7 @@ def test_every_command_line_in_the_pages_has_only_options_that_exist() -> None:
     options = {name: {flag for each in command.params for flag in each.opts} for name, command in commands().items()}
     for path in PAGES:
         text = path.read_text(encoding="utf-8").replace("\\\n", "")
-        for name, rest in re.findall(r"(?m)(?:^ +|\$ |`|^(?=.* --))causalcast ((?:lab )?[a-z]+)([^`|\n]*)", text):
+        for name, rest in re.findall(r"(?m)(?:^ +|\$ |`|^(?=.* --))causalcast ((?:lab )?[a-z][a-z-]*)([^`|\n]*)", text):
             assert set(re.findall(r"--[a-z-]+", rest)) - {"--help"} <= options[name], (path.name, name, rest)
 
 

@@ -54,7 +54,7 @@ def test_every_option_and_every_example_is_whole_at_any_width(words, columns):
 
 
 def test_the_program_lists_every_command_in_a_group_and_the_store_first():
-    names = re.findall(r"(?m)^  ([a-z]+)  ", help_of(""))
+    names = re.findall(r"(?m)^  ([a-z][a-z-]*)  ", help_of(""))
     assert names == list(PROGRAM.commands) == [name for group in COMMAND_GROUPS.values() for name in group]
     assert names[0] == "store"
 

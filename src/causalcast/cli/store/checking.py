@@ -29,6 +29,7 @@ def check_store(
     Examples:
 
     - `causalcast check-store --port 6379`
+
     - `causalcast check-store redis://paris.example:6379 --password-file password`
     """
     require("causalcast check-store", "store", "redis", "anycrc", "lzf")

@@ -33,6 +33,7 @@ def recover(
     Examples:
 
     - `causalcast recover tokyo.journal --port 6381`
+
     - `causalcast recover tokyo.journal --port 6381 --apply`
     """
     require("causalcast recover", "store", "lupa", "redis", "anycrc", "lzf", "cryptography")
