@@ -6,7 +6,7 @@ import pytest
 
 from harness.releases import environment_of
 from harness.store_sites import Cluster, until
-from tests.store.server.remote.test_hash_tags import release, settle
+from tests.store.side_keys import release, settle
 
 
 def causal(site, field):

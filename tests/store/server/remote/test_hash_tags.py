@@ -1,26 +1,12 @@
 """A side key, which has the name of its key as hash tag, has the home of that key."""
 
 import pytest
-import redis
 
 from causalcast.store.engine.homes.patterns import hash_tag
-from harness.store_sites import Cluster, until
+from harness.store_sites import Cluster
+from tests.store.side_keys import release, settle
 
 ALL = "paris,london,tokyo"
-RELEASE = "redis.call('setex', KEYS[2], 10, 'released') return redis.call('unlink', KEYS[1])"
-LATCH = "latch:{lock:report}:1"
-
-
-def release(site):
-    site.client.hset("lock:report", "owner", 1)
-    try:
-        return site.client.eval(RELEASE, 2, "lock:report", LATCH)
-    except redis.ResponseError as error:
-        return str(error).split()[0]
-
-
-def settle(cluster):
-    until(lambda: all(site.client.info("causal")["homes_settled"] for site in cluster.sites), "the table of homes")
 
 
 @pytest.mark.parametrize(
