@@ -13,7 +13,8 @@ from causalcast.store.server.recovery.backups import Backups
 
 def send_table_of_homes(engine, homes, flags, seeder):
     """Send a table without the checks of CAUSAL HOME."""
-    engine.homes.directory._send(homes, flags, seeder)
+    directory = engine.homes.directory
+    directory._send(homes, flags, seeder, covers_tags=directory.covers_tags)
 
 
 def records_of_use(engine):
