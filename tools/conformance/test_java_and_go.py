@@ -157,7 +157,7 @@ def test_locks_and_jobs_by_sentinel_through_a_stalled_link_and_a_failover(librar
         next(site for site in cluster.sites if site.port == int(port)).kill()
         work.go_on()
         # As on Redis, a job is lost if the consumer's own server crashes between the pop and its reply.
-        print(work.drain(lost=CONSUMERS))
+        work.drain(lost=CONSUMERS)
 
 
 @pytest.mark.parametrize("kind", ["redis", *STORES])
@@ -182,6 +182,5 @@ def passed_by_asynq(go, address):
 def test_the_suite_of_asynq_passes(go, kind, tmp_path):
     with addresses_of(kind, tmp_path) as addresses:
         passed = passed_by_asynq(go, addresses[-1])
-    print(len(passed), "tests")
     assert len(passed) >= 100
     assert [name for name in passed if not passed[name]] == []

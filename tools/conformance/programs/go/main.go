@@ -97,8 +97,10 @@ func rueidisLibrary(addresses []string) library {
 		panic(err)
 	}
 	var lockers [contenders]rueidislock.Locker
+	// With the default of 20 ms, a contender whose write takes longer waits for ever, on Redis too.
+	lockOptions := rueidislock.LockerOption{ClientOption: options, NoLoopTracking: true, TryNextAfter: time.Second}
 	for at := range lockers {
-		lockers[at], err = rueidislock.NewLocker(rueidislock.LockerOption{ClientOption: options, NoLoopTracking: true})
+		lockers[at], err = rueidislock.NewLocker(lockOptions)
 		if err != nil {
 			panic(err)
 		}
