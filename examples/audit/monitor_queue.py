@@ -9,7 +9,7 @@ from causalcast.audit import monitor_queue
 
 mapping, logs, out = sys.argv[1:]
 os.environ.setdefault("PYSPARK_PYTHON", sys.executable)  # the executors need causalcast
-spark = SparkSession.builder.config("spark.sql.shuffle.partitions", 4).getOrCreate()
+spark = SparkSession.builder.config("spark.sql.shuffle.partitions", 2).getOrCreate()
 
 findings = monitor_queue(spark.readStream.text(logs), mapping, grace=60)
 

@@ -15,7 +15,8 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from benchmarks.queue_logs import MAPPING, descendants_cpu, lost_among, write_logs
+from benchmarks.family_cpu import family_cpu
+from benchmarks.queue_logs import MAPPING, lost_among, write_logs
 from benchmarks.report import Case, write
 from causalcast.audit import monitor_queue
 from causalcast.audit.engine.session import spark_session
@@ -32,7 +33,7 @@ def rates(folder: Path) -> dict[str, float]:
     write_logs(folder / "all", events, form="json")
     lines = [line for file in sorted(folder.glob("all/*")) for line in file.read_bytes().splitlines(keepends=True)]
     found = {}
-    with spark_session(None) as session:
+    with family_cpu() as used, spark_session(None) as session:
         session.conf.set("spark.sql.shuffle.partitions", 2)
         for order in ORDERS:
             (logs := folder / order).mkdir()
@@ -44,7 +45,7 @@ def rates(folder: Path) -> dict[str, float]:
                 (folder / "next").write_bytes(b"".join(lines[number * LINES_IN_A_FILE :][:LINES_IN_A_FILE]))
                 (folder / "next").rename(logs / f"{number}.log")
                 query.processAllAvailable()
-                spent.append(descendants_cpu())
+                spent.append(used())
             query.stop()
             lost = session.read.json(f"{logs}-found").where("kind = 'lost'").count()
             if lost < lost_among(events) - 3:  # those at both ends are not judged

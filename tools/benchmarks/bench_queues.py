@@ -21,7 +21,8 @@ from typing import TYPE_CHECKING, Any, Final
 import duckdb
 
 from benchmarks.audit_blocks import peak_mib
-from benchmarks.queue_logs import MAPPING, PLAIN_QUERIES, descendants_cpu, lost_among, write_logs
+from benchmarks.family_cpu import family_cpu
+from benchmarks.queue_logs import MAPPING, PLAIN_QUERIES, lost_among, write_logs
 from benchmarks.report import Case, write
 from benchmarks.spark_cluster import cluster
 from causalcast.audit import run_audit
@@ -91,12 +92,11 @@ def against_the_local_engine(logs: Path, events: int) -> Case:
     """Compare the audit in Spark's local mode, with the start of its JVM, to that on the local engine."""
     write_logs(logs, events)
     local = least_cpu(lambda: check(run_audit(logs, mapping=MAPPING, engine="local").counts, events))
-    before = descendants_cpu()
-    with spark_session(None) as session:
+    with family_cpu() as used, spark_session(None) as session:
         session.sparkContext.setJobGroup("audit", "")
         check(run_audit(logs, mapping=MAPPING).counts, events)
         jobs = len(session.sparkContext.statusTracker().getJobIdsForGroup("audit"))
-        seconds = descendants_cpu() - before
+        seconds = used()
     figures = {"cpu_seconds": seconds, "peer_cpu_seconds": local, "ratio_to_peer": seconds / local, "jobs": jobs}
     return Case(f"{events / MILLION:g} M events on Spark, beside the local engine", figures)
 
@@ -113,13 +113,12 @@ def drive(logs: str, events: int, master: str) -> None:
 def on_spark(folder: Path, name: str, events: int, **shape: Any) -> Case:
     with tempfile.TemporaryDirectory(dir=folder) as own:
         write_logs(logs := Path(own, "logs"), events, **shape)
-        with cluster(Path(own)) as (master, environment):
+        with cluster(Path(own)) as (master, environment), family_cpu() as used:
             line = [sys.executable, "-m", "benchmarks.bench_queues", "--drive", str(logs), str(events), master]
-            before = descendants_cpu()
             with SyncChild(line, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as driver:
                 assert driver.stdout is not None
                 memory = float(driver.stdout.readline())
-                seconds = descendants_cpu() - before
+                seconds = used()
     case = Case(f"{events / MILLION:g} M events{name}", {"spark_cpu_seconds": seconds, "driver_mib": memory})
     print(case, file=sys.stderr)
     return case

@@ -1,13 +1,13 @@
-"""Logs of a queue of any size, with known faults, the plainest queries that find these, and what they cost."""
+"""Logs of a queue of any size, with known faults, and the plainest queries that find these."""
 
 from __future__ import annotations
 
-import contextlib
-import os
-from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import duckdb
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 MAPPING: Final[dict[str, Any]] = {
     "fields": {"event": "kind", "group": "grp"} | {name: name for name in ("process", "id", "topic", "key", "time")},
@@ -28,21 +28,6 @@ PLAIN_QUERIES: Final = (
 """They count what is lost, handled twice and late within one pod, with neither evidence, edges, measures nor clocks."""
 MESSAGES_IN_A_FILE: Final = 250_000
 _LOST_EVERY: Final = 10_007
-
-
-def descendants_cpu() -> float:
-    """Return the CPU seconds so far of this process and of all below it, ended ones included."""
-    parents: dict[int, int] = {}
-    ticks: dict[int, int] = {}
-    for path in Path("/proc").glob("[0-9]*/stat"):
-        with contextlib.suppress(OSError):
-            fields = path.read_text().rpartition(")")[2].split()
-            parents[int(path.parent.name)] = int(fields[1])
-            ticks[int(path.parent.name)] = sum(map(int, fields[11:15]))
-    family = {os.getpid()}
-    while more := {pid for pid, parent in parents.items() if parent in family} - family:
-        family |= more
-    return sum(ticks[pid] for pid in family) / os.sysconf("SC_CLK_TCK")
 
 
 def lost_among(events: int) -> int:

@@ -122,6 +122,8 @@ HEADINGS = {
     "cpu_s": "CPU (s)",
     "cpu_seconds": "CPU (s)",
     "events_per_cpu_second": "Events a CPU second",
+    "last_release_events_per_cpu_second": "With 0.2.0",
+    "ratio_to_last_release": "Times 0.2.0",
     "peak_bytes": "Peak memory (bytes)",
     "peak_mb": "Peak memory (MB)",
     "bytes_per_node": "Bytes for a process",

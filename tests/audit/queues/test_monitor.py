@@ -14,7 +14,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from causalcast.audit import as_kafka_records, audit_in_session, monitor_queue
-from causalcast.audit.queues.monitor import progress, window
+from causalcast.audit.queues.monitor import progress, terms, window
+from causalcast.audit.queues.monitor.stream import SHUFFLE_KEYS
 from tests.audit.conftest import classic_only
 from tests.audit.local import run_audit
 from tests.audit.mapping.logs import write
@@ -227,6 +228,12 @@ def test_on_spark_it_finds_what_the_audit_of_kafkas_rows_finds_once_across_a_res
     assert [(line["file"], line["line"]) for line in unreadable["evidence"]] == [("logs/0", len(parts[0]) - 1)]
     records = as_kafka_records(audit.findings).collect()
     assert len({key for key, _ in records}) == len(expected)
+
+
+def test_spark_gives_each_bucket_a_task_of_its_own(spark: SparkSession) -> None:
+    tasks = spark.sql(f"SELECT {', '.join(f'pmod(hash({key}), {terms.BUCKETS})' for key in SHUFFLE_KEYS)}").first()
+
+    assert sorted(tasks) == list(range(terms.BUCKETS))
 
 
 @classic_only

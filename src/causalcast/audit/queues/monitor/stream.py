@@ -36,6 +36,8 @@ STATUS: Final = "status"
 """The kind of the rows that are no findings, and have a `BucketStatus` as JSON in `reason`."""
 ARRIVAL_LINES: Final = 200_000
 """About the most lines of one arrival."""
+SHUFFLE_KEYS: Final = (0, 2)
+"""The key of each bucket. Spark's hash would send 0 and 1 to one task, under two or four partitions."""
 _STORED: Final = "causalcast_stored"
 _ANEW: Final = "the checkpoint is of another version or promise, so the messages that waited in it are not judged"
 _CASES_AT_ONCE: Final = 10_000
@@ -107,7 +109,7 @@ def cases_and_status(lines: DataFrame, mapping: LogMapping, terms: MonitorTerms,
         timeout = "EventTimeTimeout"
 
     def judge(key: tuple[int], blocks: Iterable[Any], state: Any) -> Iterator[Any]:
-        return _judge(terms, timeout, int(key[0]), blocks, state)
+        return _judge(terms, timeout, SHUFFLE_KEYS.index(key[0]), blocks, state)
 
     step: Any = judge
     cases = arrivals.groupBy("bucket").applyInPandasWithState(step, "json string", "window binary", "append", timeout)
@@ -150,7 +152,7 @@ def _add(maker: ArrivalMaker, mapping: LogMapping, file: str, rows: pa.Table) ->
 
 def _as_batch(maker: ArrivalMaker) -> pa.RecordBatch:
     arrivals = [msgspec.msgpack.encode(arrival) for arrival in maker.arrivals(time.time_ns() // 1000)]
-    return pa.record_batch({"bucket": pa.array(range(len(arrivals)), pa.int32()), "arrival": arrivals})
+    return pa.record_batch({"bucket": pa.array(SHUFFLE_KEYS[: len(arrivals)], pa.int32()), "arrival": arrivals})
 
 
 def _judge(terms: MonitorTerms, timeout: str, bucket: int, blocks: Iterable[Any], state: Any) -> Iterator[Any]:

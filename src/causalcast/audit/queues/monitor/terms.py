@@ -12,8 +12,8 @@ from causalcast.audit.rules import MAX_GRACE, AuditRules
 if TYPE_CHECKING:
     from causalcast.audit.mapping.file import LogMapping
 
-BUCKETS: Final = 4
-"""The tasks that share the messages of a stream. Each has a fixed cost in every micro-batch."""
+BUCKETS: Final = 2
+"""The tasks that share the messages of a stream. Each costs about a tenth of a second in every micro-batch."""
 LEAST_SILENCE: Final = 300.0
 """The default `silence` is five graces, and at least so many seconds."""
 
