@@ -28,11 +28,12 @@ PLAIN_QUERIES: Final = (
 """They count what is lost, handled twice and late within one pod, with neither evidence, edges, measures nor clocks."""
 MESSAGES_IN_A_FILE: Final = 250_000
 _LOST_EVERY: Final = 10_007
+_REPEATED_EVERY: Final = 9973
 
 
 def lost_among(events: int) -> int:
-    """Return how many messages `write_logs` loses."""
-    return len(range(1, events // 3, _LOST_EVERY))
+    """Return how many messages `write_logs` loses. One that is dropped and also repeated is handled once."""
+    return sum(number % _REPEATED_EVERY != 2 for number in range(1, events // 3, _LOST_EVERY))
 
 
 def write_logs(folder: Path, events: int, *, form: str = "parquet", keys: int = 1000, topics: int = 1) -> None:
@@ -50,7 +51,8 @@ def write_logs(folder: Path, events: int, *, form: str = "parquet", keys: int = 
                     union all select 'mail-' || n % {keys} % 7, 'mail', 'handle', id, "key", topic, n * 2 from message
                     union all select 'pay-' || n % {keys} % 5, 'pay', 'handle', id, "key", topic,
                         n * 2 + if(n % 20011 = 3, 2001, 0) from message where n % {_LOST_EVERY} <> 1
-                    union all select 'pay-9', 'pay', 'handle', id, "key", topic, n * 2 from message where n % 9973 = 2
+                    union all select 'pay-9', 'pay', 'handle', id, "key", topic, n * 2 from message
+                        where n % {_REPEATED_EVERY} = 2
                 )
                 select *, make_timestamp(1700000000000000 + line * 500) "time" from event order by line
             ) to '{folder}/part-{first:09}.{form}' (format {form})

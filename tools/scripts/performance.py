@@ -138,7 +138,6 @@ HEADINGS = {
     "metadata_bytes": "Metadata (bytes)",
     "states": "States",
     "percent_of_a_core": "CPU (% of a core)",
-    "ratio_to_last_release": "Times 0.2.0",
     "writes_per_delivery": "Writes for a delivery",
     "bytes": "Bytes",
     "bytes_of_redis": "Redis (bytes)",
