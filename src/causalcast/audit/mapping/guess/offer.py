@@ -173,7 +173,7 @@ def _guess(chunks: Sequence[tuple[str, RecordChunk]]) -> MappingGuess:
     probes = add_sentence_fields(sample)
     process = name_processes(sample)
     readings = [each for way in ways_to_sort(sample) for each in readings_of(*way) if each.score]
-    if not readings:
+    if not readings or len(sample) == 1:  # one line shows no life of a message
         return MappingGuess(_FORM)
     best = max(readings, key=lambda each: each.score)
     mapped = {line for _, line in best.lines(*QUEUE_EVENTS)}
