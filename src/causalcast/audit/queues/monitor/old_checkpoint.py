@@ -33,6 +33,9 @@ class CheckpointAdviser(StreamingQueryListener):
     def onQueryStarted(self, event: QueryStartedEvent) -> None:  # noqa: N802 - Spark's name
         pass
 
+    def onQueryIdle(self, event: object) -> None:  # noqa: N802 - Spark's name
+        """PySpark 3.5.0 demands this method."""
+
     def onQueryProgress(self, event: QueryProgressEvent) -> None:  # noqa: N802 - Spark's name
         if any("WithState" in operator.operatorName for operator in event.progress.stateOperators):
             self._streams.removeListener(self)
