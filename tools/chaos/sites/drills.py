@@ -26,6 +26,7 @@ REHOMED: Final = "d"
 REPLACED: Final = "e"
 """The first letters of the keys to which the drills give a home, and a place."""
 PAUSE_S: Final = 0.3
+LIBRARY: Final = "#!lua name=drill\nredis.register_function('seven', function() return 7 end)"
 
 
 class Drills:
@@ -41,7 +42,7 @@ class Drills:
     async def run(self) -> None:
         """Carry out the drills that the plan's features allow. Each leaves the store whole."""
         plan = self._ledger.plan
-        drills = [self._pop_behind_a_cut]
+        drills = [self._pop_behind_a_cut, self._deploy_code]
         if plan.homes:
             drills += [self._hand_over, self._change_beside_a_hung_site]
         if PLACED in plan.places:
@@ -83,6 +84,18 @@ class Drills:
                 worker.write(("blpop", key, 0))
                 await asyncio.sleep(PAUSE_S)
             await self._require_job(worker, key)
+
+    async def _deploy_code(self) -> None:
+        """A function that one site has loaded runs at another. In an exact store it does at once, as scripts do."""
+        site, other = self._chance.sample(self._sites, 2)
+        await self._require("does not serve", site, "function", "load", LIBRARY, wanted="drill")
+        if "exact" in self._ledger.plan.features:
+            digest = await ask(self._world, site, "script", "load", "return 7")
+            await self._require("unlike Redis", other, "evalsha", digest, 0, wanted=7)
+        else:
+            token = await ask(self._world, site, "causal", "token")
+            await self._require("does not converge", other, "causal", "after", token, 2000)
+        await self._require("unlike Redis", other, "fcall", "seven", 0, wanted=7)
 
     async def _pop_while_a_place_moves(self) -> None:
         """A worker waits at a site that then gives the queue away, and gets the next job all the same."""

@@ -37,6 +37,8 @@ LAG_S: Final = 0.15
 """By so much the client makes a site lag, where only a barrier or the leader can give the right reply."""
 AFTER_MS: Final = 500
 """For so long a site may take to have the writes of a token."""
+_WATCH_COUNTS: Final = "watched transactions", "watches of a changed key"
+"""The last round of an exact store goes on until both were judged."""
 _FAMILIES: Final = "string", "hash", "set", "list", "zset", "stream"
 _UNORDERED: Final = frozenset(("smembers", "sinter", "sunion", "sdiff", "hkeys", "hvals"))
 _OF_DATA: Final = "ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP"
@@ -131,7 +133,7 @@ class JudgedClient:
         plan = self._ledger.plan
         chance = self._chance
         self._rounds += 1
-        prefers_exact = "exact" in plan.features and chance.random() < 0.7
+        prefers_exact = "exact" in plan.features and (self._is_healed or chance.random() < 0.7)
         self._prefix = VOTED if prefers_exact else chance.choice(plan.prefixes.replace(STRICT, ""))
         self._rests_on_clocks = False
         self._story = []
@@ -141,7 +143,7 @@ class JudgedClient:
         steps = (
             [self._command] * 12
             + [self._transaction, self._look] * 3
-            + [self._watch, self._pop_behind] * self._is_exact
+            + [self._watch, self._watch_without_writes, self._pop_behind] * self._is_exact
         )
         if not {"skewed clocks", "maxmemory"} & set(plan.features):
             steps.append(self._expire)
@@ -153,6 +155,9 @@ class JudgedClient:
                 if chance.random() < 0.5:
                     await self._change_site()
                 await chance.choice(steps)(commands)
+            for _ in range(ROUND_STEPS if self._is_healed and self._is_exact else 0):
+                if not all(self._ledger.counts[name] for name in _WATCH_COUNTS):
+                    await self._watch(commands)
         except (NoReplyError, _RoundEndedError):
             self._connection.close()
             self._connection = Connection(self._world, chance.choice(plan.sites))
@@ -250,6 +255,15 @@ class JudgedClient:
             await self._judge(("rpush", key, self._chance.randrange(1000)))
             ours = await self._ask(request, connection=behind)
         self._compare(request, ours, self._redis.call(("multi",), request, ("exec",))[0])
+
+    async def _watch_without_writes(self, _commands: Commands) -> None:
+        """Watch a key at a site that lags, and change it elsewhere. EXEC must fail, although no leader gets it."""
+        key = self._key("watched")
+        with self._lagging_site() as watcher:
+            await self._ask(("watch", key), connection=watcher)
+            await self._judge(("set", key, self._chance.randrange(1000)))
+            ours = await self._ask(("multi",), ("ping",), ("exec",), connection=watcher)
+        self._compare(("exec",), ours, None)
 
     async def _watch(self, commands: Commands) -> None:
         """Watch a key at one site. Before EXEC has arrived, another site may rename the key there and back.

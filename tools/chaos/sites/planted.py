@@ -284,6 +284,22 @@ PLANTED: Final = (
         ("slow link",),
     ),
     Planted(
+        "answer-watch-needs-no-barrier",
+        "store/engine/homes/reading.py",
+        "if not is_checked_by_leader:",
+        "if False:",
+        ("exact",),
+        ("slow link",),
+    ),
+    Planted(
+        "answer-exact-home-loads-no-code",
+        "store/engine/homes/staging.py",
+        "is not None and self.home == self._directory.exact_home",
+        "is not None and self.home != self._directory.exact_home",
+        ("exact",),
+        ("slow link",),
+    ),
+    Planted(
         "answer-prolonged-key-is-not-repaired",
         "store/data/replication/repair.py",
         "if is_deliberate and stated.kind",

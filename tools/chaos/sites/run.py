@@ -83,6 +83,8 @@ async def _work_when_healed(world: World, ledger: Ledger, clients: list[Client],
     """Use new keys, so that something is judged whatever the faults have excused."""
     callers = clients[-len(ledger.plan.sites) :] if ledger.plan.homes else []
     await asyncio.gather(judged.run_when_healed(), *(client.use_homes_briefly() for client in callers))
+    if "backups" in ledger.plan.features and not ledger.backups:
+        await backups.make(world, ledger, ledger.plan.sites[-1])
     if "streams" in ledger.plan.features:
         if not ledger.nothing_may_be_lost:  # a group may have gone with the disks that had it
             await _create_groups(world, ledger)
