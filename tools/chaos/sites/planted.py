@@ -137,14 +137,6 @@ PLANTED: Final = (
         ("slow link",),
     ),
     Planted(
-        "exact-read-is-local",
-        "store/engine/homes/reading.py",
-        "if terms.log.applied >= highest:",
-        "if True:",
-        ("exact",),
-        ("slow link",),
-    ),
-    Planted(
         "home-change-ends-all-logs",
         "store/engine/homes/directory.py",
         "if home != renewed and self._may_go_on(home)}",
@@ -278,8 +270,8 @@ PLANTED: Final = (
     Planted(
         "answer-read-needs-no-barrier",
         "store/engine/homes/reading.py",
-        "if terms.log.applied >= highest:",
-        "if True:",
+        "if terms.log.applied >= highest and",
+        "if True and",
         ("exact",),
         ("slow link",),
     ),
