@@ -131,10 +131,11 @@ docs: $(VENV)/.has-docs ## Build the documentation site in site/
 	@echo "site/index.html"
 
 NEWEST_PYTHON := $(firstword $(foreach minor,19 18 17 16 15 14 13 12 11,$(shell command -v python3.$(minor))))
+# A member that a test kills within its own process leaves files open, so ResourceWarning is no error.
 test-newest: ## The quick tests on the newest Python on the PATH and the newest libraries, with warnings as errors
 	$(NEWEST_PYTHON) -m venv --upgrade build/newest
 	@LUPA_WITH_LUA_DLOPEN=true build/newest/bin/python -m pip install --quiet --disable-pip-version-check --upgrade -e '.[dev,speed]'
-	build/newest/bin/python -m pytest --quick -W error -n auto --dist worksteal $(TESTS)
+	build/newest/bin/python -m pytest --quick -W error -W ignore::ResourceWarning -n auto --dist worksteal $(TESTS)
 
 dist: $(VENV)/.has-dev $(VENV)/.has-redis ## Build the sdist and a compiled, repaired wheel in dist/, and try the README's three ways in on each and on a git URL
 	@$(BIN)/python -m tests.compat.distribution

@@ -77,6 +77,9 @@ class _Loop(asyncio.SelectorEventLoop):
         running.add_done_callback(self._clock.job())
         return running
 
+    async def shutdown_default_executor(self, timeout=None):
+        await super().shutdown_default_executor()  # the clock would jump past any timeout
+
 
 class _Clock(selectors.DefaultSelector):
     """The selector owns the time, since it is where the loop would sleep."""

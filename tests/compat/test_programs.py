@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import enum
 import inspect
 import json
 import pkgutil
@@ -58,7 +59,7 @@ def test_every_released_name_is_there_and_takes_the_calls_it_took(release):
         thing = pkgutil.resolve_name(f"{module}:{attribute}")
         if entry == "value":
             continue
-        if "takes" in entry:
+        if "takes" in entry and not isinstance(thing, enum.EnumType):  # an enum's call is Python's, and varies with it
             assert_old_calls_bind(name, thing, entry)
         for base in entry.get("caught as", ()):
             assert base in [each.__name__ for each in thing.__mro__], name

@@ -26,7 +26,7 @@ NUMBER_LIMIT: Final = 1 << 53
 """No counter reaches it."""
 
 
-class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=True, omit_defaults=True, tag=43):
+class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=True, tag=43):
     """PUB: a message to a topic, with its causal barrier.
 
     What there is to work out of it is kept beside it, where the same object comes to many processes.
