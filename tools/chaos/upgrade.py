@@ -180,7 +180,10 @@ def _upgrade(site: SiteProcess, *, gently: bool) -> None:
 def _lose_disk(site: SiteProcess) -> None:
     site.kill()
     for path in site.folder.glob(f"{site.name}.journal*"):
-        path.unlink()
+        if path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
     site.start()
 
 

@@ -76,7 +76,7 @@ class Disk:
 
     def _files(self) -> list[Path]:
         found = []
-        for path in self.folder.iterdir():
+        for path in filter(Path.is_file, self.folder.iterdir()):
             with path.open("rb") as file:
                 if not path.name.endswith(("-wal", "-shm", "-journal")) and file.read(len(_SQLITE)) != _SQLITE:
                     found.append(path)

@@ -204,7 +204,8 @@ class Cluster:
         return sorted(
             name
             for name, folder in folders.items()
-            if self._host(name) in hosts or any(marker in file.read_bytes() for file in folder.iterdir())
+            if self._host(name) in hosts
+            or any(marker in file.read_bytes() for file in folder.rglob("*") if file.is_file())
         )
 
     # ------------------------------------------------------------------ links

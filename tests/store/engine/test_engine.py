@@ -156,7 +156,7 @@ def test_eviction_finds_its_keys_among_many_of_another_home():
     for number in range(300):
         home(f"set home:{number} v")
     world.exchange()
-    node.engine.homes.directory.restore([(b"home:*", home.name)])
+    node.engine.homes.directory.restore([(b"home:*", home.name)], covers_tags=False)
     node(f"config set maxmemory {node.engine.used_memory * 4 // 3} maxmemory-policy allkeys-lru")
     assert {node(f"set k{number} v") for number in range(600)} == {"OK"}
     assert len(node("keys home:*")) == 300

@@ -114,14 +114,14 @@ class Nearby:
     def wipe(self, name):
         """Give a site that has ended a new disk."""
         for path in self.folder.glob(f"{name}*"):
-            path.unlink()
+            (shutil.rmtree if path.is_dir() else os.unlink)(path)
 
     async def snapshot(self, name):
         """Copy the disk of a running site. Returns a function that puts the copy back once the site has ended."""
         await self.servers[name].site.group.commit()
         copy = self.folder / f"snapshot-of-{name}"
         copy.mkdir()
-        for path in self.folder.glob(f"{name}*"):
+        for path in filter(os.path.isfile, self.folder.glob(f"{name}*")):
             shutil.copy(path, copy)
 
         def restore():

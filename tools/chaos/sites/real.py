@@ -131,7 +131,7 @@ class RealWorld:
         if (pid := machine.pid) is not None and not machine.is_stopped:
             machine.send(signal.SIGSTOP)
             os.waitid(os.P_PID, pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
-        files = {path.name: path.read_bytes() for path in machine.disk.iterdir()}
+        files = {path.name: path.read_bytes() for path in machine.disk.iterdir() if path.is_file()}
         if not machine.is_stopped:
             machine.send(signal.SIGCONT)
         return files

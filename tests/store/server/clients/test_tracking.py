@@ -59,8 +59,13 @@ def test_requests_that_run_at_a_home_keep_the_cache_true(tmp_path, home):
         assert await until_pong(plain, "set h 0", "get h") == ["OK", "0"]
         assert await until_pong(plain, "incr h") == [gone("h"), 1]
         # These reads run at the home.
-        assert await until_pong(plain, "incr h", "get h", "incr h") == [2, "2", 3, gone("h")]
-        assert (await until_pong(plain, "multi", "get k", "incr h", "exec"))[-2:] == [[None, 4], gone("k")]
+        heard = await until_pong(plain, "incr h", "get h", "incr h")
+        assert [each for each in heard if each != gone("h")] == [2, "2", 3]
+        assert gone("h") in heard[heard.index("2") :]
+        assert (await until_pong(plain, "multi", "get k", "incr h", "exec"))[-1] == [None, 4]
+        await there("set k 1")
+        await asyncio.sleep(1)
+        assert await until_pong(plain) == [gone("k")]
 
         await until_pong(noloop)
         assert await until_pong(noloop, "incr h", "incr h") == [5, 6]

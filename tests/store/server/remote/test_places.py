@@ -175,7 +175,8 @@ def test_a_marker_is_in_no_byte_that_another_site_gets_or_keeps(tmp_path):
         await level(*[await sites.dial(name) for name in sites.servers])
         await clock.until(lambda: sites.servers["tokyo"].site.report()["comparisons"])
         for name in sites.servers:
-            stored = b"".join(path.read_bytes() for path in tmp_path.glob(f"{name}*"))
+            files = [*tmp_path.glob(f"{name}*"), *tmp_path.glob(f"{name}*/*")]
+            stored = b"".join(path.read_bytes() for path in files if path.is_file())
             assert (b"MARKER" in stored + sites.network.heard[name]) == (name in EU.sites), name
         assert b"MARKER" in sites.network.heard["paris"]  # in its copy, so a leak on the network would show
 
