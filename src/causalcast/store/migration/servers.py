@@ -18,6 +18,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from causalcast.store.engine.homes.patterns import hash_tag
 from causalcast.store.errors import ReplyError, StoreError
 from causalcast.store.rdb.model import HASH, LIST, SET, STREAM, STRING, ZSET, RdbError, RdbKey, RdbLibrary, RdbValue
 from causalcast.store.rdb.reading import read_payload
@@ -53,8 +54,7 @@ class LinkLostError(StoreError):
 
 def slot_of(key: bytes) -> int:
     """Return the slot of a key in a Redis Cluster."""
-    tag, closed, _ = key.partition(b"{")[2].partition(b"}")
-    return crc_hqx(tag if tag and closed else key, 0) % SLOTS
+    return crc_hqx(hash_tag(key) or key, 0) % SLOTS
 
 
 def printable(text: bytes) -> str:

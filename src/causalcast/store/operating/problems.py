@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
 SLOW_LINK_S: Final = 5.0
-"""A link is slow if a write has been on its way for so long. The longest round trips on earth take a tenth of that."""
+"""A link is slow if a write has been on its way for so long. A long round trip takes under a second."""
 BACKLOG_SHARE: Final = 0.5
 """From this share of its limit on, a backlog is a problem. The alert has the same threshold."""
 
