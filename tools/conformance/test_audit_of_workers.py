@@ -42,7 +42,7 @@ def padding(how):
 def send_to_celery(environment, how):
     with Celery(broker=environment["BROKER"]) as client:
         name = "shop.unknown" if how == "unknown" else "shop.work"
-        client.send_task(name, [how, padding(how)], countdown=1 if how == "scheduled" else None)
+        client.send_task(name, [how, padding(how)], countdown={"scheduled": 1, "distant": 600}.get(how))
 
 
 def send_to_rq(environment, how):
@@ -116,6 +116,8 @@ def test_only_the_killed_job_is_lost(preset, tmp_path):
             send(environment, "plain")
             wait_for("next.log", 1)
             send(environment, "waiting")
+            if preset == "celery":
+                send(environment, "distant")
             for _ in range(LATER_JOBS - 1):
                 time.sleep(4 if preset == "sidekiq" else 1)  # so that the logs go on for longer than any job took
                 send(environment, "plain")
@@ -129,6 +131,7 @@ def test_only_the_killed_job_is_lost(preset, tmp_path):
     (group,) = result.queue.groups
     assert result.counts == {"lost": 1}
     assert result.findings[0].evidence[0].process == "killed"
+    assert result.queue.undecided_counts == ({"lost": 1} if preset == "celery" else {})
     assert group.handled == 6 + LATER_JOBS
     # RQ logs a job that waits for its retry as one that has failed.
     assert (group.dead_lettered, result.queue.edges) == ((3, {}) if preset == "rq" else (2, {"retry": 1}))

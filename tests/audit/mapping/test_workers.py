@@ -33,6 +33,33 @@ def test_a_retry_that_is_long_overdue_is_lost(tmp_path) -> None:
     assert (result.counts, result.queue.edges) == ({"lost": 2}, {})
 
 
+READY = "w@shop ready."
+CHILD_KILLED = "Task handler raised error: WorkerLostError('Worker exited prematurely: signal 9 (SIGKILL) Job: 7.')"
+
+
+@pytest.mark.parametrize(
+    ("first", "name", "later", "grace", "verdict"),
+    [
+        (READY, "work", "", None, "inconclusive"),
+        ("", "remind", "", None, "inconclusive"),
+        ("", "work", "", None, "fail"),
+        (READY, "remind", READY, None, "fail"),
+        (READY, "remind", CHILD_KILLED, None, "fail"),
+        (READY, "remind", "", 5, "fail"),
+        (READY, "remind", "", 20, "pass"),
+    ],
+)
+def test_a_task_may_wait_for_its_eta_while_its_worker_lasts(tmp_path, first, name, later, grace, verdict) -> None:
+    lines = [(0, first), (45, f"Task {name}[x] received"), (50, later)]
+    lines += [(n, f"Task work[{n}] {step}") for n in range(1, 60) for step in ("received", "succeeded in 0s: None")]
+    log = "".join(f"[2026-03-02 09:00:{second:02d},000: INFO/MainProcess] {text}\n" for second, text in sorted(lines))
+
+    result = run_audit(write_files(tmp_path, {"w.log": log}), mapping="celery", grace=grace)
+
+    assert result.verdict == verdict
+    assert ("wait for an ETA" in "".join(result.queue.doubts)) == (verdict == "inconclusive")
+
+
 def test_jobs_with_an_end_and_no_start_are_reported_and_too_many_make_no_pass(tmp_path) -> None:
     one = audit(tmp_path, "celery", lambda log: log.replace("] received", "] came", 1))
     every = audit(tmp_path, "celery", lambda log: log.replace("] received", "] came"))

@@ -24,7 +24,7 @@ from causalcast.audit.mapping.ranges import RANGE_FIELDS, unfit_ranges
 from causalcast.audit.mapping.records import from_rows, rows_of, values_at, without_colours
 from causalcast.audit.mapping.times import nanoseconds
 from causalcast.audit.mapping.unwrapping import Unwrapper
-from causalcast.audit.mapping.workers import JobTally
+from causalcast.audit.mapping.workers import FRESH_START, JobTally
 from causalcast.audit.reading import rotation
 from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
 from causalcast.audit.reading.values import Unfit, name_of, number_of, shown
@@ -146,7 +146,17 @@ class Extractor:
             table = table.filter(pa.array(~np.isin(np.arange(table.num_rows), list(reasons))))
         _set_aside(sorted(bad, key=lambda each: each[0]), facts)
         self._count_events(table, self._collected_times(some, table))
+        if mapping.preset == "celery":
+            self._note_fresh_starts([record for record in some.records if FRESH_START in record])
         return table
+
+    def _note_fresh_starts(self, records: Sequence[Record]) -> None:
+        starts = self.tally.jobs.fresh_starts
+        processes = _names(self._values("process", records), {})
+        times = nanoseconds(self._values("time", records), self.mapping.options.time_unit).to_pylist()
+        for process, time in zip(processes, times, strict=True):
+            if process and time:
+                starts[process] = max(starts.get(process, 0), time)
 
     def _collected_times(self, some: RecordChunk, events: pa.Table) -> pa.Array | None:
         """Return the envelopes' times of events, if these tell the order of the lines better than their own."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from causalcast.audit.mapping.patterns import EVENT, SEARCHED, TIME, TIMESTAMP
 
@@ -34,6 +34,9 @@ _TAIL: Final = 512
 _ABOUT_A_JOB: Final = re.compile(
     r"""Task \S+\[|jid=|Worker \S+: |message '|"(log|MESSAGE|_source|textPayload|line)":"""
 )
+FRESH_START: Final = "$fresh_start"
+"""The field of a line by which Celery's worker has started, or has lost a process of its pool."""
+_FRESH_START: Final = re.compile(r"\S@\S+ ready\.\s*$|Task handler raised error: WorkerLostError")
 MOST_OPEN_JOBS: Final = 100_000
 """The most jobs of one span of which only the start or only the end is remembered."""
 UNKNOWN_DELAY: Final = 10.0**9
@@ -48,6 +51,22 @@ class JobTally:
     """The jobs with only a start or only an end, and the event of that half."""
     longest_delay: float | None = None
     """The most seconds for which a retry was put off, where the worker logs its delays."""
+    names: dict[str, bool] = field(default_factory=dict)
+    """The names of Celery's tasks, and whether any task of that name has both its start and its end."""
+    fresh_starts: dict[str, int] = field(default_factory=dict)
+    """The time of each worker's last line with `FRESH_START`, in nanoseconds."""
+
+
+class TaskHolder(NamedTuple):
+    """A worker that may still hold the tasks of one name that it received within a period, given in nanoseconds.
+
+    Celery logs a task with an ETA or a countdown as received at once, and does not log when it is due.
+    """
+
+    process: str
+    name: str
+    since: int
+    until: int
 
 
 def may_be_about_a_job(text: str) -> bool:
@@ -80,6 +99,8 @@ class WorkerLines:
             if found := expression.match(line, prefix.end()) if prefix else expression.search(line):
                 break
         else:
+            if self._preset == "celery" and _FRESH_START.search(line):
+                return {FRESH_START: line, **_time_in(line)}
             return {}
         before = line[: found.start()]
         if before.endswith(".DQ)] [DEBUG] "):  # Dramatiq keeps a message in this queue only until its delay is over
@@ -87,9 +108,7 @@ class WorkerLines:
         fields = {name: value for name, value in found.groupdict().items() if value}
         if self._preset == "sidekiq":
             fields |= {_SIDEKIQ_FIELDS[key]: value for key, value in _OF_SIDEKIQ.findall(before)}
-        if time := TIMESTAMP.search(before):
-            fields[TIME] = time[0]
-        return fields | {EVENT: pattern.text} if "id" in fields else {}
+        return {**fields, **_time_in(before), EVENT: pattern.text} if "id" in fields else {}
 
     def settle(self, records: Sequence[dict[str, Any]]) -> None:
         """Take `EVENT` from the records that only seem to end a job. They must come from the oldest on."""
@@ -115,7 +134,9 @@ class WorkerLines:
             elif event == "dead_lettered":
                 failures[job] = record
             else:
-                self._pair(job, event)
+                is_whole = self._pair(job, event)
+                if self._preset == "celery" and not self.tally.names.get(record["topic"]):
+                    self.tally.names[record["topic"]] = is_whole
                 failures.pop(job, None)
                 if self._preset == "rq":
                     self._being_retried.discard(job)
@@ -132,9 +153,17 @@ class WorkerLines:
             seconds = float(record["delay"]) / (1000 if self._preset == "dramatiq" else 1)
         self.tally.longest_delay = max(self.tally.longest_delay or 0, min(seconds, UNKNOWN_DELAY))
 
-    def _pair(self, job: str, event: str) -> None:
+    def _pair(self, job: str, event: str) -> bool:
+        """Remember the start or the end of a job. Return whether its other half came before."""
         halves = self.tally.halves
         if halves.get(job, event) != event:
             del halves[job]
-        elif len(halves) < MOST_OPEN_JOBS:
+            return True
+        if len(halves) < MOST_OPEN_JOBS:
             halves[job] = event
+        return False
+
+
+def _time_in(text: str) -> dict[str, str]:
+    found = TIMESTAMP.search(text)
+    return {TIME: found[0]} if found else {}

@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 
     from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.mapping.promise import Promise
+    from causalcast.audit.mapping.workers import TaskHolder
     from causalcast.audit.queues.database import SqlDatabase
 
 MICROS: Final = 10**6
@@ -117,6 +118,8 @@ class CheckTerms:
     """Microseconds from its first line within which a message must be handled: a grace above 0."""
     retry_delay: int | None = None
     """The most microseconds for which a retry was put off, where the logs tell."""
+    holders: tuple[TaskHolder, ...] = ()
+    """The rows of the table `holders`: the workers in which an unfinished task may be waiting for its time."""
     has_aborts: bool = False
     """Whether the mapping has the event `aborted`."""
 
@@ -336,7 +339,7 @@ def _is_late(terms: CheckTerms) -> str:
 def of_messages(terms: CheckTerms, *, has_grace: bool) -> str:
     """Return the cases `lost`, `overdue`, `aborted`, `duplicate` and `overlap` among `suspects`."""
     placed = _by_commits(terms) if terms.has_record else _by_times(terms, has_grace=has_grace)
-    is_undecided = "ungrouped > 0 OR born < sure_from OR born > sure_until"
+    is_undecided = "ungrouped > 0 OR born < sure_from OR born > sure_until OR fate = 'held'"
     if has_grace:  # the limits then compare two clocks
         is_undecided += " OR is_skewed"
     if terms.promise.offsets == "sparse":  # the broker no longer knows whether an expired offset held a message
@@ -371,7 +374,13 @@ def of_messages(terms: CheckTerms, *, has_grace: bool) -> str:
 
 
 def _by_times(terms: CheckTerms, *, has_grace: bool) -> str:
-    """Return `suspects` with `edge`, a reason not to judge the loss of a message, and the `fate` of being overdue."""
+    """Return `suspects` with `edge`, a reason not to judge the loss of a message, and the `fate`: overdue or held."""
+    is_held = "false"
+    if terms.holders:
+        is_held = """last_retry IS NULL AND EXISTS (
+            FROM holders h WHERE h.process = s.trail[-1].process AND h.name = s.topic
+                AND h.since // 1000 <= s.last_seen AND h.until // 1000 >= judged_until
+        )"""
     is_waiting = "last_retry = last_seen"
     if terms.retry_delay is not None:  # Celery logs the receipt of a retry at once, and not when it is due
         is_waiting = f"last_retry + {terms.retry_delay} > coalesce(judged_until, 0)"
@@ -384,7 +393,7 @@ def _by_times(terms: CheckTerms, *, has_grace: bool) -> str:
                 WHEN judged_until IS NULL OR {"last_seen" if has_grace else "born"} > judged_until THEN 'end'
                 WHEN born < judged_from THEN 'start' END AS edge,
             CASE WHEN {_is_late(terms)} AND is_skewed IS NOT true AND (NOT is_missing OR edge = 'end')
-                THEN 'overdue' END AS fate
+                THEN 'overdue' WHEN {is_held} THEN 'held' END AS fate
         FROM suspects s LEFT JOIN limits USING (grp)
     """
 

@@ -161,6 +161,14 @@ class Doubts:
             "it has stopped or its logs end early; to call them lost, set grace in [options]"
         )
 
+    def of_held(self, tasks: int) -> Iterator[str]:
+        """Yield a sentence on the unfinished tasks that a worker may be holding back, if there are any."""
+        if tasks:
+            yield (
+                f"{plural(tasks, 'task')} of running workers may hang, or wait for an ETA, which Celery does not log: "
+                "set grace in [options] to the longest wait"
+            )
+
     def of_repetitions(self) -> Iterator[str]:
         """Yield a sentence for each file in which a block of lines seems to be repeated."""
         for row in self.database.rows(f"""

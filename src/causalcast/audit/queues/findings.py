@@ -155,6 +155,8 @@ def _of_loss(case: Mapping[str, Any], last: LogLine, message: str, on_topic: str
     is_sure = case["status"] == "violated"
     if case["reason"] == "skipped":
         return f"{group} committed an offset beyond {message} without having handled it"
+    if case["reason"] == "held":
+        return f"{last.process} has not finished {message}, which may wait for its ETA or countdown"
     if case["reason"] == "expired":
         return f"the broker deleted {message}, which {group} had not handled"
     if case["other"] is not None:

@@ -302,6 +302,8 @@ def judge_slices(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock |
     """Judge suspects, and the neighbours within slices. Keep the cases, and by lane the ends of each slice."""
     with _opened(plan, blocks) as database:
         yield RowBlock("sums", database.table(_SUMS_OF_SUMS))
+        if plan.terms.holders:
+            database.put("holders", pa.Table.from_pylist([each._asdict() for each in plan.terms.holders]))
         database.keep("cases", checks.of_messages(plan.terms, has_grace=plan.has_grace))
         for check in plan.lanes:
             database.keep(

@@ -93,6 +93,8 @@ def judge(
         terms = replace(terms, promise=promise, has_publisher=True, has_record=True)
     if grace:
         terms = replace(terms, deadline=round(grace * MICROS))
+    if grace is None:
+        terms = replace(terms, holders=tuple(account.task_holders()))
     if account.longest_delay is not None:
         terms = replace(terms, retry_delay=round(account.longest_delay * MICROS))
     shift = 0
@@ -138,7 +140,13 @@ def judge(
         scenes = [with_own_lines(scene, mapping, pieces, logs.spans, shift) for scene in scenes]
     report = QueueReport(
         compared=doubts.compared(),
-        doubts=(*account.doubts(), *on_logs.values(), *doubts.of_repetitions(), *doubts.of_checks(seen, undecided)),
+        doubts=(
+            *account.doubts(),
+            *on_logs.values(),
+            *doubts.of_held(cases["lost", "undecided", "held"]),
+            *doubts.of_repetitions(),
+            *doubts.of_checks(seen, undecided),
+        ),
         incidents=tuple(each.sentence for each in incidents),
         scenes=tuple(scenes),
         flows=teller.flows(scenes, [each.group for each in totals]),

@@ -15,6 +15,7 @@ from causalcast.audit.errors import InputUnusable
 from causalcast.audit.mapping.envelopes.responses import missing_pages
 from causalcast.audit.mapping.extraction import EXPECTED_TIME
 from causalcast.audit.mapping.presets import LEVELS
+from causalcast.audit.mapping.workers import TaskHolder
 from causalcast.audit.reading import rotation
 from causalcast.audit.reading.quarantine import bad_rows
 from causalcast.audit.reading.values import shown
@@ -95,6 +96,27 @@ class MappingAccount:
     def longest_delay(self) -> float | None:
         """The most seconds for which a worker has put off a retry, or `None` if no line tells of delays."""
         return max((t.jobs.longest_delay for t in self._tallies if t.jobs.longest_delay is not None), default=None)
+
+    def task_holders(self) -> Iterator[TaskHolder]:
+        """Yield where an unfinished task of Celery may be waiting for its ETA: in a worker since its last fresh start.
+
+        A log without that start may have been filtered, and so does not show that the worker has lasted. It then
+        excuses only the names of which no task has run from start to end.
+        """
+        has_run: dict[str, bool] = {}
+        starts: dict[str, int] = {}
+        ends: dict[str, int] = {}
+        for tally in self._tallies:
+            for name, is_whole in tally.jobs.names.items():
+                has_run[name] = has_run.get(name) or is_whole
+            for process, time in tally.jobs.fresh_starts.items():
+                starts[process] = max(starts.get(process, 0), time)
+            for process, period in tally.periods.items():
+                if period:
+                    ends[process] = max(ends.get(process, 0), period[1])
+        for process, name in itertools.product(ends, has_run):
+            if process in starts or not has_run[name]:
+                yield TaskHolder(process, name, starts.get(process, 0), ends[process])
 
     def doubts(self) -> Iterator[str]:
         """Yield the reasons for which the logs can get no pass, whatever their events show."""
