@@ -3,7 +3,7 @@
 The files stand for the kernel's page cache. A sync writes nothing, and only notes the content that it has made durable.
 
 * After a loss of power, each sector that has changed since the last sync of its file is old or new, and a file has any
-  length between the two. The names are those of now, or those of the last sync of the folder.
+  length between the two. The names are those of now, or those of the last sync of any folder. Symbolic links are lost.
 * A sync that fails drops the changed sectors, as Linux does (Rebello et al., "Can Applications Recover from fsync
   Failures?", USENIX ATC 2020). Later syncs leave such a sector out, until it is written again.
 * SQLite is trusted: a commit is durable, or fails and changes nothing. Python cannot give SQLite another file system.
@@ -33,7 +33,13 @@ SECTOR_BYTES: Final = 512
 MEAN_SYNC_S: Final = 0.001
 
 Snapshot: TypeAlias = dict[str, bytes]
-"""The content of each file of a disk, by name."""
+"""The content of each file of a disk, by its path within the disk's folder."""
+
+
+def files_in(folder: Path) -> dict[str, Path]:
+    """Return the files in and below a folder by their relative paths, without symbolic links."""
+    paths = [path for path in sorted(folder.rglob("*")) if stat.S_ISREG(path.lstat().st_mode)]
+    return {path.relative_to(folder).as_posix(): path for path in paths}
 
 
 class _File:
@@ -111,7 +117,7 @@ class Disk:
 
     def snapshot(self) -> Snapshot:
         """Return all files as they are now, as the snapshot of a frozen volume has them."""
-        return {path.name: path.read_bytes() for path in sorted(self.folder.iterdir()) if path.is_file()}
+        return {name: path.read_bytes() for name, path in files_in(self.folder).items()}
 
     def restore(self, snapshot: Snapshot) -> None:
         """Replace all files by those of a snapshot; `{}` gives a new disk. No process may be running."""
@@ -128,7 +134,10 @@ class Disk:
         before = self.folder
         self.folder = self._new_folder()
         copies: dict[_File, Path] = {}
+        for link in filter(Path.is_symlink, before.iterdir()):
+            Path(self.folder, link.name).symlink_to(link.readlink())
         for name, file in files.items():
+            Path(self.folder, name).parent.mkdir(parents=True, exist_ok=True)
             if file in copies:
                 os.link(copies[file], self.folder / name)
             else:
@@ -209,8 +218,8 @@ class Disk:
 
     def _list_files(self) -> dict[str, _File]:
         """Return the files of the folder by name, and begin to follow the new ones."""
-        paths = [path for path in sorted(self.folder.iterdir()) if path.is_file()]
-        return {path.name: self._files.get(path.stat().st_ino) or self._follow(path, _File(path)) for path in paths}
+        paths = files_in(self.folder).items()
+        return {name: self._files.get(path.stat().st_ino) or self._follow(path, _File(path)) for name, path in paths}
 
     def _follow(self, path: Path, file: _File) -> _File:
         file.descriptor = os.open(path, os.O_RDONLY)
@@ -221,6 +230,7 @@ class Disk:
         self.folder = self._new_folder()
         for name, data in snapshot.items():
             path = Path(self.folder, name)
+            path.parent.mkdir(parents=True, exist_ok=True)
             path.touch(0o600)
             path.write_bytes(data)
             os.utime(path, (0, 0))  # the real date would make runs differ

@@ -74,3 +74,31 @@ def test_the_keys_of_two_split_brains_come_back_by_one_command(tmp_path, capsys)
         assert "has writes" not in run("check-store")[1]
 
         assert run("store", "import", f"{journal}.previous", "--only-missing") == (0, "imported 0 keys\n")
+
+
+def test_the_kept_copy_of_a_place_that_was_begun_anew_comes_back_and_goes_into_the_folder(tmp_path, capsys):
+    def recover(*options):
+        status = _run(["recover", str(tmp_path / "paris.journal"), f"--port={paris.port}", *options])
+        return status, capsys.readouterr().out
+
+    with Cluster(tmp_path) as cluster:
+        tokyo = cluster.add("tokyo")
+        paris = cluster.add("paris")
+        paris.causal("PLACE", "eu:*", "paris")
+        paris.client.mset({"eu:kept": "old", "eu:both": "old"})
+        until(lambda: not paris.client.info("causal")["unstable_batches"], "stability")
+        paris.kill()
+        tokyo.causal("EVICT", "paris", "FORCE")
+        tokyo.causal("PLACE", "eu:*", "tokyo")
+        tokyo.client.set("eu:both", "new")
+        paris.start()
+        until(lambda: paris.client.info("causal").get("places_in_conflict"), "the conflict")
+
+        status, preview = recover()
+        assert status == 1
+        assert [line.strip() for line in preview.splitlines() if line.startswith(" ")] == ["eu:kept"]
+        assert recover("--apply")[0] == 0
+        assert tokyo.client.mget("eu:kept", "eu:both") == [b"old", b"new"]
+        assert [each.parent.name for each in tmp_path.rglob("*kept-*")] == ["paris.journal.recovery-1"]
+        until(lambda: not paris.client.info("causal")["places_in_conflict"], "the end of the alert")
+        assert recover() == (0, "Nothing is left to recover.\n")

@@ -38,6 +38,7 @@ EMPTY_JOURNAL_BYTES: Final = 2 * 2**20
 """A journal that closes keeps up to 1 MiB of free pages."""
 
 _DEFECT: Final = re.compile(r"defect|Traceback|after the same writes")
+_OLD_JOURNAL: Final = re.compile(r"journal\.(recovery-\d+/journal|previous|kept-\w+\.journal)")
 _STRICT_MARKER: Final = f"<{STRICT}_write".encode()
 _MUST_BE_ZERO: Final = "keys{", "unsettled_keys", "unsettled_bytes", "backlog_bytes", "oldest_unstable_seconds"
 
@@ -328,6 +329,18 @@ class Checks:
             (restored,) = (rollback.site for rollback in ledger.rollbacks if rollback.cause == "restore")
             if restored not in renewed:
                 ledger.fail("wrong side gives way", f"{renewed[0]} has given way to {restored}, which was restored")
+
+    def check_old_journals(self) -> None:
+        """A site still has the journal from before each time that it has joined anew on its present disk."""
+        ledger = self._ledger
+        for site in self._sites:
+            replacements = [each.at for each in ledger.rollbacks if each.site == site and each.cause != "power"]
+            since = max(replacements, default=0)
+            joins = sum(at > since and "its old journal is now" in text for at, text in self._world.log(site))
+            kept = list(filter(_OLD_JOURNAL.fullmatch, self._world.files(site)))
+            ledger.counts["old journals judged"] += joins
+            if len(kept) < joins:
+                ledger.fail("old journal lost", f"{site} has joined anew {joins} times, and has {kept}")
 
     def check_logs(self) -> None:
         """No site has logged a defect or a difference."""

@@ -307,6 +307,13 @@ PLANTED: Final = (
         ("library",),
         ("power loss", "slow disk"),
     ),
+    Planted(
+        "recovery-overwrites-its-folder",
+        "store/server/recovery/folders.py",
+        "if path is None or RecoveryFolder(path).journal.exists() or ",
+        "if path is None or ",
+        faults=("resync", "resync", "resync", "resync"),
+    ),
     # Sessions and backups
     Planted(
         "session-token-is-ignored",

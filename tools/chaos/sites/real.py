@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final, Self
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from causalcast.testing.disk import files_in
 from causalcast.testing.site import metric_values
 from chaos.sites.plan import FIXED_LIMITS
 from chaos.sites.world import Exit
@@ -131,7 +132,7 @@ class RealWorld:
         if (pid := machine.pid) is not None and not machine.is_stopped:
             machine.send(signal.SIGSTOP)
             os.waitid(os.P_PID, pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
-        files = {path.name: path.read_bytes() for path in machine.disk.iterdir() if path.is_file()}
+        files = {name: path.read_bytes() for name, path in files_in(machine.disk).items()}
         if not machine.is_stopped:
             machine.send(signal.SIGCONT)
         return files
@@ -208,6 +209,7 @@ class RealWorld:
         shutil.rmtree(disk)
         disk.mkdir()
         for name, data in files.items():
+            (disk / name).parent.mkdir(exist_ok=True)
             (disk / name).write_bytes(data)
 
     def fill_disk(self, site: str, *, full: bool) -> None:

@@ -59,6 +59,7 @@ async def run(world: World, ledger: Ledger, redis: tuple[Redis, Redis]) -> None:
                 await examples.write_again()
                 await programs.check()
                 await checks.check_replay()
+                checks.check_old_journals()
                 checks.check_strict_place()
                 await backups.check(world, ledger, operator)
                 await checks.check_emptied()

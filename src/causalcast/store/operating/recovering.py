@@ -2,12 +2,15 @@
 
 Lost writes are replayed before anything is imported, because an old journal has their effects too. An old journal is
 imported only if stable writes were given up with it, since an import also brings back keys that were deleted.
+
+`JOURNAL.lost` stays one list, and a folder gets a copy: its name is released, and the site may append at any time.
 """
 
 from __future__ import annotations
 
 import os
 import shutil
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -17,7 +20,7 @@ from causalcast.store.migration.report import Report
 from causalcast.store.migration.servers import as_dict
 from causalcast.store.migration.sources import KeySelection
 from causalcast.store.server.recovery.folders import RecoveryFolder, folders_of, new_folder
-from causalcast.whole_files import rename, replacing
+from causalcast.whole_files import PRIVATE, rename, replacing, sync_data, sync_folder
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -81,7 +84,7 @@ class Recovery:
             replayed = as_dict(self._target.server.ask(b"CAUSAL", b"LOST", b"REPLAY"))
             self._say(f"replayed {replayed[b'replayed']:,} batches")
             newest = newest or new_folder(self._journal)
-            shutil.copy(self._lost_file, newest.path / "lost-writes")
+            _append(self._lost_file, newest.path / "lost-writes")
         for folder in self._awaiting():
             if self._import(folder.journal):
                 with replacing(folder.applied) as mark:
@@ -158,10 +161,16 @@ class Recovery:
         if not withheld.exists():
             return False
         kept = (newest or new_folder(self._journal)).path / "withheld"
-        with open(kept, "ab", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
-            file.write(withheld.read_bytes())
-            file.flush()
-            os.fsync(file.fileno())
+        _append(withheld, kept)
         withheld.unlink()
         self._say(f"some commands were withheld, since they may overwrite newer values: read {kept}")
         return True
+
+
+def _append(source: Path, target: Path) -> None:
+    """Add a file's content to another file, and bring that content to the disk. Raises `OSError`."""
+    with source.open("rb") as content, open(target, "ab", opener=partial(os.open, mode=PRIVATE)) as file:
+        shutil.copyfileobj(content, file)
+        file.flush()
+        sync_data(file.fileno())
+    sync_folder(target)
