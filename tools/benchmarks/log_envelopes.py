@@ -1,6 +1,7 @@
 """Puts the lines of applications into the envelopes of collectors, for the tests and the measures of the audit.
 
-Nothing here shares code with the audit's reading of these envelopes.
+Nothing here shares code with the audit's reading of these envelopes. The modules of
+`causalcast.audit.mapping.envelopes` name the sources of the shapes.
 """
 
 from __future__ import annotations
@@ -160,7 +161,7 @@ def datadog(log: Log) -> dict[str, Any]:
 
 
 def _datadog_row(line: LoggedLine) -> dict[str, str]:
-    return {"Date": line.iso, "Host": f'"{line.pod}"', "Content": line.text}
+    return {"Date": line.iso, "Host": f'"{line.pod}"', "Service": '"shop"', "Content": line.text}
 
 
 def _log_entry(line: LoggedLine) -> dict[str, Any]:
@@ -181,8 +182,31 @@ def _google_row(line: LoggedLine) -> dict[str, Any]:
 
 
 def _grafana_row(line: LoggedLine) -> dict[str, str]:
-    labels = json.dumps({"pod": line.pod})
-    return {"labels": labels, "Time": line.iso[:19], "Line": line.text, "tsNs": f"{line.millis}000000", "id": "1_a"}
+    times = {"Date": line.iso, "Time": line.iso[:19], "tsNs": f"{line.millis}000000"}
+    return {**times, "Line": line.text, "id": f"{line.millis}_a", "job": "shop", "pod": line.pod, "stream": "stdout"}
+
+
+def _grafana_body_row(line: LoggedLine) -> dict[str, str]:
+    labels = {"instance": "node", "container": line.pod}
+    return {"Date": line.iso, "timestamp": line.iso[:19], "body": line.text, "id": f"{line.millis}_a", **labels}
+
+
+def _grafana_entry(line: LoggedLine) -> dict[str, Any]:
+    return {"line": line.text, "timestamp": f"{line.millis}000000", "date": line.iso, "fields": {"pod": line.pod}}
+
+
+def _filebeat_row(line: LoggedLine) -> dict[str, str]:
+    """Return a row of a Kibana that escapes formulas, for hosts whose shippers call the line differently."""
+    columns = {"message": "-", "log": "-", "log" if line.pod.endswith("1") else "message": line.text}
+    return {"'@timestamp": _kibana_row(line)["@timestamp"], "host.name": line.pod, **columns}
+
+
+def _rotated_pods(log: Log) -> Files:
+    """Return a kubelet's folders after a rotation and a restart of each container."""
+    third = len(log) // 3
+    rotated = {f"{name}.20260302-090000.gz": gzip.compress(text) for name, text in _as_bytes(_pods(log[:third]))}
+    restarted = {name.replace("/0.log", "/1.log"): text for name, text in _pods(log[2 * third :]).items()}
+    return {**rotated, **_pods(log[third : 2 * third]), **restarted}
 
 
 plain: Final = _lines("{pod}.log", lambda e: e.text)
@@ -215,6 +239,7 @@ ENVELOPES: Final[dict[str, Callable[[Log], Files]]] = {
     "kubectl --timestamps": _lines("{pod}.log", lambda e: f"{e.nano} {e.text}"),
     "kubelet": _pods,
     "kubelet, split lines": _lines("shop_{pod}_7f3a/app/0.log", _split_cri),
+    "kubelet, rotated": _rotated_pods,
     "docker": _lines("{pod}.log", lambda e: {"log": f"{e.text}\n", "stream": "stdout", "time": e.nano}),
     "compose": _lines("all.log", lambda e: f"\x1b[36m{e.pod:12} |\x1b[0m {e.text}"),
     "compose --timestamps": _lines("all.log", lambda e: f"{e.pod}  | {e.nano} {e.text}"),
@@ -229,14 +254,17 @@ ENVELOPES: Final[dict[str, Callable[[Log], Files]]] = {
     "insights": _document(insights),
     "insights csv": _table(_insights_row),
     "loki": _document(loki, None),
-    "logcli": _lines("all.log", lambda e: f'{e.iso} {{app="shop", pod="{e.pod}"}} {e.text}', newest_first=True),
+    "logcli": _lines("all.log", lambda e: f'{e.iso[:19]}Z {{pod="{e.pod}"}}   {e.text}', newest_first=True),
     "logcli -o jsonl": _lines(
         "all.jsonl", lambda e: {"labels": {"pod": e.pod}, "line": e.text, "timestamp": e.nano}, newest_first=True
     ),
     "grafana csv": _table(_grafana_row),
+    "grafana csv, body": _table(_grafana_body_row),
+    "grafana json": _document(lambda log: [_grafana_entry(line) for line in reversed(log)], None),
     "elasticsearch": _document(elasticsearch),
     "elasticsearch hits": _lines("dump.ndjson", _hit),
     "kibana csv": _table(_kibana_row),
+    "kibana csv, hosts": _table(_filebeat_row),
     "datadog": _document(datadog, None),
     "datadog csv": _table(_datadog_row),
     "google cloud": _document(google),

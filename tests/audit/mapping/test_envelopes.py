@@ -20,8 +20,11 @@ from causalcast.audit import InputUnusable, pipeline
 from causalcast.audit.broadcasts.live import follow
 from causalcast.audit.engine.spark import running
 from causalcast.audit.mapping import unwrapping
+from causalcast.audit.mapping.envelopes.prefixes import entry_on
+from causalcast.audit.mapping.envelopes.responses import missing_pages, response_in
 from causalcast.audit.mapping.file import load_mapping
 from causalcast.audit.mapping.files import find_logs
+from causalcast.audit.mapping.times import time_of
 from causalcast.audit.queues import reading
 from causalcast.audit.reading import archives, reader
 from tests.audit.local import run_audit
@@ -162,6 +165,58 @@ def test_an_applications_own_prefix_is_no_envelope(tmp_path, start: str) -> None
     assert [each.process for each in result.processes] == ["w"]
 
 
+@pytest.mark.parametrize(
+    ("prefix", "origin", "has_time"),
+    [
+        ("Mon 2026-03-02 09:00:00 UTC node w.service[7]:", "node/w.service", True),
+        ("1772442000.000000 node w[7]:", "node/w", True),
+        ("[    5.000000] node w[7]:", "node/w", False),
+        ("Mar 02 09:00:00 w[7]:", "w", True),
+        ("<13>1 - node w 7 - -", "node/w", False),
+        ("2026-03-02T09:00:00.123000+00:00 i-0a1b", "i-0a1b", True),
+        ("2026-03-02T09:00:00.5Z stdout F:further", None, True),
+    ],
+)
+def test_the_rarer_prefixes_are_taken_apart(prefix: str, origin: str | None, has_time: bool) -> None:
+    entry = entry_on(f"{prefix} {TEXT.log[0].text}")
+
+    assert (entry.line, entry.process or entry.tag) == (TEXT.log[0].text, origin)
+    assert time_of(entry.time) if has_time else entry.time is None
+
+
+@pytest.mark.parametrize(
+    "line", ['{"__REALTIME_TIMESTAMP": "1", "MESSAGE": null}', "Mar 02 09:00:00 node w[7]: [1.2K blob data]"]
+)
+def test_a_line_that_journalctl_left_out_makes_no_pass(tmp_path, line: str) -> None:
+    result = run_audit(write_files(tmp_path, plain(HEALTHY) | {"journal.log": line}), mapping=TEXT.mapping)
+
+    assert result.verdict == "inconclusive"
+    assert "--all" in result.queue.doubts[0]
+
+
+@pytest.mark.parametrize("envelope", ["elasticsearch hits", "google cloud csv"])
+def test_a_parsed_event_with_a_stack_trace_counts_once(tmp_path, expected, envelope: str) -> None:
+    log = [line._replace(text=json.dumps(line.parsed | {"message": "slow\n  at bill()"})) for line in JSON.log]
+
+    assert essence(run_audit(write_files(tmp_path, ENVELOPES[envelope](log)), mapping=JSON.mapping)) == expected["json"]
+
+
+def test_an_applications_own_table_is_no_export(tmp_path) -> None:
+    table = "time,msg,id,message\n" + "".join(f"{JSON.log[n].iso},finished,o-{n},for id=7\n" for n in range(2))
+
+    assert run_audit(write_files(tmp_path, {"w.csv": table}), mapping=JSON.mapping).messages == 2
+
+
+@pytest.mark.parametrize("form", [str, lambda text: {"text": text}, lambda text: [1, text]])
+def test_an_unknown_export_is_not_read_as_one_line(tmp_path, form) -> None:
+    export = {"answer": {"rows": [form(f"done {n} at last") for n in range(3)]}}
+
+    with pytest.raises(InputUnusable, match="no line"):
+        run_audit(
+            write_files(tmp_path, {"a.json": json.dumps(export)}), mapping={"patterns": {"acknowledged": "done {id}"}}
+        )
+
+
 def _with_total(response: dict, total: int, relation: str = "eq") -> dict:
     return response | {"hits": response["hits"] | {"total": {"value": total, "relation": relation}}}
 
@@ -189,6 +244,39 @@ def test_one_page_of_more_makes_no_pass_and_all_pages_do(tmp_path, api: str) -> 
     assert "1.json is one page of more" in alone.queue.doubts[0]
     assert audit(write_files(tmp_path / "two", {"1.json": first, "2.json": last})).verdict == "pass"
     assert audit(write_files(tmp_path / "joined", {"all.json": f"{first}\n{last}\n"})).verdict == "pass"
+
+
+def _incomplete(*responses: dict) -> list[int]:
+    """Return the indices of the responses that are said to lack something."""
+    pages = [(str(index), response_in(each).page) for index, each in enumerate(responses)]
+    return [int(sentence.split()[0]) for sentence in missing_pages(pages)]
+
+
+@pytest.mark.parametrize("api", ["cloudwatch", "datadog", "google"])
+def test_the_last_page_of_another_search_completes_nothing(api: str) -> None:
+    page, continued = PAGED[api]
+    of_api = [line for line in HEALTHY if line.pod == "api"]
+    of_worker = [line for line in HEALTHY if line.pod == "w-0"]
+    firsts = [continued(page(of_api[:3])), continued(page(of_worker[:3]))]
+
+    assert _incomplete(*firsts, page(of_api[3:])) == [1]
+    assert _incomplete(*firsts, page(HEALTHY)) == [0, 1]
+    assert len(_incomplete(*firsts, page([]))) == 1
+    assert _incomplete(*firsts, page(of_api[3:]), page([])) == []
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        log_envelopes.datadog(HEALTHY) | {"meta": {"warnings": [{"code": "unknown_index"}]}},
+        log_envelopes.elasticsearch(HEALTHY) | {"_clusters": {"total": 2, "skipped": 1}},
+        log_envelopes.insights(HEALTHY) | {"status": "Running"},
+        log_envelopes.loki(TEXT.log * 5),
+        {"nextPageToken": "t"},
+    ],
+)
+def test_each_sign_of_a_partial_result_is_seen(response: dict) -> None:
+    assert _incomplete(response) == [0]
 
 
 def test_a_search_that_was_cut_short_fails_a_broadcast(tmp_path) -> None:

@@ -93,6 +93,8 @@ class SpanTally:
     is_exported: bool = False
     """Whether the lines are the result of a search. `forward` and `backward` then go by the collector's times."""
     pages: list[ResponsePage] = field(default_factory=list)
+    withheld: int = 0
+    """The number of lines that `journalctl` has left out."""
     errors: Counter[str] = field(default_factory=Counter)
     """The skipped lines that have the level of an error, by their text without its values."""
     jobs: JobTally = field(default_factory=JobTally)
@@ -124,6 +126,7 @@ class Extractor:
         some = self._enricher.enriched(self._unwrapper.unwrapped(some))
         self._is_wrapped = some.is_wrapped
         self.tally.pages += some.pages
+        self.tally.withheld += some.withheld
         facts.lines = some.end
         bad: list[tuple[int, str, str, str | None]] = [(*broken, None) for broken in some.broken]
         chosen, codes = self._chosen(some, bad)
@@ -258,6 +261,8 @@ class Extractor:
         values = values_at(records, path)
         if self._is_wrapped and None in values:
             entries = [record.get(ENVELOPE) for record in records]
+            if name == "event":
+                entries = [None if entry is None or entry.is_further_line else entry for entry in entries]
             if name == "process" and path == self._named_by:
                 around = [entry and self._process_of(entry) for entry in entries]
             else:

@@ -38,6 +38,8 @@ MOST_JOINED: Final = 16 * 2**20
 _NOTHING: Final[Record] = {}
 _DECODE: Final = msgspec.json.Decoder(dict[str, Any]).decode
 _ARRAY: Final = re.compile(r'\[\s*\{\s*(?:"|$)')
+_INNER_ARRAY: Final = re.compile(r'(?<!\\)":\s*\[\s*(?:[{\[]|"[^"\s]*+\s)')
+"""Matches an array of objects, arrays or sentences within a JSON object."""
 _PAIR: Final = re.compile(r"""(?<!\S)([^\s="]++)=(?:"((?:[^"\\]++|\\.)*+)"|'([^']*+)'(?!\S)|(\S*+))""")
 _OBJECT: Final = re.compile(r'(?<![^\s:|\]])\{\s*"')
 _ROUNDED: Final = re.compile(r"\d[.,]\d+E\+\d\d")
@@ -63,6 +65,8 @@ class RecordChunk:
     is_wrapped: bool = False
     """Whether any record was taken out of an envelope."""
     pages: list[ResponsePage] = field(default_factory=list)
+    withheld: int = 0
+    """The number of envelopes from which the collector has left out the line."""
 
     def add(self, line: int, value: Any, text: bytes | str | None) -> None:
         """Add a record, or set aside an `Unfit`."""
@@ -137,7 +141,9 @@ def searched_text(record: Record, text: bytes | str | None) -> str:
     """Return the text in which patterns are looked for: the line, or the texts within a JSON object or a row."""
     line = text.decode(errors="replace") if isinstance(text, bytes) else text
     if line is None or (line.startswith("{") and not line.startswith("{'")):
-        return " ".join(value.strip() for value in record.values() if isinstance(value, str)) or line or ""
+        texts = " ".join(value.strip() for value in record.values() if isinstance(value, str))
+        # An unknown export has many lines, of which a pattern would find only the first.
+        return texts if texts or line is None or _INNER_ARRAY.search(line) else line
     return line
 
 
@@ -361,9 +367,10 @@ def from_csv(text: Iterable[bytes], mapping: LogMapping, header: CsvHeader | Non
 
 
 def _export_columns(titles: list[str], mapping: LogMapping) -> ExportColumns | None:
-    """Return the columns of an export, unless the table is an application's own, and has all that the mapping reads."""
+    """Return the columns of an export, unless the table is an application's own, with columns for event and id."""
     columns = ExportColumns(titles)
-    is_own = not columns.names_a_collector and all(path in titles for path in mapping.paths())
+    has_events = all(any(path in titles for path in mapping.paths(name)) for name in ("event", "id"))
+    is_own = has_events and not columns.names_a_collector
     return columns if columns.is_export and not is_own else None
 
 

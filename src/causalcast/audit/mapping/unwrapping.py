@@ -11,6 +11,8 @@ import json
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec.structs import replace
+
 from causalcast.audit.mapping.envelopes.entries import ENTRY_KEYS, entry_in
 from causalcast.audit.mapping.envelopes.entry import ENVELOPE, CollectedEntry
 from causalcast.audit.mapping.envelopes.prefixes import entry_on
@@ -89,6 +91,7 @@ class Unwrapper:
         if entry.process is not None:
             entry.outer = {**entry.outer, CONTAINER: entry.process}
         inner.is_wrapped = True
+        inner.withheld += entry.is_withheld
         found = _records_on(text, value)
         entry.has_several_lines = len(found) > 1
         for own_text, own in found:
@@ -96,6 +99,8 @@ class Unwrapper:
                 inner.add(line, own, own_text)
             elif isinstance(own, Mapping) and (own_text or entry.fields):
                 inner.add(line, {**entry.fields, **own, ENVELOPE: entry}, own_text or _written(entry.fields))
+                if entry.has_several_lines:  # or each line of a stack trace would repeat the event in the fields
+                    entry = replace(entry, outer={**entry.outer, **entry.fields}, fields={}, is_further_line=True)
 
 
 def _records_on(text: str, value: Any) -> list[tuple[str, Any]]:

@@ -21,7 +21,7 @@ BLOCK: Final = 2**20
 """Bytes that are parsed at once. One irregular line sends its block, and no more, to the slow parser."""
 MAX_LINE: Final = 16 * 2**20
 """The most bytes of a line. A file with a longer line is refused."""
-SPLIT_LINE: Final = re.compile(rb'\S+ std(?:out|err) P |\{"log": ?".{16000,}(?<!\\n)", ?"stream"')
+SPLIT_LINE: Final = re.compile(rb'\S+ std(?:out|err) P[ :]|\{"log": ?".{16000,}(?<!\\n)", ?"stream"')
 """Matches a line that a container runtime continues on the next. Readers keep the two together."""
 
 

@@ -122,6 +122,8 @@ class MappingAccount:
         """Yield the reasons for which the logs can get no pass, whatever their events show."""
         yield from self.mapping.doubts
         yield from missing_pages([(self.paths[file], page) for file, _, tally in self.spans for page in tally.pages])
+        if files := list(dict.fromkeys(self.paths[file] for file, _, tally in self.spans if tally.withheld)):
+            yield f"journalctl has left long or unprintable lines out of {listed(files)}: repeat it with --all"
         words = _total(tally.words for tally in self._tallies)
         ends = sum(number for word, number in words.items() if self.mapping.events[word] == "acknowledged")
         if 2 * len(self._unbegun) > max(ends, _FEW_JOBS):

@@ -12,6 +12,14 @@
 
 The CSV files of these systems have whichever columns their user chose. So any table is an export if it has a column
 for the line and one for the time.
+
+Sources: Moby's `jsonfilelog.go` and `journald.go`; systemd's "Journal JSON Format" and journalctl(1); Loki's
+`pkg/logcli/output/jsonl.go`; Grafana's `features/logs/utils.ts` and `pkg/tsdb/loki/frame.go`; Kibana's
+`generate_csv.ts` and `escape_value.ts`; Datadog's page "Log Archives"; and the SDKs that `responses` names.
+
+Three consoles' CSV titles rest on no text of their makers. Those of CloudWatch, and Fluent Bit's record, are from
+published exports. Those of Datadog are from other programs that read its exports. Those of Google Cloud are assumed to
+be the paths of a `LogEntry`.
 """
 
 from __future__ import annotations
@@ -30,11 +38,13 @@ _Record = Mapping[str, Any]
 
 _DOCKER_PART: Final = 16_000
 """Characters from which on a line of Docker without a line end is a part. Docker splits at 16 KiB."""
-_POD_LABELS: Final = ("pod", "pod_name", "k8s_pod_name", "kubernetes_pod_name", "service_instance_id", "instance")
+_POD_LABELS: Final = ("pod", "pod_name", "k8s_pod_name", "kubernetes_pod_name", "service_instance_id")
 _CONTAINER_LABELS: Final = ("container_name", "container", "container_id", "instance_id", "task_id")
-_PLACE_LABELS: Final = ("host", "hostname", "unit", "service_name", "service", "app", "job", "filename")
+_HOST_LABELS: Final = ("instance", "host", "hostname")
+_PLACE_LABELS: Final = (*_HOST_LABELS, "unit", "service_name", "service", "app", "job", "filename")
 _PROCESS_PATHS: Final = (
     *("kubernetes.pod.name", "kubernetes.pod_name", "resource.labels.pod_name", "k8s.pod.name", "pod_name"),
+    "resource.labels.pod_id",
     *("container.name", "container_name", "container.id", "labels.instanceId", "resource.labels.instance_id"),
     *("logStreamName", "@logStream", "logStream"),
 )
@@ -50,6 +60,8 @@ _OF_SHIPPERS: Final = frozenset(
 _OF_DATADOG: Final = ("service", "host", "tags")
 _LINE_TITLES: Final = ("message", "@message", "line", "content", "textpayload", "log")
 _TIME_TITLES: Final = ("tsns", "@timestamp", "timestamp", "date", "time")
+_OF_GRAFANA: Final = ({"Line", "tsNs"}, {"Date", "timestamp", "body", "id"})
+"""The titles of Grafana's two forms of table. Its other columns are labels, and no fields of the application."""
 _PAYLOAD: Final = "jsonPayload."
 
 
@@ -59,7 +71,7 @@ def process_in_labels(labels: _Record) -> str | None:
         return pod
     container = first_text(labels, *_CONTAINER_LABELS)
     if container:
-        return "/".join(filter(None, (first_text(labels, "host", "hostname"), container)))
+        return "/".join(filter(None, (first_text(labels, *_HOST_LABELS), container)))
     return "/".join(dict.fromkeys(filter(None, (first_text(labels, name) for name in _PLACE_LABELS)))) or None
 
 
@@ -90,8 +102,9 @@ def _journal(record: _Record) -> CollectedEntry:
         record["__REALTIME_TIMESTAMP"],
         {**record, PID: record.get("_PID")},
         tag="/".join(filter(None, (host, first_text(record, "SYSLOG_IDENTIFIER", "_COMM")))),
-        stream="journal",
+        stream=str(record.get("PRIORITY")),  # Docker tells its two outputs apart by this
         is_partial=record.get("CONTAINER_PARTIAL_MESSAGE") == "true",
+        is_withheld="MESSAGE" in record and line is None,
     )
 
 
@@ -139,8 +152,13 @@ def _document(source: _Record) -> CollectedEntry:
     time = source.get("@timestamp") or source.get("time") or source.get("date")
     outer = {key: value for key, value in source.items() if key != "stream" or value not in ("stdout", "stderr")}
     entry = _parsed_entry(line, own, first_text(source, *_PROCESS_PATHS), time, outer)
-    entry.tag = "/".join(filter(None, (first_text(source, "host.name"), first_text(source, "log.file.path")))) or None
+    entry.tag = _shipped_file(source)
     return entry
+
+
+def _shipped_file(source: _Record) -> str | None:
+    """Return the host and the file from which Filebeat has read a line."""
+    return "/".join(filter(None, (first_text(source, "host.name"), first_text(source, "log.file.path")))) or None
 
 
 def _datadog(record: _Record) -> CollectedEntry | None:
@@ -205,42 +223,54 @@ class ExportColumns:
     """The columns of a CSV export that have the line, the time and the process."""
 
     def __init__(self, titles: Iterable[str]) -> None:
-        self._titles = {title.casefold(): title for title in titles}
-        self._line = self._first(*_LINE_TITLES)
-        self._time = self._first(*_TIME_TITLES)
+        self._titles = {_unescaped(title).casefold(): _unescaped(title) for title in titles}
+        self._is_of_grafana = any(some.issubset(self._titles.values()) for some in _OF_GRAFANA)
+        # Grafana's other times are formatted for display, and may have whole seconds only.
+        self._time = next(iter(self._among(("tsns", "date") if self._is_of_grafana else _TIME_TITLES)), None)
+        self._lines = self._among(("line", "body") if self._is_of_grafana else _LINE_TITLES)
 
     @property
     def is_export(self) -> bool:
         """Whether the table has an application's lines, and their times."""
         has_payload = any(title.startswith(_PAYLOAD) for title in self._titles.values())
-        return self._time is not None and (self._line is not None or has_payload)
+        return self._time is not None and (bool(self._lines) or has_payload)
 
     @property
     def names_a_collector(self) -> bool:
         """Whether a title is one that only a collector would write."""
+        is_of_datadog = {"Date", "Host"}.issubset(self._titles.values())
+        if self._is_of_grafana or is_of_datadog:
+            return True
         return any(title.partition(".")[0] in _OF_SHIPPERS - {"message", "stream"} for title in self._titles.values())
 
     def entry_in(self, cells: _Record) -> CollectedEntry:
         """Return the entry in a row."""
-        row = {title: _unquoted(cell) for title, cell in cells.items() if cell != "-"}
+        row = {_unescaped(title): _unquoted(cell) for title, cell in cells.items() if cell != "-"}
         labels = {title.casefold().replace(" ", "_"): cell for title, cell in row.items()}
         with contextlib.suppress(ValueError, TypeError, RecursionError):
             labels |= json.loads(row.get("labels", ""))
-        of_envelope = (self._line, self._time, *(("id", "Time") if "tsns" in self._titles else ()))
+        line_title = next((title for title in self._lines if title in row), "")
         own = {
             title.removeprefix(_PAYLOAD).removeprefix("@"): cell
             for title, cell in row.items()
-            if title not in of_envelope and title.partition(".")[0] not in _OF_SHIPPERS
+            if not (self._is_of_grafana or title in (line_title, self._time) or title.partition(".")[0] in _OF_SHIPPERS)
         }
-        line = row.get(self._line or "") or own.get("message", "")
+        line = row.get(line_title) or own.get("message", "")
         outer = {title: cell for title, cell in row.items() if title != "id" or title in own}
         process = first_text(row, *_PROCESS_PATHS) or process_in_labels(labels)
-        return _parsed_entry(line, own, process, row.get(self._time or ""), outer)
+        entry = _parsed_entry(line, own, process, row.get(self._time or ""), outer)
+        entry.tag = _shipped_file(row)
+        return entry
 
-    def _first(self, *wanted: str) -> str | None:
-        return next((self._titles[title] for title in wanted if title in self._titles), None)
+    def _among(self, wanted: Iterable[str]) -> list[str]:
+        return [self._titles[title] for title in wanted if title in self._titles]
+
+
+def _unescaped(title: str) -> str:
+    """Return a title without the apostrophe by which Kibana keeps a spreadsheet from taking `@` for a formula."""
+    return title.removeprefix("'")
 
 
 def _unquoted(cell: str) -> str:
-    """Return a cell without the second pair of quotes that Datadog puts around names."""
-    return cell[1:-1] if len(cell) > 1 and cell[0] == cell[-1] == '"' else cell
+    """Return a cell without the second pair of quotes that Datadog may put around names."""
+    return cell[1:-1] if cell.count('"') == 2 and cell[0] == cell[-1] == '"' else cell

@@ -34,9 +34,13 @@ class CollectedEntry(msgspec.Struct, gc=False):
     """Whether the next entry of the process and stream continues the line."""
     is_exported: bool = False
     """Whether a search gave the entry, so that its place in the file need not be its place in the log."""
+    is_withheld: bool = False
+    """Whether `journalctl` has left the line out, as too long or not printable."""
     text: str = ""
-    """The whole envelope as patterns would see it. Only `unwrapping` sets this, and the next field."""
+    """The whole envelope as patterns would see it. Only `unwrapping` sets this, and the next fields."""
     has_several_lines: bool = False
+    is_further_line: bool = False
+    """Whether the record is of a line after the entry's first. An event that the envelope names is not this line's."""
 
 
 def first_text(record: Mapping[str, Any], *paths: str) -> str | None:

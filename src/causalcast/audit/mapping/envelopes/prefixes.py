@@ -7,12 +7,17 @@
 | either with `--timestamps`, `docker logs -t` | a time of RFC 3339 before `LINE` |
 | the Container Runtime Interface (CRI) | `TIME stdout F LINE`, with `P` for each part but the last of a split line |
 | syslog (RFC 3164), `journalctl` | `Mar  2 09:00:00 HOST PROGRAM[PID]: LINE`, also with a time of ISO 8601 |
+| `journalctl -o short-full`, `short-unix`, `short-monotonic`, `--no-hostname` | another time, or no host |
 | syslog (RFC 5424) | `<14>1 TIME HOST PROGRAM PID MSGID [DATA] LINE` |
-| `aws logs tail` | `TIME STREAM LINE`, where the stream's name has slashes, as those of ECS and Lambda do |
+| `aws logs tail` | `TIME STREAM LINE`, if the stream's name has slashes, or `LINE` is JSON or begins with a time |
 | `logcli query` | `TIME {LABELS} LINE` |
 
 An application's own prefix may look like one of these. So a level is never a name, and a bare time counts only where
 an application would hardly write it: with nine decimals, or before JSON or another time.
+
+Sources: kubectl's `pkg/cmd/logs/logs.go` and cri-client's `pkg/logs/logs.go` (0.31); the kubelet's
+`BuildPodLogsDirectory` and `logSymlink`; Compose's `cmd/formatter/logs.go`; the AWS CLI's `logs/tail.py`; Loki's
+`pkg/logcli/output/default.go`; the output of `journalctl` (systemd 252) and of util-linux's `logger`.
 """
 
 from __future__ import annotations
@@ -36,26 +41,35 @@ _ANOTHER_START: Final = r"(?=\{\"|\[?\d{4}-\d\d-\d\d|\d\d:\d\d:\d\d)"
 _CONTAINER: Final = re.compile(rf"\[pod/(?P<pod>[^/\s]++)/[^\]\s]++\] ?|{_NO_LEVEL}(?P<name>[\w.-]++) ++\|(?: |$)")
 _STAMP: Final = re.compile(rf"({_TIME})(?: |$)")
 _BARE_STAMP: Final = re.compile(rf"({_SECOND}\.\d{{9}}{_ZONE})(?: |$)|({_TIME}) {_ANOTHER_START}")
-_CRI: Final = re.compile(rf"({_TIME}) (stdout|stderr) ([FP])(?: |$)")
+_CRI: Final = re.compile(rf"({_TIME}) (stdout|stderr) ([FP])(?::\S*+)?(?: |$)")
 _LOGCLI: Final = re.compile(rf'({_TIME}) \{{((?:\w++="(?:[^"\\]|\\.)*"(?:, )?)*)\}} ++')
-_AWS_TAIL: Final = re.compile(rf"({_SECOND}(?:\.\d{{3}}000)?\+00:00) (\w[^\s/=]*+/[^\s=]+/[^\s=]+)(?: |$)")
+_AWS_TAILS: Final = (
+    re.compile(rf"({_SECOND}(?:\.\d{{3}}000)?\+00:00) (\w[^\s/=]*+/[^\s=]+/[^\s=]+)(?: |$)"),
+    re.compile(rf"({_SECOND}\.\d{{3}}000\+00:00) {_NO_LEVEL}(?!\d{{4}}-\d\d-)(\w++[./-][\w./-]++) {_ANOTHER_START}"),
+)
 _LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 _SYSLOGS: Final = (
     re.compile(
         rf"(?:<\d+>)?(?P<time>(?:{'|'.join(MONTHS)}) [ \d]\d \d\d:\d\d:\d\d(?:\.\d+)?) "
-        rf"{_HOST} {_PROGRAM}(?:\[(?P<pid>\d+)\])?:(?: |$)"
+        rf"(?:{_HOST} |(?=\S+\]:)){_PROGRAM}(?:\[(?P<pid>\d+)\])?:(?: |$)"
+    ),
+    re.compile(
+        r"(?:(?:\w{3} )?(?P<time>(?<= )[\d-]{10} [\d:]{8} \S++|\d{10}\.\d{6})|\[ *\d+\.\d{6}\]) "
+        rf"{_HOST} {_PROGRAM}\[(?P<pid>\d+)\]:(?: |$)"
     ),
     re.compile(rf"(?:<\d+>)?(?P<time>{_TIME}) {_HOST} {_PROGRAM}(?:\[(?P<pid>\d+)\]:(?: |$)|: {_ANOTHER_START})"),
     re.compile(
-        r"(?:\d+ )?<\d+>1 (?P<time>\S++) (?P<host>\S++) (?P<program>\S++) (?P<pid>\S++) \S++ "
+        r"(?:\d+ )?<\d+>1 (?:-|(?P<time>\S++)) (?P<host>\S++) (?P<program>\S++) (?P<pid>\S++) \S++ "
         r'(?:-|(?:\[(?:[^\]"]|"(?:[^"\\]|\\.)*")*\])+)(?: \ufeff?|$)'
     ),
 )
 _ANY: Final = re.compile(
-    rf"{_SECOND}(?:\.\d{{9}}|[.\d]*+{_ZONE} (?:std|[{{\[\d]|[^\s/]++(?:/|\s\S+:)))"
-    r"|\[pod/|[\w.-]++ ++\||(?:\d+ )?<\d|\w{3} [ \d]\d \d"
+    rf"{_SECOND}(?:\.\d{{9}}|\.\d{{3}}000\+|[.\d]*+{_ZONE} (?:std|[{{\[\d]|[^\s/]++(?:/|\s\S+:)))"
+    r"|\[pod/|[\w.-]++ ++\||(?:\d+ )?<\d|\w{3} [ \d]\d[ \d]\d|\[? *+\d++\.\d{6}"
 )
 """Matches every line that has a prefix, and few others. Most lines of plain logs are tested against this alone."""
+_BLOB: Final = re.compile(r"\[[\d.]+[BKMG] blob data\]")
+"""What `journalctl` prints in place of a line with control characters."""
 _POD_FOLDER: Final = re.compile(r"(?:.*/)?(?:[^/_]+_([^/_]+)_[^/_]+|([^/]+))/[^/]+/\d+\.log", re.DOTALL)
 _POD_LINK: Final = re.compile(r"(?:.*/)?([^/_]+)_[^/_]+_[^/_]+-[0-9a-f]{64}\.log", re.DOTALL)
 
@@ -72,12 +86,18 @@ def entry_on(line: str) -> CollectedEntry | None:
     if found := _LOGCLI.match(line):
         labels = dict(_LABEL.findall(found[2]))
         return CollectedEntry(line[found.end() :], process_in_labels(labels), found[1], labels, is_exported=True)
-    if found := _AWS_TAIL.match(line):
-        return CollectedEntry(line[found.end() :], found[2], found[1])
+    for tail in _AWS_TAILS:
+        if found := tail.match(line):
+            return CollectedEntry(line[found.end() :], found[2], found[1])
     for syslog in _SYSLOGS:
         if found := syslog.match(line):
-            tag = f"{found['host']}/{found['program']}"
-            return CollectedEntry(line[found.end() :], None, _with_year(found["time"]), {PID: found["pid"]}, tag=tag)
+            return CollectedEntry(
+                line[found.end() :],
+                time=found["time"] and _with_year(found["time"]),
+                outer={PID: found["pid"]},
+                tag="/".join(filter(None, found.group("host", "program"))),
+                is_withheld=_BLOB.match(line, found.end()) is not None,
+            )
     if found := _BARE_STAMP.match(line):
         return CollectedEntry(line[found.end() :], time=found[1] or found[2])
     return None

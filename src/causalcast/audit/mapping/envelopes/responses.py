@@ -4,21 +4,28 @@
 |---|---|---|
 | CloudWatch `FilterLogEvents` | `events` | `nextToken` |
 | CloudWatch `GetLogEvents` | `events` | a full page, since `nextForwardToken` is never absent |
-| CloudWatch `GetQueryResults` | `results` | `statistics.recordsMatched`, a `status` other than `Complete` |
-| Loki `query_range` | `data.result[].values` | a usual limit of entries, and more in `totalPostFilterLines` |
-| Elasticsearch `_search` | `hits.hits` | `hits.total`, `timed_out`, `_shards.failed` |
-| Datadog `logs/events` | `data`, `logs` | `meta.page.after`, `links.next`, `nextLogId`, the status `timeout` |
+| CloudWatch `GetQueryResults` | `results` | `nextToken`, `statistics.recordsMatched`, a `status` but `Complete` |
+| Loki `query_range` | `data.result[].values` | whole hundreds of entries, unless `totalPostFilterLines` is as many |
+| Elasticsearch `_search` | `hits.hits` | `hits.total`, `timed_out`, `terminated_early`, `_shards`, `_clusters` |
+| Datadog `logs/events` | `data`, `logs` | `meta.page.after`, `links.next`, `nextLogId`, a time-out, warnings |
 | Google Cloud `entries.list` | `entries` | `nextPageToken` |
+
+`GetLogEvents` may also end a page early, and Loki does not repeat its limit. So these two can be cut without a sign.
+
+Sources: the models in botocore 1.45, elasticsearch 9.6, datadog-api-client 2.62 and google-cloud-logging 3.17; Loki's
+`loki-http-api.md` and `stats.proto`.
 """
 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from causalcast.audit.mapping.envelopes.entries import entry_in
 from causalcast.audit.mapping.envelopes.entry import CollectedEntry, at_path
+from causalcast.audit.mapping.times import time_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -29,8 +36,12 @@ _FULL_EVENTS: Final = 10_000
 _FULL_BYTES: Final = 1_000_000
 _BYTES_OF_AN_EVENT: Final = 26
 """CloudWatch counts these bytes beside an event's message. Its pages end at `_FULL_EVENTS` or at about 1 MB."""
-_LOKI_LIMITS: Final = (100, 1000, 5000)
-"""The default limit of the API, that of Grafana, and the server's default maximum."""
+_LOKI_LIMIT: Final = 100
+"""The default limit of Loki's API. The server's maximum, and most limits that people choose, are multiples of it."""
+_SIGNS_OF_A_PARTIAL_SEARCH: Final = (
+    *("timed_out", "terminated_early", "_shards.failed"),
+    *("_clusters.skipped", "_clusters.partial", "_clusters.failed", "_clusters.running"),
+)
 _START: Final = re.compile(
     rb'\s*\{\s*"(events|searchedLogStreams|[nN]ext\w+|results|statistics|status|queryLanguage|data|meta|links|logs'
     rb'|took|timed_out|_shards|_scroll_id|pit_id|hits|entries)"'
@@ -46,6 +57,8 @@ class ResponsePage(NamedTuple):
     api: str
     entries: int
     processes: frozenset[str | None]
+    period: tuple[int, int]
+    """The times of its first and its last entry, the earlier first."""
     has_next: bool = False
     total: int | None = None
     """The entries of all pages together, where the API tells."""
@@ -68,7 +81,9 @@ def _response(api: str, records: Any, *, is_known: bool, **said: Any) -> SearchR
     found = [entry for entry in entries if entry is not None]
     if records and not found:
         return None
-    return SearchResponse(found, ResponsePage(api, len(records), frozenset(entry.process for entry in found), **said))
+    processes = frozenset(entry.process for entry in found)
+    times = [time_of(entry.time) or 0 for entry in found[:1] + found[-1:]] or [0]
+    return SearchResponse(found, ResponsePage(api, len(records), processes, (min(times), max(times)), **said))
 
 
 def _events(record: _Record) -> SearchResponse | None:
@@ -108,8 +123,9 @@ def _loki(record: _Record) -> SearchResponse | None:
         ]
     except (TypeError, LookupError):
         return None
-    matched = _number(at_path(record, "data.stats.summary.totalPostFilterLines")) or 0
-    return _response("Loki", lines, is_known=True, has_next=len(lines) in _LOKI_LIMITS and matched > len(lines))
+    matched = _number(at_path(record, "data.stats.summary.totalPostFilterLines"))
+    is_full = bool(lines) and len(lines) % _LOKI_LIMIT == 0 and matched != len(lines)
+    return _response("Loki", lines, is_known=True, has_next=is_full)
 
 
 def _elasticsearch(record: _Record) -> SearchResponse | None:
@@ -122,7 +138,7 @@ def _elasticsearch(record: _Record) -> SearchResponse | None:
         is_known="took" in record,
         has_next=is_lower_bound and bool(hits),
         total=None if is_lower_bound else _number(at_path(total, "value") or total),
-        is_cut=bool(record.get("timed_out") or record.get("terminated_early") or at_path(record, "_shards.failed")),
+        is_cut=any(at_path(record, path) for path in _SIGNS_OF_A_PARTIAL_SEARCH),
     )
 
 
@@ -134,7 +150,7 @@ def _data(record: _Record) -> SearchResponse | None:
         record.get("data", record.get("logs")),
         is_known=at_path(record, "meta.request_id") is not None or "nextLogId" in record,
         has_next=any(at_path(record, path) for path in ("meta.page.after", "links.next", "nextLogId")),
-        is_cut=at_path(record, "meta.status") == "timeout",
+        is_cut=at_path(record, "meta.status") == "timeout" or bool(at_path(record, "meta.warnings")),
     )
 
 
@@ -174,20 +190,12 @@ def may_begin_a_response(head: bytes) -> bool:
 def missing_pages(pages: Sequence[tuple[str, ResponsePage]]) -> Iterator[str]:
     """Yield a sentence for each file with a page whose search the given pages, each with its file, do not complete.
 
-    Pages do not name their search. Those with one total are taken to be of one search. So are a page with a token and
-    any last page that is empty, or shares a process with the pages that have tokens.
+    Pages do not name their search. Those with one total are taken to be of one search.
     """
-    entries: dict[tuple[str, int | None], int] = {}
-    continued: dict[str, set[str | None]] = {}
+    entries = Counter[tuple[str, int | None]]()
     for _, page in pages:
-        entries[page.api, page.total] = entries.get((page.api, page.total), 0) + page.entries
-        if page.has_next:
-            continued.setdefault(page.api, set()).update(page.processes)
-    ended = {
-        page.api
-        for _, page in pages
-        if not page.has_next and (not page.entries or page.processes & continued.get(page.api, set()))
-    }
+        entries[page.api, page.total] += page.entries
+    unended = _without_a_last_page([page for _, page in pages if page.total is None])
     said = {}
     for file, page in pages:
         given = entries[page.api, page.total]
@@ -195,6 +203,42 @@ def missing_pages(pages: Sequence[tuple[str, ResponsePage]]) -> Iterator[str]:
             said[file] = f"{file} is from a search of {page.api} that did not finish: repeat the search"
         elif page.total is not None and given < page.total:
             said[file] = f"{file} is one page of more, with {given:,} of {page.total:,} entries: export all pages"
-        elif page.has_next and page.api not in ended:
+        elif page in unended:
             said[file] = f"{file} is one page of more, and the last page of {page.api} is missing: export all pages"
     yield from said.values()
+
+
+def _without_a_last_page(pages: Sequence[ResponsePage]) -> set[ResponsePage]:
+    """Return the pages that say that there is more, and that no last page fits.
+
+    Pages that share processes are taken to be of one search, unless they overlap in time. An empty page fits any
+    search, but ends only one.
+    """
+    last_pages = [page for page in pages if not page.has_next]
+    empty = Counter(page.api for page in last_pages if not page.entries)
+    # An empty page with a token shares no process, so any last page of its API will do.
+    ended_apis = {page.api for page in last_pages}
+    unended = {page for page in pages if page.api not in ended_apis}
+    for search in _by_processes([page for page in pages if page.entries]):
+        ends = [page.period for page in search if not page.has_next]
+        waiting = [page for page in search if page.has_next and all(_overlap(page.period, end) for end in ends)]
+        if waiting and empty[search[0].api]:
+            empty[search[0].api] -= 1
+        else:
+            unended.update(waiting)
+    return unended
+
+
+def _by_processes(pages: Sequence[ResponsePage]) -> list[list[ResponsePage]]:
+    """Group the pages of each API that share processes, directly or through other pages."""
+    groups: dict[frozenset[tuple[str, str | None]], list[ResponsePage]] = {}
+    for page in pages:
+        own = frozenset((page.api, process) for process in page.processes)
+        sharing = [processes for processes in groups if not own.isdisjoint(processes)]
+        others = [other for processes in sharing for other in groups.pop(processes)]
+        groups[own.union(*sharing)] = [*others, page]
+    return list(groups.values())
+
+
+def _overlap(one: tuple[int, int], other: tuple[int, int]) -> bool:
+    return one[0] < other[1] and other[0] < one[1]
