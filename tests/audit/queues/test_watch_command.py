@@ -10,6 +10,7 @@ import pytest
 
 from causalcast.audit.broadcasts.live import follow
 from causalcast.audit.queues.monitor import watching
+from causalcast.audit.reading import text
 from harness.ports import free_address
 from tests.audit.internals import run_command
 from tests.audit.mapping.logs import json_lines, write
@@ -100,3 +101,22 @@ def test_a_mistake_is_named_before_anything_starts(command, capsys, source, opti
     said = " ".join(capsys.readouterr().err.split())
     assert refusal in said
     assert "secret" not in said
+
+
+@pytest.mark.parametrize("later_pod", ["billing-a", "billing-b"])
+@pytest.mark.parametrize("names", [("all.log.1", "all.log"), ("monday/all.log", "tuesday/all.log")])
+def test_a_backlog_that_takes_several_steps_invents_no_loss(command, tmp_path, limits, names, later_pod) -> None:
+    limits(follow, BYTES_PER_STEP=1)
+    logs = tmp_path / "logs"
+    (logs / "all.log").unlink()
+    chatter = f"{'no event ' * 1000}\n" * (text.BLOCK // 9000 + 1)
+
+    def handled(seconds: range, pod: str) -> str:
+        return json_lines(story(*(f"{n} {pod} acknowledged m{n}" for n in seconds if n != 40)))
+
+    write(logs / "api.log", json_lines(story(*(f"{n} api published m{n}" for n in range(100)))))
+    write(logs / names[0], handled(range(20), "billing-a") + chatter + handled(range(20, 60), later_pod))
+    write(logs / names[1], handled(range(60, 100), "billing-a"))
+
+    assert run_command(command) == 1
+    assert written(tmp_path) == ["m40"]

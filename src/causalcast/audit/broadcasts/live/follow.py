@@ -41,8 +41,10 @@ class Lines(NamedTuple):
     path: str
     data: bytes
     before: int
-    header: CsvHeader | None = None
+    header: CsvHeader | None
     """The header, if the file is a mapped log in CSV."""
+    behind: bool
+    """Whether the file has more than this step took."""
 
 
 class _Position(msgspec.Struct, array_like=True):
@@ -178,7 +180,8 @@ def _follow(files: list[File], state: _Offsets, found: list[Lines], mapping: Log
         if file.headless and not at.offset:
             data = data[data.find(b"\n") :]
         if data:
-            found.append(Lines(file.path, data, at.lines, header_of(file, mapping) if mapping else None))
+            header = header_of(file, mapping) if mapping else None
+            found.append(Lines(file.path, data, at.lines, header, behind=not ended))
         checksum = zlib.crc32((checked + taken[-_CHECKED:])[-_CHECKED:])
         log = rotation.log_of(file.path)
         state.positions[key] = _Position(log, at.offset + len(taken), at.lines + data.count(b"\n"), checksum)

@@ -14,7 +14,6 @@ import numpy as np
 import pyarrow as pa
 
 from causalcast.audit.broadcasts.findings.habits import HABITS
-from causalcast.audit.broadcasts.live.follow import BYTES_PER_STEP
 from causalcast.audit.broadcasts.mapped.naming import Naming, SourceLine, key_of
 from causalcast.audit.broadcasts.mapped.numbering import as_trace
 from causalcast.audit.broadcasts.mapped.ordering import order_in
@@ -93,7 +92,7 @@ class _ProcessLog:
 
 def parse(mapping: LogMapping, task: list[Lines]) -> Iterator[Parsed]:
     """The stage that reads a step's lines."""
-    for path, data, before, header in task:
+    for path, data, before, header, behind in task:
         extractor = Extractor(mapping, path, partition_in(path))
         trouble = ""
         found = records.from_lines([data]) if header is None else records.from_csv([data], mapping, header)
@@ -104,7 +103,7 @@ def parse(mapping: LogMapping, task: list[Lines]) -> Iterator[Parsed]:
             trouble = f"{path}:{before + (error.line or 1)}: {error.reason}"
         lines = pa.array(np.asarray(events["line"]) + before, pa.int64())
         events = events.drop_columns("line").append_column("line", lines)
-        yield Parsed(path, events, extractor.tally, len(data) > BYTES_PER_STEP // 2, trouble)
+        yield Parsed(path, events, extractor.tally, behind, trouble)
 
 
 @dataclass(slots=True)

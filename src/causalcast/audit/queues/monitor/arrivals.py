@@ -53,7 +53,7 @@ class Arrival(msgspec.Struct):
     """A table with the columns `LINES`."""
     news: list[LogNews]
     partitions: dict[str, int]
-    """The time that each partition of Kafka has reached with these lines."""
+    """The time that each partition of Kafka, or file with more to read, has reached with these lines."""
     read: int = 0
     skipped: int = 0
     shapeless: int = 0
@@ -109,7 +109,7 @@ class ArrivalMaker:
             self._counts.unreadable.append(_unreadable(f"{reason}: {text}", evidence))
 
     def add_partition(self, name: str, stored: int) -> None:
-        """Note that a partition of Kafka gave records, the last at the time `stored`. Its lines' times count first."""
+        """Note that a partition or file may have more lines. It has reached its last event's time, or else `stored`."""
         self._counts.partitions[name] = stored
 
     def arrivals(self, now: int) -> list[Arrival]:

@@ -6,7 +6,8 @@ A group's *frontier* is the least time that the logs of its consumers have reach
    all logs of a group are retired, the frontier is the furthest of them, so a group that has stopped stands still.
 2. A partition of Kafka that gave records in this step may have more, of pods that are not known yet. It holds every
    frontier back at the time that it has reached. Spark reads at least one record of every partition that is not at its
-   end offset, so a partition that gave none is at its end, and holds nothing back.
+   end offset, so a partition that gave none is at its end, and holds nothing back. A file that one step did not read
+   to its end counts as such a partition.
 3. In the backlog that a topic has when the monitor begins, silence counts from a log's last line, once its partition
    is at its end. So a replay need not wait for pods that were replaced long ago.
 """

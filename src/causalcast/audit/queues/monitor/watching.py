@@ -160,7 +160,7 @@ class QueueWatcher:
 
     def _maker(self, found: Sequence[Lines], terms: MonitorTerms) -> ArrivalMaker:
         maker = ArrivalMaker(self.mapping, terms)
-        for path, data, before, header in found:
+        for path, data, before, header, behind in found:
             extractor = Extractor(self.mapping, path, partition_in(path))
             if header is None:
                 chunks = records.from_lines([data])
@@ -174,6 +174,8 @@ class QueueWatcher:
             facts = extractor.tally.facts
             facts.sample = [(line + before, reason, text) for line, reason, text in facts.sample]
             maker.add(path, data.count(b"\n"), events, extractor.tally)
+            if behind:  # lines without an event tell nothing of the times in the rest
+                maker.add_partition(path, stored=0)
         return maker
 
     # ------------------------------------------------------------------------------------------------- a topic
