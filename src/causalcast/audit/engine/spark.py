@@ -256,6 +256,7 @@ def _run(
         if folder is not None and not os.access(folder, os.W_OK):
             raise FolderNotShared(f"{socket.gethostname()} cannot write to {folder.parent}")
         stage = pickle.loads(sent())
+        told_keys = set()
         for number, task in unpack(batches):
             for ordinal, value in enumerate(stage(_given(task))):
                 if not isinstance(value, Keep):
@@ -263,7 +264,9 @@ def _run(
                 elif folder is not None:
                     yield from _batches(None, number, ordinal, Keep(value.key, store(value.value, folder)))
                 else:
-                    yield from _batches(None, number, ordinal, Keep(value.key, repr(value.key)))
+                    if value.key not in told_keys:
+                        told_keys.add(value.key)
+                        yield from _batches(None, number, ordinal, Keep(value.key, repr(value.key)))
                     yield from _batches(repr(value.key), number, ordinal, value.value)
     except (AuditError, OSError) as error:
         yield from _batches(None, number, -1, error)

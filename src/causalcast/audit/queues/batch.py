@@ -42,7 +42,7 @@ class Buckets:
 
     def run(self, name: str, stage: Callable[[list[RowBlock]], Iterable[RowBlock | Keep]]) -> list[RowBlock]:
         """Run a stage on each bucket, and return its blocks for the driver."""
-        output = self.engine.run(name, stage, self.tasks)
+        output = self.engine.run(name, partial(stages.without_spare_blocks, stage), self.tasks)
         self.tasks = output.kept
         return output.results
 

@@ -59,8 +59,6 @@ LANES: Final = {"key": "message_key", "partition": "partition_id", "topic": "top
 LINE: Final = "struct_pack(micros, file, line, event, process, id)"
 MOMENT: Final = "struct_pack(micros, file, line, process)"
 ITEM: Final = "struct_pack(ordinal, sent, id, done, message_key, partition_id, log_offset, is_published)"
-LANE_ORDER: Final = "ordinal, item.sent, item.id, item.done"
-"""The sort key within a lane. It orders as whole items do, at less cost."""
 PLACE: Final = "coalesce(partition_id || '/', '') || log_offset"
 """The name of a message of which only the offset is known."""
 NO_TEXT: Final = "CAST(NULL AS VARCHAR)"

@@ -16,7 +16,6 @@ import pyarrow as pa
 from causalcast.audit.engine.base import Keep
 from causalcast.audit.errors import EnvironmentUnusable
 from causalcast.audit.queues import checks
-from causalcast.audit.queues.checks import LANE_ORDER
 from causalcast.audit.queues.database import duck_database
 from causalcast.audit.queues.reading import ROWS, Receipt
 from causalcast.audit.queues.topic import OF_AUDITED_GROUP
@@ -127,11 +126,23 @@ def _opened(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[SqlDatabase]:
 
 
 def _scattered(database: SqlDatabase, name: str, query: str, key: str, buckets: int) -> Iterator[Keep]:
-    """Yield the rows of a query for the next stage. Every bucket gets a block, so every task has every table."""
+    """Yield the rows of a query for the next stage. Every bucket gets a block, even an empty one."""
     hasher = database.value("SELECT hash('the id of a message', 1)")
     # Hashed twice, the keys of one bucket do not crowd DuckDB's own hash tables. MD5 would cost a tenth of the audit.
     for number, rows in database.split(query, f"hash(hash({key}))", buckets):
         yield Keep(number, RowBlock(name, rows, number, hasher))
+
+
+def without_spare_blocks(
+    stage: Callable[[list[RowBlock]], Iterable[RowBlock | Keep]], blocks: list[RowBlock]
+) -> Iterator[RowBlock | Keep]:
+    """Run a stage on one bucket, and drop its empty blocks for the other buckets.
+
+    Their number would grow with the square of the buckets. Those for its own bucket give the next task every table.
+    """
+    for each in stage(blocks):
+        if isinstance(each, RowBlock) or len(each.value.rows) or each.key == blocks[0].bucket:
+            yield each
 
 
 # ------------------------------------------------------------------------------------------------------- reading
@@ -312,7 +323,7 @@ def judge_slices(plan: StagePlan, blocks: list[RowBlock]) -> Iterator[RowBlock |
                 FROM (
                     SELECT topic, grp, lane, item AS later, lag(item) OVER in_slice AS earlier,
                         lead(ordinal) OVER in_slice IS NULL AS is_last
-                    FROM {check.name} WINDOW in_slice AS (PARTITION BY {plan.slice_of(check)} ORDER BY {LANE_ORDER})
+                    FROM {check.name} WINDOW in_slice AS (PARTITION BY {plan.slice_of(check)} ORDER BY item)
                 ) WHERE earlier IS NULL OR is_last OR {check.condition}
                 """,
             )

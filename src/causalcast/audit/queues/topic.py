@@ -91,6 +91,11 @@ class TopicSnapshot:
         return [f"{self.source.topic}/{each.number}" for each in self.partitions]
 
     @property
+    def uncommitted(self) -> int:
+        """The number of offsets that the group has yet to pass. They are judged although no log may show them."""
+        return sum(max(each.end - max(each.committed, each.log_start), 0) for each in self.partitions)
+
+    @property
     def audited(self) -> pa.Table:
         """The table `audited`. A line need not name the partition of a topic that has only one."""
         only_partition = pa.array(["0" if len(self.partitions) == 1 else None], pa.string())

@@ -18,7 +18,7 @@ import msgspec
 import pyarrow as pa
 
 from causalcast.audit.queues import checks
-from causalcast.audit.queues.checks import IS_REPORTED, LANE_ORDER, MICROS, NEVER, PLACE
+from causalcast.audit.queues.checks import IS_REPORTED, MICROS, NEVER, PLACE
 from causalcast.audit.queues.database import duck_database
 from causalcast.audit.queues.monitor.arrivals import LINES, notice, packed, unpacked
 from causalcast.audit.queues.monitor.progress import LogProgress
@@ -393,7 +393,7 @@ class _Step:
                         WHERE NOT is_judged GROUP BY 1
                     ) w ON coalesce(w.grp = l.grp, true) GROUP BY l.grp
                 ) USING (grp)
-            ) WINDOW in_lane AS (PARTITION BY topic, grp, lane ORDER BY {LANE_ORDER})
+            ) WINDOW in_lane AS (PARTITION BY topic, grp, lane ORDER BY item)
             """,
         )
         is_new_case = f"is_final AND NOT is_paired AND earlier IS NOT NULL AND {check.condition}"
