@@ -138,6 +138,11 @@ def test_topics_that_a_sentence_names_may_have_the_same_ids(tmp_path) -> None:
             lambda n: [("w", f"{verb} {what}{n}") for what in ("job j", "the mail m") for verb in ("Got", "Done")],
             "other messages",
         ),
+        (lambda n: [("w", f"Got job {n}"), ("w", f"Job {n} {'done' if n % 5 else 'shelved'}")], "no success"),
+        (lambda n: [("a", f"Sent j{n}"), ("w", f"Done j{n}") if n % 9 else ("guard", f"Stale j{n}")], "no success"),
+        (lambda n: [("a", f"Sent j{n}"), ("w", f"Got m{n}"), ("w", f"Done m{n}")], "share no id"),
+        (lambda n: [("w", f"Got j{n}"), ("w", f"{'Retrying' if n == 9 else 'Done'} j{n}")], "set grace"),
+        (lambda n: [("w", f"Done j{n} partition=0 offset={n ^ 1}")], 'set order = "partition"'),
     ],
 )
 def test_a_guess_in_doubt_says_what_to_choose_and_gives_no_pass(tmp_path, life, doubt: str) -> None:

@@ -336,7 +336,10 @@ def _is_tried_again(step: Step, stage: Sequence[Step]) -> bool:
 def _score(reading: Reading) -> None:
     """Count the lines of the ids with a sensible life: published if any are, and ended once by each process."""
     ends = Counter((message, (line.process, line.topic)) for message, line in reading.lines(*ENDINGS))
-    sent = Counter(message for message, _ in reading.lines("published"))
+    # One id may be published on several topics, of which only some are read.
+    sent = Counter[str]()
+    for (message, _), number in Counter((message, line.topic) for message, line in reading.lines("published")).items():
+        sent[message] = max(sent[message], number)
     handlers = Counter(message for message, _ in ends)
     sensible = {message for message in handlers if not sent or 0 < sent[message] <= handlers[message] + 1}
     sensible -= {message for (message, _), number in ends.items() if number > 1}

@@ -16,6 +16,7 @@ from causalcast.audit.mapping import records
 from causalcast.audit.mapping.enrichment import Enricher
 from causalcast.audit.mapping.file import load_mapping, mapping_in
 from causalcast.audit.mapping.files import find_logs
+from causalcast.audit.mapping.guess.choices import open_choices
 from causalcast.audit.mapping.guess.kinds import is_a_case_of, pattern_for, ways_to_sort
 from causalcast.audit.mapping.guess.lives import readings_of
 from causalcast.audit.mapping.guess.sample import MOST_RECORDS, first_of, first_records, sample_lines
@@ -221,7 +222,7 @@ def _written(
     probes: dict[str, list[str]],
 ) -> MappingGuess:
     """Return a reading as a mapping file. `probes` has the patterns that give fields to sentences."""
-    doubts = [*reading.doubts, *system.doubts]
+    doubts = [*reading.doubts, *open_choices(reading), *system.doubts]
     events = list(_events(reading, is_broadcast=system.promise is None))
     fields = {"process": process, "event": [reading.event_field] if reading.event_field else []}
     fields |= {"id": _id_selectors(reading, system), **system.fields}

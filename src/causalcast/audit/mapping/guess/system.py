@@ -115,9 +115,10 @@ def system_of(reading: Reading) -> GuessedSystem:
         system.grace = _grace_of_window(sent, handled)
         return system
     _add_groups(system, handled, named_like(paths, "service"))
-    system.promise = {"delivery": "exactly-once", "order": _order(reading, fields)}
+    system.promise = {"delivery": "exactly-once", "order": "none"}
     _add_routes(system, sent, handled)
     _check_offsets(system, handled, has_publisher=bool(sent))
+    _add_order(system, reading)
     return system
 
 
@@ -217,10 +218,11 @@ def _add_groups(system: GuessedSystem, handled: _Lines, named_services: Sequence
             return
 
 
-def _order(reading: Reading, fields: dict[str, list[str]]) -> str:
-    """Return the order that nearly all messages keep. A queue that retries later keeps none."""
-    if reading.of("retried", "failed"):
-        return "none"
+def _add_order(system: GuessedSystem, reading: Reading) -> None:
+    """Promise the order that nearly all messages keep. Whether more disorder is a fault, only the user knows."""
+    fields = system.fields
+    allowed = 0 if reading.of("retried", "failed") else _FEW_INVERSIONS  # a retry may be meant to step out of line
+    doubts = []
     facts: dict[tuple[str, str | None], dict[str, str]] = {}
     for message, line in reading.lines("published", "received", "acknowledged"):
         known = {name: value for name in ("key", "partition", "offset") if (value := _first(line, fields[name]))}
@@ -237,9 +239,16 @@ def _order(reading: Reading, fields: dict[str, list[str]]) -> str:
                 handlings.setdefault(where, {}).setdefault(message, rank)
         pairs = [pair for ranks in handlings.values() for pair in itertools.pairwise(ranks.values())]
         is_telling = 2 * len(pairs) > len(reading.lines("acknowledged"))
-        if is_telling and sum(earlier > later for earlier, later in pairs) <= _FEW_INVERSIONS * len(pairs):
-            return lane
-    return "none"
+        inversions = sum(earlier > later for earlier, later in pairs)
+        if is_telling and inversions <= allowed * len(pairs):
+            assert system.promise is not None
+            system.promise["order"] = lane
+            return
+        if is_telling:
+            doubts.append(
+                f'some messages of one {lane} overtake others: if none may, set order = "{lane}" in [promise]'
+            )
+    system.doubts += doubts[:1]
 
 
 def _add_routes(system: GuessedSystem, sent: _Lines, handled: _Lines) -> None:
@@ -281,7 +290,6 @@ def _check_offsets(system: GuessedSystem, handled: _Lines, *, has_publisher: boo
     steps = [later - earlier for lane in lanes.values() for earlier, later in itertools.pairwise(sorted(lane))]
     if clashes > _SOME * len(handled):
         fields["offset"] = []
-        system.promise["order"] = "none"
     elif sum(step > 1 for step in steps) > max(2, _SOME * len(steps)):
         system.promise["offsets"] = "sparse"
         if not has_publisher:
