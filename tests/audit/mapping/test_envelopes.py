@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import bz2
+import contextlib
+import gzip
 import io
 import itertools
 import json
+import lzma
 import random
 import tarfile
 import zipfile
@@ -201,6 +205,15 @@ def test_a_parsed_event_with_a_stack_trace_counts_once(tmp_path, expected, envel
     assert essence(run_audit(write_files(tmp_path, ENVELOPES[envelope](log)), mapping=JSON.mapping)) == expected["json"]
 
 
+@pytest.mark.parametrize("titles", ["TIMESTAMP,MESSAGE,LOGSTREAMNAME", "Timestamp,Message,Log Stream Name"])
+def test_the_titles_of_an_export_may_be_spelt_otherwise(tmp_path, expected, titles: str) -> None:
+    _, _, rows = ENVELOPES["cloudwatch csv"](TEXT.log)["export.csv"].partition("\n")
+
+    result = run_audit(write_files(tmp_path, {"export.csv": f"{titles}\n{rows}"}), mapping=TEXT.mapping)
+
+    assert essence(result) == expected["text"]
+
+
 def test_an_applications_own_table_is_no_export(tmp_path) -> None:
     table = "time,msg,id,message\n" + "".join(f"{JSON.log[n].iso},finished,o-{n},for id=7\n" for n in range(2))
 
@@ -300,6 +313,27 @@ def test_what_is_beyond_a_limit_or_damaged_is_refused(tmp_path, limits) -> None:
     for name, refusal in refusals.items():
         with pytest.raises(InputUnusable, match=f"{name}: .*{refusal}"):
             run_audit(tmp_path / name, mapping=TEXT.mapping)
+
+
+@pytest.mark.parametrize("compress", [gzip.compress, bz2.compress, lzma.compress, None])
+def test_an_archive_with_a_cut_or_a_wrong_byte_is_refused_or_whole(compress) -> None:
+    packed = ENVELOPES["zip"](HEALTHY)["logs.zip"]
+    if compress is not None:
+        packed = compress(gzip.decompress(ENVELOPES["tar"](HEALTHY)["pods.tar.gz"]))
+    whole = archives.unpack(io.BytesIO(packed)).data
+
+    for at in range(0, len(packed), examples(gate=3, full=1)):
+        for damaged in (packed[:at], packed[:at] + bytes([packed[at] ^ 1]) + packed[at + 1 :]):
+            with contextlib.suppress(OSError):
+                assert archives.unpack(io.BytesIO(damaged)).data == whole, at
+
+
+@pytest.mark.parametrize(("envelope", "refusal"), [("loki", ":1: not JSON"), ("kibana csv", ":61: not CSV")])
+def test_the_guess_says_why_it_cannot_read_an_export(tmp_path, envelope: str, refusal: str) -> None:
+    write_files(tmp_path, {name: text[:-9] for name, text in ENVELOPES[envelope](TEXT.log).items()})
+
+    with pytest.raises(InputUnusable, match=refusal):
+        run_audit(tmp_path, mapping="guess")
 
 
 def test_an_archive_that_was_unpacked_in_place_is_read_once(tmp_path, expected) -> None:

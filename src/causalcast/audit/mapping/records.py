@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 import pyarrow as pa
 
-from causalcast.audit.mapping.envelopes.entries import ExportColumns
+from causalcast.audit.mapping.envelopes.entries import ExportColumns, folded_title
 from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.envelopes.prefixes import entry_on
 from causalcast.audit.mapping.patterns import COLOUR
@@ -305,15 +305,11 @@ def header_in(lines: Iterable[str], mapping: LogMapping) -> CsvHeader | None:
 
 def _titles(cells: list[str], mapping: LogMapping) -> list[str] | None:
     """Return cells as titles if they are a header. `Msg ID` is `msg.id`, unless another column has that very title."""
-
-    def folded(title: str) -> str:
-        return re.sub(r"[\W_]", "", title).casefold()
-
     titles = [cell.strip() for cell in cells]
     heads = {path.rsplit(".", depth)[0] for path in mapping.paths() for depth in range(path.count(".") + 1)}
-    spelled = {folded(head): head for head in sorted(heads.difference(titles)) if not head.startswith("$")}
+    spelled = {folded_title(head): head for head in sorted(heads.difference(titles)) if not head.startswith("$")}
     kept = {*heads, "_id"}  # Elasticsearch's own id
-    titles = [title if title in kept else spelled.get(folded(title), title) for title in titles]
+    titles = [title if title in kept else spelled.get(folded_title(title), title) for title in titles]
     named = (any(leads_into(title, mapping.paths(name)) for title in titles if title) for name in ("event", "id"))
     return titles if all(named) else None
 

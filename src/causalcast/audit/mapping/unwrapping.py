@@ -5,7 +5,6 @@ Afterwards a record is what the application's plain file would have given, with 
 
 from __future__ import annotations
 
-import codecs
 import itertools
 import json
 from collections.abc import Mapping
@@ -157,26 +156,35 @@ def from_responses(text: Iterable[bytes]) -> Iterator[RecordChunk]:
     Raises:
         FileRefused: the text is not JSON, or has more than `MAX_RESPONSE_BYTES`.
     """
+    pages, entries = _pages_and_entries(_whole(text))
+    entries = _oldest_first(entries)
+    for before in range(0, len(entries) or 1, AT_ONCE):
+        records: list[Record] = [{ENVELOPE: entry} for entry in entries[:AT_ONCE]]
+        del entries[:AT_ONCE]  # unwrapping makes an entry larger, so none is kept
+        end = before + len(records)
+        lines = list(range(before + 1, end + 1))
+        some = RecordChunk(records, lines, [None] * len(records), end, is_last=not entries)
+        some.pages = [] if before else pages
+        yield some
+
+
+def _whole(text: Iterable[bytes]) -> str:
     data = bytearray()
     for block in text:
         data += block
         if len(data) > MAX_RESPONSE_BYTES:
             limit = f"{MAX_RESPONSE_BYTES // 2**20} MiB"
             raise FileRefused(None, f"an export of more than {limit}: save each page in a file, or one entry a line")
+    return data.decode(errors="backslashreplace")
+
+
+def _pages_and_entries(document: str) -> tuple[list[ResponsePage], list[CollectedEntry]]:
     pages: list[ResponsePage] = []
     entries: list[CollectedEntry] = []
-    for _, value, written in document_records(iter([codecs.decode(data, "utf-8", "backslashreplace")])):
+    for _, value, written in document_records(iter([document])):
         if isinstance(value, Mapping) and (response := response_in(value)):
             pages.append(response.page)
             entries += response.entries
         else:
             entries.append((entry_in(value) if isinstance(value, Mapping) else None) or CollectedEntry(written))
-    entries = _oldest_first(entries)
-    for before in range(0, len(entries) or 1, AT_ONCE):
-        batch = entries[before : before + AT_ONCE]
-        end = before + len(batch)
-        records: list[Record] = [{ENVELOPE: entry} for entry in batch]
-        lines = list(range(before + 1, end + 1))
-        some = RecordChunk(records, lines, [None] * len(batch), end, is_last=end == len(entries))
-        some.pages = [] if before else pages
-        yield some
+    return pages, entries

@@ -19,6 +19,8 @@ from typing import IO, TYPE_CHECKING, Final, NamedTuple
 
 import pyarrow as pa
 
+from causalcast.trace.encoding import compression_of
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -31,7 +33,11 @@ _ENDING: Final = r"\.(?:zip|tar|tgz|tbz2|txz|tar\.(?:gz|bz2|xz|zst))"
 ARCHIVE_NAME: Final = re.compile(rf".*{_ENDING}", re.IGNORECASE | re.DOTALL)
 MEMBER_PATH: Final = re.compile(rf"(?P<archive>.*?{_ENDING}){SEPARATOR}(?P<member>.+)", re.IGNORECASE | re.DOTALL)
 _BLOCK: Final = 2**20
-_ZSTANDARD: Final = b"\x28\xb5\x2f\xfd"
+_MAGIC_BYTES: Final = 16
+_DIRECTORY_ENTRY: Final = b"PK\x01\x02"
+_MOST_PADDING: Final = 4 * 2**20
+"""Bytes that are read behind a tar's last file. `tar` pads to whole records, by default of 10 KiB."""
+_DAMAGE: Final = (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, RuntimeError, ValueError)
 
 
 class Unpacked(NamedTuple):
@@ -64,8 +70,9 @@ def unpack(archive: IO[bytes]) -> Unpacked:
                     spool.write(block)
                 printable = name.replace("\\", "/").encode(errors="replace").decode()
                 members[posixpath.normpath(f"/{printable}").lstrip("/")] = start, spool.tell() - start
-        except (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, RuntimeError, ValueError) as error:
-            raise OSError(f"the archive is damaged or encrypted ({str(error).splitlines()[0]})") from error
+        except _DAMAGE as error:
+            first_line = str(error).partition("\n")[0] or "it ends early"
+            raise OSError(f"the archive is damaged or encrypted ({first_line})") from error
         spool.flush()
         data = mmap.mmap(spool.fileno(), 0, access=mmap.ACCESS_READ) if spool.tell() else b""
     return Unpacked(pa.py_buffer(data), members)
@@ -73,19 +80,30 @@ def unpack(archive: IO[bytes]) -> Unpacked:
 
 def _members(archive: IO[bytes]) -> Iterator[tuple[str, int, IO[bytes]]]:
     """Yield the name, the size and the content of each regular file."""
-    magic = archive.read(4)
+    magic = archive.read(_MAGIC_BYTES)
     archive.seek(0)
     if magic.startswith(b"PK"):
         with zipfile.ZipFile(archive) as zipped:
+            # With a wrong length in the directory, `zipfile` takes all further files for one file's comment.
+            if any(_DIRECTORY_ENTRY in info.comment for info in zipped.infolist()):
+                raise zipfile.BadZipFile("its directory has a wrong length")
             for info in (info for info in zipped.infolist() if not info.is_dir()):
                 with zipped.open(info) as content:
                     yield info.filename, info.file_size, content
         return
-    stream = pa.CompressedInputStream(archive, "zstd") if magic == _ZSTANDARD else archive
-    with contextlib.closing(stream), tarfile.open(fileobj=stream, mode="r|*", tarinfo=_StrictHeader) as tar:
+    stream = decompressed(archive, compression_of(magic))  # `tarfile` would not verify the checksum
+    with contextlib.closing(stream), tarfile.open(fileobj=stream, mode="r|", tarinfo=_StrictHeader) as tar:
         for member in tar:
             if member.isfile() and (extracted := tar.extractfile(member)) is not None:
                 yield member.name, member.size, extracted
+        stream.read(_MOST_PADDING)  # the checksum stands behind the padding
+
+
+def decompressed(file: IO[bytes], compression: str) -> IO[bytes]:
+    """Return the content of a file, given the name of its compression, which is empty for none."""
+    if not compression:
+        return file
+    return lzma.LZMAFile(file) if compression == "xz" else pa.CompressedInputStream(file, compression)
 
 
 class _StrictHeader(tarfile.TarInfo):

@@ -10,6 +10,7 @@ from typing import IO, TYPE_CHECKING, Final
 
 import pyarrow as pa
 
+from causalcast.audit.reading.archives import decompressed
 from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.values import FileRefused
 from causalcast.trace.encoding import UTF8, encoding_of
@@ -38,17 +39,13 @@ def blocks(
         if compression.startswith("hadoop-"):
             yield from _hadoop_blocks(file, "snappy" if compression == "hadoop-snappy" else "lz4_raw")
             return
-        stream = _decompressed(file, compression) if compression else file
+        stream = decompressed(file, compression)
         try:
             while first != last and (block := stream.read(size if last < 0 else min(size, last - first))):
                 first += len(block)
                 yield block
         except lzma.LZMAError as error:
             raise OSError(str(error)) from error
-
-
-def _decompressed(file: IO[bytes], compression: str) -> IO[bytes]:
-    return lzma.LZMAFile(file) if compression == "xz" else pa.CompressedInputStream(file, compression)
 
 
 def _hadoop_blocks(file: IO[bytes], codec: str) -> Iterator[bytes]:

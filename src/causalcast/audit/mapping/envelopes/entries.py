@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
@@ -228,6 +229,8 @@ class ExportColumns:
         # Grafana's other times are formatted for display, and may have whole seconds only.
         self._time = next(iter(self._among(("tsns", "date") if self._is_of_grafana else _TIME_TITLES)), None)
         self._lines = self._among(("line", "body") if self._is_of_grafana else _LINE_TITLES)
+        by_letters = {folded_title(title): title for title in self._titles.values()}
+        self._processes = [by_letters[path] for path in map(folded_title, _PROCESS_PATHS) if path in by_letters]
 
     @property
     def is_export(self) -> bool:
@@ -257,13 +260,18 @@ class ExportColumns:
         }
         line = row.get(line_title) or own.get("message", "")
         outer = {title: cell for title, cell in row.items() if title != "id" or title in own}
-        process = first_text(row, *_PROCESS_PATHS) or process_in_labels(labels)
+        process = first_text(row, *self._processes) or process_in_labels(labels)
         entry = _parsed_entry(line, own, process, row.get(self._time or ""), outer)
         entry.tag = _shipped_file(row)
         return entry
 
     def _among(self, wanted: Iterable[str]) -> list[str]:
         return [self._titles[title] for title in wanted if title in self._titles]
+
+
+def folded_title(title: str) -> str:
+    """Return a column's title without what spreadsheets and people change: its letter case and its separators."""
+    return re.sub(r"[\W_]", "", title).casefold()
 
 
 def _unescaped(title: str) -> str:

@@ -64,7 +64,7 @@ _SYSLOGS: Final = (
     ),
 )
 _ANY: Final = re.compile(
-    rf"{_SECOND}(?:\.\d{{9}}|\.\d{{3}}000\+|[.\d]*+{_ZONE} (?:std|[{{\[\d]|[^\s/]++(?:/|\s\S+:)))"
+    rf"{_SECOND}(?:\.\d{{9}}|\.\d{{3}}000\+|[.\d]*+{_ZONE} (?:std|[{{\[\d]|{_NO_LEVEL}[^\s/]++(?:/|\s\S+:)))"
     r"|\[pod/|[\w.-]++ ++\||(?:\d+ )?<\d|\w{3} [ \d]\d[ \d]\d|\[? *+\d++\.\d{6}"
 )
 """Matches every line that has a prefix, and few others. Most lines of plain logs are tested against this alone."""

@@ -96,7 +96,9 @@ def _events(record: _Record) -> SearchResponse | None:
     size = sum(len(str(each["message"]).encode(errors="replace")) + _BYTES_OF_AN_EVENT for each in events)
     is_full = "nextForwardToken" in record and (len(events) >= _FULL_EVENTS or size >= _FULL_BYTES)
     has_next = is_full or bool(record.get("nextToken") or record.get("NextToken"))
-    return _response("CloudWatch", [{"ingestionTime": None, **e} for e in events], is_known=True, has_next=has_next)
+    # An event is recognized by this key, which a user's query may have left out.
+    marked = [each if "ingestionTime" in each else {"ingestionTime": None, **each} for each in events]
+    return _response("CloudWatch", marked, is_known=True, has_next=has_next)
 
 
 def _insights(record: _Record) -> SearchResponse | None:

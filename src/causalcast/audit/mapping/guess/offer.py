@@ -91,7 +91,9 @@ class MappingGuess:
         if mapping is not None and (mapping.promise is not None or not self.doubts):
             return replace(mapping, doubts=tuple(f"the guess is in doubt: {each}" for each in self.doubts))
         reason = f"the guess is in doubt: {self.doubts[0]}" if self.doubts else "no lines seem to be about messages"
-        advice = "Complete this mapping, and give it with --mapping FILE:" if self.text else "A trace needs no --guess."
+        advice = "Complete this mapping, and give it with --mapping FILE:"
+        if not self.text:
+            advice = "An export must have the lines' text and time. A trace needs no --guess."
         error = InputUnusable(f"{sources}: {reason}. {advice}")
         error.offer = self.text
         raise error

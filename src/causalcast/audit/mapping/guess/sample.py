@@ -23,7 +23,6 @@ from causalcast.audit.reading import reader
 from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, SEPARATORS, CsvHeader
 from causalcast.audit.reading.formats import head_of
 from causalcast.audit.reading.quarantine import Facts
-from causalcast.audit.reading.values import FileRefused
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -64,11 +63,20 @@ class SampleLine:
 
 
 def first_records(files: Sequence[File]) -> Iterator[tuple[str, RecordChunk]]:
-    """Yield the path and the first unwrapped records of some of the files. A file that cannot be read is left out."""
+    """Yield the path and the first unwrapped records of some of the files. A file that cannot be read is left out.
+
+    Raises:
+        InputUnusable: none of them can be read.
+    """
     files = files[:: len(files) // MOST_FILES + 1]
+    refusals = []
     for file in files:
-        with contextlib.suppress(InputUnusable, FileRefused):
+        try:
             yield file.path, first_of(_chunks(file), MOST_RECORDS // len(files))
+        except InputUnusable as error:
+            refusals.append(error)
+    if refusals and len(refusals) == len(files):
+        raise refusals[0]
 
 
 def first_of(chunks: Iterable[RecordChunk], most: int = MOST_RECORDS) -> RecordChunk:
@@ -121,9 +129,11 @@ def _chunks(file: File) -> Iterator[RecordChunk]:
         yield from records_in(span, _ANY_LOG)
         return
     below = itertools.islice(records.lines_of(reader.text_of(span, Facts())), header.line, None)
-    for some in records.from_csv((line.encode() for line in below), _ANY_LOG, header):
-        some.texts = [_Row(text) for text in some.texts]
-        yield some
+    same_numbers = itertools.chain(["\n" * header.line], below)  # so that a refusal names the right line
+    with reader.located(file.path, span):
+        for some in records.from_csv((line.encode() for line in same_numbers), _ANY_LOG, header):
+            some.texts = [_Row(text) for text in some.texts]
+            yield some
 
 
 def _header(lines: Sequence[str]) -> CsvHeader | None:
