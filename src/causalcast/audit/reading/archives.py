@@ -6,7 +6,9 @@ and its members are ranges of that file. No name within an archive is ever used 
 
 from __future__ import annotations
 
+import bz2
 import contextlib
+import gzip
 import lzma
 import mmap
 import posixpath
@@ -15,14 +17,14 @@ import tarfile
 import tempfile
 import zipfile
 import zlib
-from typing import IO, TYPE_CHECKING, Final, NamedTuple
+from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple
 
 import pyarrow as pa
 
 from causalcast.trace.encoding import compression_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 MAX_UNPACKED_BYTES: Final = 8 * 2**30
 """The most bytes of all files in one archive."""
@@ -34,6 +36,7 @@ ARCHIVE_NAME: Final = re.compile(rf".*{_ENDING}", re.IGNORECASE | re.DOTALL)
 MEMBER_PATH: Final = re.compile(rf"(?P<archive>.*?{_ENDING}){SEPARATOR}(?P<member>.+)", re.IGNORECASE | re.DOTALL)
 _BLOCK: Final = 2**20
 _MAGIC_BYTES: Final = 16
+_OPENERS: Final[dict[str, Callable[[IO[bytes]], Any]]] = {"gzip": gzip.open, "bz2": bz2.open}
 _DIRECTORY_ENTRY: Final = b"PK\x01\x02"
 _MOST_PADDING: Final = 4 * 2**20
 """Bytes that are read behind a tar's last file. `tar` pads to whole records, by default of 10 KiB."""
@@ -91,7 +94,9 @@ def _members(archive: IO[bytes]) -> Iterator[tuple[str, int, IO[bytes]]]:
                 with zipped.open(info) as content:
                     yield info.filename, info.file_size, content
         return
-    stream = decompressed(archive, compression_of(magic))  # `tarfile` would not verify the checksum
+    # `tarfile` would verify no checksum, and Arrow would refuse a compressed archive that is padded with zeros.
+    compression = compression_of(magic)
+    stream = _OPENERS[compression](archive) if compression in _OPENERS else decompressed(archive, compression)
     with contextlib.closing(stream), tarfile.open(fileobj=stream, mode="r|", tarinfo=_StrictHeader) as tar:
         for member in tar:
             if member.isfile() and (extracted := tar.extractfile(member)) is not None:

@@ -61,7 +61,7 @@ _OF_SHIPPERS: Final = frozenset(
 _OF_DATADOG: Final = ("service", "host", "tags")
 _LINE_TITLES: Final = ("message", "@message", "line", "content", "textpayload", "log")
 _TIME_TITLES: Final = ("tsns", "@timestamp", "timestamp", "date", "time")
-_OF_GRAFANA: Final = ({"Line", "tsNs"}, {"Date", "timestamp", "body", "id"})
+_OF_GRAFANA: Final = ({"tsNs"}, {"Date", "timestamp", "body", "id"})
 """The titles of Grafana's two forms of table. Its other columns are labels, and no fields of the application."""
 _PAYLOAD: Final = "jsonPayload."
 

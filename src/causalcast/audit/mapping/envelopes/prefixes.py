@@ -9,7 +9,7 @@
 | syslog (RFC 3164), `journalctl` | `Mar  2 09:00:00 HOST PROGRAM[PID]: LINE`, also with a time of ISO 8601 |
 | `journalctl -o short-full`, `short-unix`, `short-monotonic`, `--no-hostname` | another time, or no host |
 | syslog (RFC 5424) | `<14>1 TIME HOST PROGRAM PID MSGID [DATA] LINE` |
-| `aws logs tail` | `TIME STREAM LINE`, if the stream's name has slashes, or `LINE` is JSON or begins with a time |
+| `aws logs tail` | `TIME STREAM LINE`, where the stream's name has slashes, as those of ECS and Lambda do |
 | `logcli query` | `TIME {LABELS} LINE` |
 
 An application's own prefix may look like one of these. So a level is never a name, and a bare time counts only where
@@ -43,10 +43,7 @@ _STAMP: Final = re.compile(rf"({_TIME})(?: |$)")
 _BARE_STAMP: Final = re.compile(rf"({_SECOND}\.\d{{9}}{_ZONE})(?: |$)|({_TIME}) {_ANOTHER_START}")
 _CRI: Final = re.compile(rf"({_TIME}) (stdout|stderr) ([FP])(?::\S*+)?(?: |$)")
 _LOGCLI: Final = re.compile(rf'({_TIME}) \{{((?:\w++="(?:[^"\\]|\\.)*"(?:, )?)*)\}} ++')
-_AWS_TAILS: Final = (
-    re.compile(rf"({_SECOND}(?:\.\d{{3}}000)?\+00:00) (\w[^\s/=]*+/[^\s=]+/[^\s=]+)(?: |$)"),
-    re.compile(rf"({_SECOND}\.\d{{3}}000\+00:00) {_NO_LEVEL}(?!\d{{4}}-\d\d-)(\w++[./-][\w./-]++) {_ANOTHER_START}"),
-)
+_AWS_TAIL: Final = re.compile(rf"({_SECOND}(?:\.\d{{3}}000)?\+00:00) (\w[^\s/=]*+/[^\s=]+/[^\s=]+)(?: |$)")
 _LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 _SYSLOGS: Final = (
     re.compile(
@@ -64,7 +61,7 @@ _SYSLOGS: Final = (
     ),
 )
 _ANY: Final = re.compile(
-    rf"{_SECOND}(?:\.\d{{9}}|\.\d{{3}}000\+|[.\d]*+{_ZONE} (?:std|[{{\[\d]|{_NO_LEVEL}[^\s/]++(?:/|\s\S+:)))"
+    rf"{_SECOND}(?:\.\d{{9}}|[.\d]*+{_ZONE} (?:std|[{{\[\d]|{_NO_LEVEL}[^\s/]++(?:/|\s\S+:)))"
     r"|\[pod/|[\w.-]++ ++\||(?:\d+ )?<\d|\w{3} [ \d]\d[ \d]\d|\[? *+\d++\.\d{6}"
 )
 """Matches every line that has a prefix, and few others. Most lines of plain logs are tested against this alone."""
@@ -86,9 +83,8 @@ def entry_on(line: str) -> CollectedEntry | None:
     if found := _LOGCLI.match(line):
         labels = dict(_LABEL.findall(found[2]))
         return CollectedEntry(line[found.end() :], process_in_labels(labels), found[1], labels, is_exported=True)
-    for tail in _AWS_TAILS:
-        if found := tail.match(line):
-            return CollectedEntry(line[found.end() :], found[2], found[1])
+    if found := _AWS_TAIL.match(line):
+        return CollectedEntry(line[found.end() :], found[2], found[1])
     for syslog in _SYSLOGS:
         if found := syslog.match(line):
             return CollectedEntry(
