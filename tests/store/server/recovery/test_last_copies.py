@@ -12,7 +12,7 @@ import pytest
 from causalcast.cli.store.migration import open_file, read_state
 from causalcast.daemon.health import why_not_ready
 from causalcast.store.data.operations import Place
-from causalcast.store.engine.places import custody
+from causalcast.store.engine.places import custody, moving
 from causalcast.store.migration.sources import KeySelection
 from causalcast.store.rdb.reading import read_file
 from causalcast.store.server.recovery import kept_copies
@@ -103,6 +103,23 @@ def test_an_evicted_last_holder_gives_back_all_that_it_has_acknowledged_and_a_re
         assert await line.pipeline("GET eu:a", "GET all") == ["2", "1"]
 
     run(tmp_path, scenario, ["tokyo"], places=ONLY_PARIS)
+
+
+def test_a_replay_adds_nothing_from_the_moment_at_which_the_keys_are_back(tmp_path, limits):
+    limits(moving, REVIEW_S=3600)
+
+    async def scenario(sites, paris, tokyo):
+        with sites.apart("paris"):
+            await paris("INCR eu:a")
+            await evict(sites, "tokyo", "paris")
+        await tokyo.until("GET eu:a", "1")
+        await clock.until((tmp_path / "paris.lost").exists)
+        assert files(sites)
+        line = await sites.dial("paris")
+        await line("CAUSAL LOST REPLAY UNPROVEN")
+        assert await line("GET eu:a") == "1"
+
+    placed(tmp_path, scenario, ("paris", "tokyo"), ONLY_PARIS)
 
 
 def test_a_former_holder_keeps_its_copy_until_it_holds_the_place_again(tmp_path):

@@ -312,6 +312,14 @@ class Custody:
         )
         return Beginning(beginning_id, label.digest)
 
+    async def mark_given_back(self, pattern: bytes) -> None:
+        """Keep a replay from repeating the lost batches in the copy that `begin` has loaded.
+
+        Call this before the change is done, since a replay can run as soon as the place has a holder.
+        """
+        if (best := self._best_copy(pattern)) is not None and best[1].digest:
+            await self._mark_replayed(best[1])
+
     async def _in_chunks(self, items: Iterable[T]) -> AsyncIterator[list[T]]:
         """Yield a few items at a time, each time with room for a batch. The batch is sent before the next items."""
         sites = self._sites

@@ -426,6 +426,8 @@ class Moving:
                     self._written.update(written)
                     break
                 await self._copy([written], takers, shipments, ANSWER_S)
+        if source is not None and self._is_reviving:
+            await self._custody.mark_given_back(source.pattern)
         seconds = self._config.home_timeout / 2000  # so that the writes which wait still succeed if this fails
         self._say(replace(change, stage=PlaceChange.FROZEN))
         await self._gather_writes(change, before, seconds)
