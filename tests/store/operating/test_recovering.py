@@ -102,3 +102,19 @@ def test_the_kept_copy_of_a_place_that_was_begun_anew_comes_back_and_goes_into_t
         assert [each.parent.name for each in tmp_path.rglob("*kept-*")] == ["paris.journal.recovery-1"]
         until(lambda: not paris.client.info("causal")["places_in_conflict"], "the end of the alert")
         assert recover() == (0, "Nothing is left to recover.\n")
+
+
+def test_a_recovery_as_soon_as_the_site_serves_again_has_all_lost_writes(tmp_path):
+    with Cluster(tmp_path, one_way_s=0.05) as cluster:
+        paris = cluster.add("paris")
+        cluster.add("london")
+        tokyo = cluster.add("tokyo")
+        cluster.converge()
+        with cluster.apart(tokyo):
+            tokyo.client.incr("visits")
+            with contextlib.suppress(redis.ResponseError):  # PENDING
+                paris.causal("EVICT", "tokyo")
+            until(lambda: paris.client.info("causal")["sites"] == 2, "the eviction")
+        until(lambda: tokyo.client.get("visits") is None, "the resynchronization")
+        assert _run(["recover", str(tmp_path / "tokyo.journal"), f"--port={tokyo.port}", "--apply"]) == 0
+        assert paris.client.get("visits") == b"1"

@@ -78,6 +78,6 @@ def _ask(connection: Any) -> _Answers:
         if info.get("loading") == "1":
             return _Answers(info, False, [])
         lost = as_dict(reply_to("CAUSAL", "LOST", "LIST"))
-        has_lost_writes = bool(lost[b"certain"] or lost[b"unproven"] or lost.get(b"old-journals"))
+        has_lost_writes = any(map(lost.get, (b"certain", b"unproven", b"old-journals", b"pending")))
         others = map(as_dict, reply_to("SENTINEL", "SENTINELS", "mymaster"))
         return _Answers(info, has_lost_writes, [(each[b"ip"].decode(), int(each[b"port"])) for each in others])

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import time
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
@@ -20,6 +21,7 @@ from causalcast.store.migration.report import Report
 from causalcast.store.migration.servers import as_dict
 from causalcast.store.migration.sources import KeySelection
 from causalcast.store.server.recovery.folders import RecoveryFolder, folders_of, new_folder
+from causalcast.waiting import SLOW_POLL_S, block_until
 from causalcast.whole_files import PRIVATE, rename, replacing, sync_data, sync_folder
 
 if TYPE_CHECKING:
@@ -29,6 +31,8 @@ if TYPE_CHECKING:
 
 SHOWN: Final = 10
 """The batches or keys that a preview shows of each file."""
+LIST_S: Final = 10.0
+"""How long a site that has just resynchronized may take to list its lost writes."""
 
 
 class Recovery:
@@ -101,12 +105,21 @@ class Recovery:
         return is_done
 
     def _lost_writes(self) -> dict[bytes, Any]:
-        """Return the site's list of lost writes, after making sure that the site is the journal's."""
+        """Return the site's list of lost writes, once it is certain that the list is this journal's, and whole."""
         server = self._target.server
-        lost = as_dict(server.ask(b"CAUSAL", b"LOST", b"LIST"))
-        if (name := Path(os.fsdecode(lost[b"file"])).stem) != self._journal.name:
+
+        def listed() -> dict[bytes, Any]:
+            return as_dict(server.ask(b"CAUSAL", b"LOST", b"LIST"))
+
+        if (name := Path(os.fsdecode(listed()[b"file"])).stem) != self._journal.name:
             raise StoreError(f"{server.title} has the journal {name}, not {self._journal.name}: give --port or --site")
-        return lost
+        deadline = time.monotonic() + LIST_S
+        if not block_until(lambda: not listed().get(b"pending"), deadline=deadline, every_s=SLOW_POLL_S):
+            raise StoreError(
+                f"{server.title} does not know yet which of its writes are lost, since that needs every other site: "
+                "bring those sites back or evict them, and repeat the command"
+            )
+        return listed()
 
     def _awaiting(self) -> list[RecoveryFolder]:
         """Return the folders whose journals are to be imported. The newest is first, so that its values count."""

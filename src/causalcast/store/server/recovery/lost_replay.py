@@ -35,8 +35,11 @@ SHOWN_CHARACTERS: Final = 200
 _WITHHELD: Final = NEWER, MAYBE_NEWER, AT_HOME, FAILED
 
 
-async def listing(lost: LostWrites, engine: Engine) -> Reply:
-    """Return how many batches are certain, unproven and replayed, the first of them, and the ranges given up."""
+async def listing(lost: LostWrites, engine: Engine, *, pending: int) -> Reply:
+    """Return how many batches are certain, unproven and replayed, the first of them, and the ranges given up.
+
+    `pending` counts the messages of the site's former identity that may still be added to the list.
+    """
     counts: Counter[bytes] = Counter()
     shown: dict[bytes, list[Reply]] = {REPLAYED: [], UNPROVEN: []}
     async for entries in lost.entries():
@@ -56,6 +59,7 @@ async def listing(lost: LostWrites, engine: Engine) -> Reply:
         b"given-up": lost.given_up,
         b"other-lines": lost.other_lines,
         b"old-journals": await asyncio.to_thread(_old_journals, lost.path.with_suffix("")),
+        b"pending": pending,
     }
 
 
