@@ -178,3 +178,10 @@ def test_a_worker_that_spark_hung_up_on_ends_without_a_word(monkeypatch: pytest.
         assert daemon.worker(here, authenticated=True) == 0
         internals.replace_pyspark_worker(monkeypatch, hung_up)
         assert daemon.worker(here, authenticated=True) == 1
+
+
+@pytest.mark.parametrize("of_java", ["", 'PythonException: Traceback (most recent call last):\n  File "task.py"\n'])
+def test_a_failure_within_a_streams_batch_is_named_by_its_cause(of_java: str) -> None:
+    passed_on = 'Traceback (most recent call last):\n  File "batch.py"\npy4j.protocol.Py4JJavaError: An error occurred.'
+
+    assert jobs.said(f"{passed_on}\n: {of_java}SomeError: the cause\n\tat a.Frame") == "SomeError: the cause"

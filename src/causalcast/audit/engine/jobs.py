@@ -103,7 +103,9 @@ def named_failures() -> Iterator[None]:
 def said(error: str) -> str:
     """Return the line of a Spark error that says what happened.
 
-    For an error in Python, that is the exception's line.
+    For an error in Python, that is the exception's line. If Python only passed on an error of Java, it is Java's.
     """
     found = re.search(r"Traceback .*\n(?:[ \t].*\n)*(\S.*)", error)
+    if found and found[1].startswith("py4j.protocol.Py4JJavaError"):
+        return said(error[found.end() :].lstrip("\n: "))
     return found[1] if found else (error.strip().splitlines() or ["no reason given"])[0]
