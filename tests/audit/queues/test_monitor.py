@@ -109,6 +109,17 @@ def test_a_pod_that_has_gone_is_reported_and_not_waited_for_and_a_loss_that_was_
     assert (monitor.named("withdrawn"), monitor.named("lost")) == (["m50"], ["m50", "m60"])
 
 
+def test_withdrawing_an_undecided_loss_takes_nothing_from_the_certain_ones() -> None:
+    monitor = Monitor(mapping(grace=10, groups=["billing"]))
+    of_no_group = [each | {"group": None} for each in handled([40], "unknown")]
+    monitor.step(published(range(99)) + handled(range(99), without=[40, 50]) + of_no_group)
+    assert {case["message"]: case["status"] for case in monitor.cases} == {"m40": "undecided", "m50": "violated"}
+
+    withdrawn = monitor.step(handled([40, 50, 99]))
+
+    assert {case["message"]: case["count"] for case in withdrawn} == {"m40": 0, "m50": 1}
+
+
 def test_a_replay_goes_by_each_partition_and_does_not_wait_for_a_pod_that_was_replaced() -> None:
     monitor = Monitor(ONE_GROUP)
     # The first lines of the pod `late` lie behind those of another process in their partition.

@@ -317,8 +317,8 @@ class _Step:
         cases = database.rows(f"{_AS_CASES} FROM cases ANTI JOIN reported USING ({columns}) ORDER BY micros, message")
         same = 'r."group" = d.grp AND r.topic = d.topic AND r.message = d.id'
         for row in database.rows(f"""
-            SELECT "group", r.topic, message, born FROM reported r JOIN deliveries d ON {same}
-            WHERE kind = 'lost' AND NOT is_missing
+            SELECT "group", r.topic, message, born, count(*) FILTER (status = 'violated') AS "count"
+            FROM reported r JOIN deliveries d ON {same} WHERE kind = 'lost' AND NOT is_missing GROUP BY ALL
         """):
             cases.append(
                 notice("withdrawn", "a line that came later shows that it was not lost", row.pop("born"), **row)
