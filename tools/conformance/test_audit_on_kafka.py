@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -17,9 +18,14 @@ import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
-from causalcast.audit import InputUnusable, audit_in_session, monitor_queue, run_audit, watch
+from causalcast.audit import EnvironmentUnusable, InputUnusable, audit_in_session, monitor_queue, run_audit, watch
+from causalcast.audit.broadcasts.live import attempts
 from causalcast.audit.engine.session import spark_session
+from causalcast.audit.kafka import KafkaTopic
+from causalcast.audit.mapping.file import load_mapping
 from causalcast.audit.queues import on_spark
+from causalcast.audit.queues.monitor.terms import MonitorTerms
+from causalcast.audit.queues.monitor.watching import QueueWatcher
 from conformance.java_servers import class_path, hdfs, java_program, kafka_broker
 from harness.ports import free_address
 from harness.processes import running
@@ -212,6 +218,52 @@ def test_the_command_logs_in_serves_metrics_sends_findings_and_goes_on_after_a_s
         f"o-{n}" for n in LOST
     )
     assert PASSWORD not in done.stderr
+
+
+def ship_orders_around(broker, topic, lost):
+    orders = range(lost - 50, lost + 50)
+    broker.ship(topic, [(0, "shop", line(n, "shop", "published", n)) for n in orders])
+    broker.ship(topic, [(1, "billing", line(n, "billing", "done", n)) for n in orders if n != lost])
+
+
+def watch_beyond(broker, topic, state, lost):
+    """Watch until a step has followed the one that found an order lost. Return what the watch said."""
+    steps = []
+    said = []
+
+    def has_passed_the_loss(_quiet):
+        return any(case["message"] == str(lost) for cases in steps[:-1] for case in cases)
+
+    mapping = load_mapping(QUEUE)
+    terms = MonitorTerms.of(mapping, grace=5, lateness=None, silence=None, by_lines=True)
+    watcher = QueueWatcher(mapping, terms, state, has_passed_the_loss, steps.append, said.append)
+    watcher.follow_topic(KafkaTopic(broker.servers, topic), None)
+    return said
+
+
+def test_the_watch_gets_past_deleted_records_and_a_damaged_checkpoint(broker, spark, tmp_path, monkeypatch):
+    monkeypatch.setattr(attempts, "PAUSES", (0.0,))
+    broker.create("harmed", 2)
+    ship_orders_around(broker, "harmed", 50)
+    assert watch_beyond(broker, "harmed", tmp_path, 50) == []
+
+    ship_orders_around(broker, "harmed", 150)
+    for deletion in broker.admin.delete_records(broker.ends("harmed")).values():
+        deletion.result()
+    ship_orders_around(broker, "harmed", 250)
+    anew, failure = watch_beyond(broker, "harmed", tmp_path, 250)
+    assert "no longer has: beginning anew" in anew
+    assert "Some data may have been lost" in failure
+
+    (tmp_path / "checkpoint" / "metadata").write_text("x")
+    with pytest.raises(EnvironmentUnusable, match=r"remove \S+/checkpoint"):
+        watch_beyond(broker, "harmed", tmp_path, 250)
+    shutil.rmtree(tmp_path / "checkpoint")
+    assert "was removed: beginning anew" in watch_beyond(broker, "harmed", tmp_path, 250)[0]
+
+    files = sorted(tmp_path.glob("findings/*.jsonl"))
+    cases = [json.loads(text) for file in files for text in file.read_text().splitlines()]
+    assert [case["message"] for case in cases if case["kind"] == "lost"] == ["50", "250", "250"]
 
 
 # --------------------------------------------------------------------------------------- the topic as the record

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import urllib.request
 from typing import TYPE_CHECKING
 
@@ -66,6 +67,20 @@ def test_it_goes_on_from_its_checkpoint_and_keeps_the_findings_of_one_that_does_
     assert written(tmp_path) == ["m40", "m150"] * 2
 
 
+@pytest.mark.parametrize("fate", ["was removed", "is damaged"])
+def test_it_begins_anew_without_a_whole_checkpoint_and_keeps_the_findings(command, tmp_path, capsys, fate) -> None:
+    run_command(command)
+    (saved,) = tmp_path.glob("logs/.*/checkpoint/*")
+    saved.write_bytes(saved.read_bytes().replace(b"billing-a", b"billing-b"))
+    if fate == "was removed":
+        shutil.rmtree(saved.parent)
+    write(tmp_path / "logs" / "all.log", lines(range(100, 200), lost=150))
+
+    assert run_command(command) == 1
+    assert f"{fate}: beginning anew" in capsys.readouterr().err
+    assert written(tmp_path) == ["m40", "m150"]
+
+
 def test_it_serves_its_figures_to_prometheus(command, monkeypatch: pytest.MonkeyPatch) -> None:
     address = free_address()
     pages = []
@@ -103,7 +118,7 @@ def test_a_mistake_is_named_before_anything_starts(command, capsys, source, opti
     assert "secret" not in said
 
 
-@pytest.mark.parametrize("later_pod", ["billing-a", "billing-b"])
+@pytest.mark.parametrize("later_pod", ["billing-a", pytest.param("billing-b", marks=pytest.mark.thorough)])
 @pytest.mark.parametrize("names", [("all.log.1", "all.log"), ("monday/all.log", "tuesday/all.log")])
 def test_a_backlog_that_takes_several_steps_invents_no_loss(command, tmp_path, limits, names, later_pod) -> None:
     limits(follow, BYTES_PER_STEP=1)

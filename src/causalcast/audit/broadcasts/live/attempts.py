@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 PAUSES: Final = (1.0, 2.0, 4.0, 8.0, 16.0)
 """Seconds before each further attempt."""
+GOES_ON: Final = "started again, watch goes on where it was"
 
 
 @dataclass
@@ -22,6 +23,8 @@ class Attempts:
     """The consecutive failures of one job, and the pause after the last. `say` is told of each failure."""
 
     say: Callable[[str], None]
+    advice: str = GOES_ON
+    """What the user is told to do after the last attempt."""
     failures: int = 0
     _next: float = 0.0
 
@@ -40,9 +43,7 @@ class Attempts:
     def failed(self, error: JobFailed) -> None:
         """Begin the next pause, or raise `EnvironmentUnusable` after the last."""
         if self.failures == len(PAUSES):
-            raise EnvironmentUnusable(
-                f"{error} ({self.failures + 1} times in a row); started again, watch goes on where it was"
-            ) from error
+            raise EnvironmentUnusable(f"{error} ({self.failures + 1} times in a row); {self.advice}") from error
         self.say(f"Trying again in {PAUSES[self.failures]:g} s, since {error}")
         self._next = time.monotonic() + PAUSES[self.failures]
         self.failures += 1

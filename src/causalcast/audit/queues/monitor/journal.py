@@ -52,6 +52,8 @@ class FindingsJournal:
             self.begin_anew("is damaged" if self.checkpoint.exists() else None)
         elif changed := [name for name, text in self._purpose.made_for.items() if saved.made_for.get(name) != text]:
             self.begin_anew(f"was made for another {' and '.join(changed)}")
+        elif not self.checkpoint.exists():  # the steps count from 0 again, and would replace the earlier findings
+            self.begin_anew("was removed")
         else:
             self._purpose = saved
             for file in self.findings.glob(f"{saved.generation:04d}-*.jsonl"):

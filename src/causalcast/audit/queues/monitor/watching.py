@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+import zlib
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -17,7 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from causalcast.audit.broadcasts.findings.outputs import write_whole
-from causalcast.audit.broadcasts.live.attempts import Attempts
+from causalcast.audit.broadcasts.live.attempts import GOES_ON, Attempts
 from causalcast.audit.broadcasts.live.follow import poll
 from causalcast.audit.broadcasts.state import locked
 from causalcast.audit.engine.session import spark_session
@@ -51,7 +52,10 @@ TRIGGER_SECONDS: Final = 5
 """Seconds from one step on a topic to the next."""
 RECORDS_IN_A_STEP: Final = 400_000
 _CONNECTOR: Final = "spark-sql-kafka-0-10"
-_SAVED: Final = "window.msgpack"
+_SAVED: Final = "window.msgpack.zlib"
+"""It has the format of zlib only for the checksum, since the tables in it are compressed already."""
+_RECORDS_GONE: Final = ("Some data may have been lost", "OffsetOutOfRangeException")
+"""How Spark's errors say that the topic has deleted unread records. No attempt from that checkpoint can succeed."""
 
 
 class _FolderCheckpoint(msgspec.Struct):
@@ -97,7 +101,7 @@ class QueueWatcher:
                 if cases or offsets != saved.offsets:
                     journal.write(saved.step, cases)
                     saved = _FolderCheckpoint(saved.step + 1, offsets, window.saved())
-                    write_whole(journal.checkpoint / _SAVED, msgspec.msgpack.encode(saved))
+                    write_whole(journal.checkpoint / _SAVED, zlib.compress(msgspec.msgpack.encode(saved), level=0))
                 self._publish(journal, cases, [window.status(0)])
                 due = now + PERIOD
                 if lines:
@@ -115,7 +119,9 @@ class QueueWatcher:
         if sink is not None and sink.topic in (source.topic, *(groups if isinstance(groups, dict) else ())):
             raise InputUnusable(_is_audited(sink))
         with self._journal(str(source)) as journal, spark_session(None, connector=_CONNECTOR) as session:
-            attempts = Attempts(self.say)
+            # Spark's errors do not tell a damaged checkpoint from a fault that passes.
+            advice = f"{GOES_ON}. If its checkpoint is damaged, remove {journal.checkpoint}: the findings stay"
+            attempts = Attempts(self.say, advice)
             while not self.stop(0.0):
                 if not attempts.due:
                     time.sleep(0.2)
@@ -124,6 +130,8 @@ class QueueWatcher:
                     self._run_query(session, source, sink, journal, attempts)
                     return
                 except JobFailed as error:
+                    if any(words in str(error.__cause__) for words in _RECORDS_GONE):
+                        journal.begin_anew("names records that the topic no longer has")
                     attempts.failed(error)
 
     @contextlib.contextmanager
@@ -150,8 +158,8 @@ class QueueWatcher:
 
     def _restored(self, journal: FindingsJournal, terms: MonitorTerms) -> tuple[_FolderCheckpoint, MessageWindow]:
         if (file := journal.checkpoint / _SAVED).exists():
-            with contextlib.suppress(msgspec.MsgspecError):
-                saved = msgspec.msgpack.decode(file.read_bytes(), type=_FolderCheckpoint)
+            with contextlib.suppress(zlib.error, msgspec.MsgspecError):
+                saved = msgspec.msgpack.decode(zlib.decompress(file.read_bytes()), type=_FolderCheckpoint)
                 window, is_discarded = MessageWindow.restored(saved.window, terms)
                 if not is_discarded:
                     return saved, window
