@@ -106,12 +106,15 @@ def test_only_the_killed_job_is_lost(preset, tmp_path):
         url = f"redis://{HOST}:{port}"
         environment = dict.fromkeys(("BROKER", "RQ_REDIS_URL", "REDIS_URL"), url)
         environment |= {"FOLDER": str(tmp_path), "C_FORCE_ROOT": "1", "PYTHONUNBUFFERED": "1", "TZ": "UTC"}
+        began = time.monotonic()
         with running(line, logs / "killed.log", environment):
             for how in ("plain", *UNUSUAL):
                 send(environment, how)
             wait_for("killed.log", 6 + FURTHER_ENDS.get(preset, 0) - (preset == "dramatiq"))
             send(environment, "endless")
             until((tmp_path / "endless").exists)
+        # A job is lost once the logs go on for twice as long as any job took, and retries have random delays.
+        pause = max(1, 2 * (time.monotonic() - began) / (LATER_JOBS - 1))
         with running(line, logs / "next.log", environment):
             send(environment, "plain")
             wait_for("next.log", 1)
@@ -119,7 +122,7 @@ def test_only_the_killed_job_is_lost(preset, tmp_path):
             if preset == "celery":
                 send(environment, "distant")
             for _ in range(LATER_JOBS - 1):
-                time.sleep(4 if preset == "sidekiq" else 1)  # so that the logs go on for longer than any job took
+                time.sleep(pause)
                 send(environment, "plain")
             wait_for("next.log", LATER_JOBS + (preset == "dramatiq"))
     if folder := os.environ.get("CAUSALCAST_RECORD"):

@@ -7,7 +7,7 @@ Sidekiq.options[:poll_interval_average] = 0.3 if Sidekiq.server?
 module Shop
   class Work
     include Sidekiq::Worker
-    sidekiq_retry_in { |_count, error| 0 if error.message == "flaky" }
+    sidekiq_retry_in { |_count, error| 1 if error.message == "flaky" } # 0 would mean the default delay
 
     def perform(how, _padding = "")
       mark = File.join(ENV["FOLDER"], how)
