@@ -226,19 +226,29 @@ def ship_orders_around(broker, topic, lost):
     broker.ship(topic, [(1, "billing", line(n, "billing", "done", n)) for n in orders if n != lost])
 
 
+def follow(broker, topic, state, stop, show):
+    """Watch a topic in this process, and return what the watch said."""
+    said = []
+    mapping = load_mapping(QUEUE)
+    terms = MonitorTerms.of(mapping, grace=5, lateness=None, silence=None, by_lines=True)
+    QueueWatcher(mapping, terms, state, stop, show, said.append).follow_topic(KafkaTopic(broker.servers, topic), None)
+    return said
+
+
+def test_the_watch_finds_an_empty_topic_quiet(broker, spark, tmp_path):
+    broker.create("empty", 1)
+
+    assert follow(broker, "empty", tmp_path, lambda quiet: quiet > 0, print) == []
+
+
 def watch_beyond(broker, topic, state, lost):
     """Watch until a step has followed the one that found an order lost. Return what the watch said."""
     steps = []
-    said = []
 
     def has_passed_the_loss(_quiet):
         return any(case["message"] == str(lost) for cases in steps[:-1] for case in cases)
 
-    mapping = load_mapping(QUEUE)
-    terms = MonitorTerms.of(mapping, grace=5, lateness=None, silence=None, by_lines=True)
-    watcher = QueueWatcher(mapping, terms, state, has_passed_the_loss, steps.append, said.append)
-    watcher.follow_topic(KafkaTopic(broker.servers, topic), None)
-    return said
+    return follow(broker, topic, state, has_passed_the_loss, steps.append)
 
 
 def test_the_watch_gets_past_deleted_records_and_a_damaged_checkpoint(broker, spark, tmp_path, monkeypatch):

@@ -81,6 +81,14 @@ def test_it_begins_anew_without_a_whole_checkpoint_and_keeps_the_findings(comman
     assert written(tmp_path) == ["m40", "m150"]
 
 
+def test_the_time_that_a_step_on_a_topic_takes_is_no_quiet() -> None:
+    quiet = watching.TopicQuiet(last_step=0)
+
+    for ended, read, expected in [(100, 0, 0), (200, 0, 0), (300, 7, 0), (305, 7, 0), (400, 7, 5), (405, 8, 0)]:
+        quiet.add_step(ended, read)
+        assert quiet.seconds == expected
+
+
 def test_it_serves_its_figures_to_prometheus(command, monkeypatch: pytest.MonkeyPatch) -> None:
     address = free_address()
     pages = []

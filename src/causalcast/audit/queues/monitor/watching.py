@@ -67,6 +67,28 @@ class _FolderCheckpoint(msgspec.Struct):
 
 
 @dataclass(slots=True)
+class TopicQuiet:
+    """The `seconds` for which the steps of one query show that no line has come.
+
+    A step without lines shows that only up to the end of the step before it: lines may come while it runs. The first
+    step shows nothing, since Spark may repeat it with the offsets of an earlier run.
+    """
+
+    last_step: float
+    seconds: float = 0.0
+    _lines: int | None = None
+    _since: float = 0.0
+
+    def add_step(self, ended: float, lines: int) -> None:
+        """Note the time at which a step ended, and the number of all lines that were read by then."""
+        if lines != self._lines:
+            self._lines = lines
+            self._since = ended
+        self.seconds = max(self.last_step - self._since, 0.0)
+        self.last_step = ended
+
+
+@dataclass(slots=True)
 class QueueWatcher:
     """Follows the logs of one queue. `stop` is asked often, with the seconds for which no line has come."""
 
@@ -211,18 +233,11 @@ class QueueWatcher:
                 checkpointLocation=f"file://{journal.checkpoint.resolve()}"
             )
             try:
-                # Only a step that has ended without lines shows quiet, however long it took.
-                busy = time.time()
-                quiet = 0.0
-                steps_before = self.figures.last_step
-                while query.isActive and not self.stop(quiet):
+                quiet = TopicQuiet(self.figures.last_step)
+                while query.isActive and not self.stop(quiet.seconds):
                     time.sleep(0.2)
-                    status = query.status
-                    if status["isDataAvailable"] or status["message"].startswith("Initializing"):
-                        busy = time.time()
-                    is_idle = status["message"].startswith("Waiting for")
-                    quiet = (time.time() if is_idle and query.lastProgress else self.figures.last_step) - busy
-                    if self.figures.last_step > steps_before:
+                    if (ended := self.figures.last_step) != quiet.last_step:
+                        quiet.add_step(ended, self.figures.lines("read"))
                         attempts.succeeded()
                 if refusals:
                     raise refusals[0]
