@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import duckdb
+import fastparquet
 import pandas as pd
 import polars as pl
 
@@ -150,7 +151,7 @@ WRITERS: dict[str, Callable[[Rows, Path], Any]] = {
         .to_json(path, orient="records", lines=True)
     ),
     "pandas-nan.jsonl": lambda rows, path: path.write_text(json_lines(_pandas(rows).to_dict("records")), "utf-8"),
-    "fastparquet.parquet": lambda rows, path: _pandas(rows).to_parquet(path, engine="fastparquet"),
+    "fastparquet.parquet": lambda rows, path: fastparquet.write(str(path), _pandas(rows), compression="snappy"),
     "polars.parquet": lambda rows, path: _polars(structs(rows)).write_parquet(path),
     "polars.csv": lambda rows, path: _polars(flat(rows)).write_csv(path),
     "polars.json": lambda rows, path: _polars(structs(rows)).write_json(path),

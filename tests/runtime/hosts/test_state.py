@@ -176,7 +176,8 @@ def test_joiners_get_an_exact_state_from_a_contact_that_never_rests(tmp_path: Pa
 
         async def speak(group: Group) -> None:
             while not stop.is_set():
-                await asyncio.wait_for(group.broadcast(group.name.encode()), 5)
+                # Without a task, one turn of the loop takes a whole burst, and the jumping clock hardly moves.
+                await asyncio.wait_for(asyncio.create_task(group.broadcast(group.name.encode())), 5)
 
         async with counters(tmp_path) as members:
             a = await members.open("a")

@@ -59,6 +59,8 @@ def test_a_client_of_sentinel_moves_on_when_its_site_ends(tmp_path, protocol):
         sentinel = Sentinel(addresses, sentinel_kwargs={"protocol": protocol}, protocol=protocol)
         master, replica = sentinel.master_for("shop"), sentinel.slave_for("shop")
         tokyo = await sites.dial("tokyo")
+        # A new site names no master before the other sites have introduced themselves.
+        await tokyo.until("sentinel get-master-addr-by-name shop", list(map(str, addresses[0])))
         assert (await master.incr("n"), await replica.get("n"), await master.wait(1, 0)) == (1, b"1", 1)
         await clock.until(sites.engine("tokyo").core.neighbours.reachable)
         assert (await tokyo("sentinel sentinels shop"))[0][2:6] == ["ip", "127.0.0.1", "port", str(addresses[0][1])]

@@ -8,7 +8,6 @@ so the advice gets coarser but never less safe.
 
 from __future__ import annotations
 
-import os
 import re
 import time
 from collections import Counter, defaultdict
@@ -119,7 +118,7 @@ class KeyUses:
             if use := _use_of(entry, args):
                 written.update(self._add(db, entry.keys(args), use))
         if len(written) > 1:
-            shared = len(os.path.commonprefix(list(written)))  # noqa: RUF071 - these are no paths
+            shared = _shared_length(min(written), max(written))
             for prefix in written:
                 self._use(prefix).add(PrefixUse(0, shared))
 
@@ -212,3 +211,8 @@ def _described(uses: dict[bytes, int]) -> dict[bytes, bytes]:
         re.sub(rb"[*?[\]\\]", rb"\\\g<0>", prefix) + b"*": b" ".join(word for use, word in _WORDS.items() if use & sum_)
         for prefix, sum_ in uses.items()
     }
+
+
+def _shared_length(least: bytes, greatest: bytes) -> int:
+    """Return the length of the beginning that two prefixes share. All that sort between the two share it too."""
+    return next((at for at, byte in enumerate(least) if byte != greatest[at]), len(least))
