@@ -29,12 +29,14 @@ LEAST_JUDGED = {
     "merges judged": 7,
     "examples judged": 100,
     "messages judged": 9,
-    "drills judged": 2,
+    "drills judged": 10,
+    "results of drills judged": 100,
     "emptied stores judged": 1,
 }
 """What every seed must have judged, whatever its faults excuse."""
 LEAST_JUDGED_BY_FEATURE = {
-    "homes": {"histories judged": 4, "calls judged": 10, "calls on locks judged": 1, "drills judged": 4},
+    "homes": {"histories judged": 4, "calls judged": 10, "calls on locks judged": 1, "drills judged": 17},
+    "places": {"old journals judged": 1},
     "exact": {"watched transactions": 1, "watches of a changed key": 1},
     "streams": {"groups judged": 1, "deliveries judged": 4},
     "strict place": {"sites searched for a strict place": 1},

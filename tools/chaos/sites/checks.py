@@ -84,7 +84,9 @@ class Checks:
         """Holders end equal, and have all that must survive. Returns whether they are equal."""
         if not await self._require(self._unserved) or not await self._require(self._inequality):
             return False
-        await self._require(self._loss)  # a list of lost writes may come late
+        for site in self._sites:
+            await self._operator.wait_for_lost_writes(site)
+        await self._require(self._loss)
         ledger = self._ledger
         ledger.counts["keys compared"] = len(self._contents)
         ledger.counts["writes that must survive"] = sum(map(ledger.must_survive, ledger.writes.values()))
@@ -95,6 +97,12 @@ class Checks:
     async def read_again(self) -> bool:
         """Take note of what the holders agree on now. Returns whether they do."""
         return await self._require(self._unserved) and await self._require(self._inequality)
+
+    async def check_nothing_forgotten(self) -> None:
+        """The holders agree, and still have every write that they had when they last agreed."""
+        before = self._present()
+        if await self.read_again() and (lost := before - self._present()):
+            self._ledger.fail("write lost in a drill", str(self._ledger.writes[min(lost)]))
 
     async def _unserved(self) -> Failure | None:
         """Every site takes a write to each kind of key, and gets those of all others."""

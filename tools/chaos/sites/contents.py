@@ -44,12 +44,12 @@ Contents = dict[str, Value]
 """By key. The keys of database 1 end in `@1`."""
 
 
-async def read_all(world: World, site: str) -> Contents:
-    """Return the keys that a site holds. Raises `NoReplyError`, also for an error reply."""
+async def read_all(world: World, site: str, pattern: str = "*") -> Contents:
+    """Return the matching keys that a site holds. Raises `NoReplyError`, also for an error reply."""
     contents = {}
     with contextlib.closing(Connection(world, site)) as connection:
         for database in DATABASES:
-            _, names = await _replies(connection, ("select", database), ("keys", "*"))
+            _, names = await _replies(connection, ("select", database), ("keys", pattern))
             names.sort()
             types = await _replies(connection, *(("type", name) for name in names))
             typed = [(name, kind) for name, kind in zip(names, types, strict=True) if kind != "none"]

@@ -49,6 +49,15 @@ MORE_ROWS: Final = """
 | `SET k 5 PXAT SOON` | `THEN` `INCRBY k 2` | `PERSIST k` | `GET k` | `7` |
 | `INCRBY k 5` `PEXPIREAT k SOON` | `THEN` `INCRBY k 2` | `INCR k` `PERSIST k` | `GET k` | `8` |
 | `HSET k f 1 g 2` `PEXPIREAT k SOON` | | `HDEL k g` `PERSIST k` | `HGETALL k` `TTL k` | `f 1` `-1` |
+| `HSET k f 5 g 1` `PEXPIREAT k SOON` | `THEN` `HINCRBY k f 2` | `HINCRBY k f 1` `PERSIST k` | `HMGET k f g` | `8 1` |
+| `ZADD k 5 m` `PEXPIREAT k SOON` | `THEN` `ZINCRBY k 2 m` | `PERSIST k` | `ZSCORE k m` | `7` |
+| `SADD k x` | `PEXPIREAT k SOON` | `SADD k y` | `EXISTS k` | `0` |
+| `INCRBY k 5` | `PEXPIREAT k SOON` | `INCR k` `EXPIREAT k 4000000000` | `GET k` `EXPIRETIME k` | `6` `4000000000` |
+| `SET k a PXAT SOON` | | `SET k b` | `GET k` `TTL k` | `b` `-1` |
+| `HSET k f 1` | `HEXPIREAT k 4000000000 FIELDS 1 f` | `HINCRBY k f 1` | `HEXPIRETIME k FIELDS 1 f` | `4000000000` |
+| `HSET k f 1 g 2` | `HPEXPIREAT k SOON FIELDS 1 f` | `HSET k g 3` | `HGETALL k` | `g 3` |
+| `HSET k f 5 g 2` `HPEXPIREAT k SOON FIELDS 1 f` | `THEN` `HINCRBY k f 2` | `HSET k g 3` | `HMGET k f g` | `2 3` |
+| `PFADD k a` | `PFADD k b` `PFADD k c` | `PFADD k d` | `PFCOUNT k` | `4` |
 """
 """`SOON` is a deadline that passes during the cut. A side that begins with `THEN` writes after that deadline."""
 SOON_S: Final = 2.5
@@ -112,8 +121,7 @@ class Examples:
 
     async def play(self, converge: Callable[[], Awaitable[bool]]) -> None:
         """Make the concurrent writes, and judge their results. `converge` waits for all sites."""
-        with contextlib.suppress(NoReplyError):
-            await self._play(converge)
+        await self._play(converge)
         await self.judge()
         self._played = [row for row in self._played if row.then[0][0] != _WRITES_AFTERWARDS]
 
@@ -122,7 +130,7 @@ class Examples:
         pair = self._chance.sample(sites, 2)
         clocks = {site: await self._clock(site) for site in sites}
         soon_s = max(clocks.values()) + SOON_S
-        passed_at = self._world.now() + soon_s - min(clocks.values()) + SWEEP_S
+        passed_at = {site: self._world.now() + soon_s - clock for site, clock in clocks.items()}
         # By site, the rows in which that site has the earlier writes.
         cast = {
             site: [
@@ -141,9 +149,11 @@ class Examples:
                 writes += [command for row in cast[other] for command in row.later]
                 await self._send(site, [["set", f"{_ORDER}:{other}", site], *writes, ["set", f"{_ORDER}:{site}", site]])
                 await asyncio.sleep(APART_S)
-            await asyncio.sleep(passed_at - self._world.now())
-            for site in pair:
+            for site in sorted(pair, key=passed_at.__getitem__):
+                # A write that comes before the sweep makes the expiry itself, in the same batch.
+                await asyncio.sleep(passed_at[site] + self._chance.choice((APART_S, SWEEP_S)) - self._world.now())
                 await self._send(site, [row.earlier[1] for row in cast[site] if _THEN in row.earlier])
+            await asyncio.sleep(max(passed_at.values()) + SWEEP_S - self._world.now())
         # The second time is for the repairs, which follow the expiries.
         if await converge() and await converge():
             for site in pair:  # the key has met this site's last write and the other's first
@@ -159,8 +169,7 @@ class Examples:
         with contextlib.closing(Connection(self._world, site)) as connection:
             replies = await connection.pipeline(*commands)
         if error := next((each for each in replies if isinstance(each, Error)), None):
-            self._ledger.say(f"the examples end, since {site} answers {error}")
-            raise NoReplyError(error)
+            raise NoReplyError(f"{site} answers an example with {error}")
         return replies
 
     async def judge(self) -> None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.sites.connection import ask
 from chaos.sites.ledger import Failure
 from chaos.sites.operator import eventually
-from chaos.sites.plan import ORDINARY, PLACED, STRICT, VOTED
+from chaos.sites.plan import ORDINARY, PLACED, SMALL_BOUNDS, STRICT, VOTED
 
 if TYPE_CHECKING:
     from chaos.sites.ledger import Ledger
@@ -28,8 +28,6 @@ ARRIVAL_S: Final = 0.5
 
 _ABSTAINS: Final = re.compile("does not vote for homes before it hears from ([^,]+),")
 _NO_ALARMS: Final = "places_here", "places_elsewhere"
-_SMALL_BOUNDS: Final = frozenset({"small backlog", "backlog evicts", "maxmemory"})
-"""The features with which an outage can fill a backlog. `backlog-memory` follows `maxmemory`."""
 
 
 class Liveness:
@@ -89,7 +87,7 @@ class Liveness:
 
     async def _shows_full_backlog(self, site: str) -> bool:
         """Whether the plan has a small bound on the backlog, and a site says that it takes no writes."""
-        has_small_bound = not _SMALL_BOUNDS.isdisjoint(self._ledger.plan.features)
+        has_small_bound = not SMALL_BOUNDS.isdisjoint(self._ledger.plan.features)
         metrics = [await self._world.metrics(each) for each in (site, *self._majority)]
         return has_small_bound and any(each.get("accepts_writes") == 0 for each in metrics)
 

@@ -13,7 +13,7 @@ import random
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from chaos.sites.connection import Error, ask
+from chaos.sites.connection import Error, NoReplyError, ask
 from chaos.sites.plan import ORDINARY
 
 if TYPE_CHECKING:
@@ -89,7 +89,7 @@ async def check(world: World, ledger: Ledger, converge: Callable[[], Awaitable[b
         earlier = await _change(world, one, chance, values)
         await asyncio.sleep(APART_S)
         later = await _change(world, other, chance, values)
-    if not await converge() or before is None or earlier is None or later is None:
+    if not await converge():
         return
     may_be_reversed = "skewed clocks" in plan.features or bool(ledger.clock_jumps)
     for cell in CELLS:
@@ -125,8 +125,8 @@ def _request(form: str, cell: tuple[str, str], value: int = 0) -> list[str]:
 
 async def _change(
     world: World, site: str, chance: random.Random, values: Iterator[int]
-) -> dict[tuple[str, str], Change] | None:
-    """Write at a site, and return the change of each cell; `None` if a write was refused, as when memory is full."""
+) -> dict[tuple[str, str], Change]:
+    """Write at a site, and return the change of each cell. Raises `NoReplyError`, also for a refusal."""
     changes = {cell: Change() for cell in CELLS}
     for _ in range(WRITES):
         cell = chance.choice(CELLS)
@@ -135,8 +135,8 @@ async def _change(
         form = chance.choice([each for each in (verbs.assign, verbs.increment, verbs.remove) if each])
         if chance.random() < 0.1:
             form = "del {key}"
-        if isinstance(await ask(world, site, *_request(form, cell, value)), Error):
-            return None
+        if isinstance(reply := await ask(world, site, *_request(form, cell, value)), Error):
+            raise NoReplyError(f"{site} answers {form} with {reply}")
         if form == verbs.increment:
             changes[cell].added = (changes[cell].added or 0) + value
         elif form == "del {key}":

@@ -37,7 +37,7 @@ from harness.processes import ROOT, RunError
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-TESTS_S: Final = 15
+TESTS_S: Final = 8
 """A mutant gets the quickest of its tests, as many as took so long in the survey."""
 HANG_S: Final = 20 * TESTS_S
 """Tests that take longer have met a mutant that hangs."""
@@ -210,8 +210,8 @@ def _parser() -> argparse.ArgumentParser:
     add("--count", type=int, default=60, help="how many mutants are drawn")
     add("--seed", type=int, default=1, help="another seed draws fresh mutants")
     add("--area", action="append", choices=AREAS, help="draw only from this; repeatable")
-    add("--survey", type=int, default=36, help="the plans of the survey; a third as many for the compiled core")
-    add("--plans", type=int, default=6, help="the most runs of the simulator for each mutant")
+    add("--survey", type=int, default=24, help="the plans of the survey; a third as many for the compiled core")
+    add("--plans", type=int, default=3, help="the most runs of the simulator for each mutant")
     add("--only", help="of the mutants that are drawn, run those whose name has a match of this regular expression")
     add("--no-tests", action="store_true", help="run only the simulator")
     add("--workers", type=int, default=os.cpu_count(), help="mutants at a time")

@@ -14,7 +14,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from chaos.sites.connection import Error, as_dict, ask
-from chaos.sites.plan import EVERY_KEY, SINGLE, STRICT, VOTED
+from chaos.sites.plan import EVERY_KEY, SINGLE, SMALL_BOUNDS, STRICT, VOTED
 
 if TYPE_CHECKING:
     import random
@@ -196,6 +196,22 @@ class Operator:
         if reason := await eventually(self._world, look, RECOVERY_S):
             self._ledger.fail("does not heal", reason)
         return not reason
+
+    async def wait_for_lost_writes(self, site: str) -> None:
+        """Wait until a site of a store that is whole says that its list of lost writes is complete."""
+
+        async def pending() -> object:
+            reply = await ask(self._world, site, "causal", "lost", "list")
+            return reply if isinstance(reply, Error) else as_dict(reply)["pending"]
+
+        if left := await eventually(self._world, pending, RECOVERY_S):
+            self._ledger.fail("lost writes stay pending", f"{site}: {left}")
+
+    async def lift_limits(self) -> None:
+        """Give all sites ample memory and backlog, so that no later check has an excuse for a refusal."""
+        for site in self._sites if SMALL_BOUNDS.intersection(self._ledger.plan.features) else ():
+            await ask(self._world, site, "config", "set", "maxmemory", "1gb", "backlog", "1gb", "backlog-memory", "1gb")
+            self._world.add_options(site, "--maxmemory", "1gb", "--backlog", "1gb", "--set", "backlog-memory=1gb")
 
     async def _intervene(self) -> None:
         for remedy in (self._act_on_logs, self._settle_conflict, self._renew_places, self._renew_homes):

@@ -19,7 +19,7 @@ from chaos.sites.commands import FAR_S, Commands
 from chaos.sites.connection import Connection, Error, NoReplyError, as_dict, encoded, parse
 from chaos.sites.contents import READS
 from chaos.sites.ledger import WrongAnswer
-from chaos.sites.plan import STRICT, VOTED
+from chaos.sites.plan import CHANGING, ORDINARY, PLACED, STRICT, VOTED
 from harness.store_sites import redis_server
 
 if TYPE_CHECKING:
@@ -39,6 +39,7 @@ AFTER_MS: Final = 500
 """For so long a site may take to have the writes of a token."""
 _WATCH_COUNTS: Final = "watched transactions", "watches of a changed key"
 """The last round of an exact store goes on until both were judged."""
+_RUN_ARGUMENTS: Final = "return redis.pcall(unpack(ARGV))"
 _FAMILIES: Final = "string", "hash", "set", "list", "zset", "stream"
 _UNORDERED: Final = frozenset(("smembers", "sinter", "sunion", "sdiff", "hkeys", "hvals"))
 _OF_DATA: Final = "ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP"
@@ -142,8 +143,8 @@ class JudgedClient:
         commands = Commands(chance, families, judged=True, small="maxmemory" in plan.features)
         steps = (
             [self._command] * 12
-            + [self._transaction, self._look] * 3
-            + [self._watch, self._watch_without_writes, self._pop_behind] * self._is_exact
+            + [self._transaction, self._look, self._pipeline, self._script] * 3
+            + [self._watch, self._watch_without_writes, self._pop_behind, self._select] * self._is_exact
         )
         if not {"skewed clocks", "maxmemory"} & set(plan.features):
             steps.append(self._expire)
@@ -158,7 +159,9 @@ class JudgedClient:
             for _ in range(ROUND_STEPS if self._is_healed and self._is_exact else 0):
                 if not all(self._ledger.counts[name] for name in _WATCH_COUNTS):
                     await self._watch(commands)
-        except (NoReplyError, _RoundEndedError):
+        except (NoReplyError, _RoundEndedError) as error:
+            if self._is_healed:
+                self._ledger.fail("round ends without a fault", f"{error!r} after {self._story[-1:]}")
             self._connection.close()
             self._connection = Connection(self._world, chance.choice(plan.sites))
             await asyncio.sleep(pause_s)
@@ -181,13 +184,16 @@ class JudgedClient:
 
     async def _ask(self, *commands: Command, connection: Connection | None = None) -> Any:
         """Return the store's reply to the last of some commands. Raises `_RoundEndedError` if one was not served."""
+        return (await self._ask_all(*commands, connection=connection))[-1]
+
+    async def _ask_all(self, *commands: Command, connection: Connection | None = None) -> list[Any]:
         connection = connection or self._connection
         replies = await connection.pipeline(*commands)
         self._story.append(f"{connection.site}: {commands!r:.200} gives {replies[-1]!r:.200}")
         last = replies[-1] if isinstance(replies[-1], list) else []
         if any(isinstance(each, Error) and not each.startswith(_OF_DATA) for each in (*replies, *last)):
             raise _RoundEndedError
-        return replies[-1]
+        return replies
 
     def _compare(self, request: Command, ours: Any, theirs: Any) -> None:
         ledger = self._ledger
@@ -200,12 +206,15 @@ class JudgedClient:
 
     async def _judge(self, request: Command) -> Any:
         ours = await self._ask(request)
+        self._repeat_at_redis(request, ours)
+        return ours
+
+    def _repeat_at_redis(self, request: Command, ours: Any) -> None:
         if request[0] in _BLOCKING:  # within a transaction, Redis gives at once what it would give after its time-out
             (theirs,) = self._redis.call(("multi",), request, ("exec",))
         else:
             theirs = self._redis.call(request)
         self._compare(request, ours, theirs)
-        return ours
 
     # ------------------------------------------------------------------ steps
 
@@ -220,6 +229,34 @@ class JudgedClient:
             self._compare(("exec",), ours, theirs)
         for request, our_reply, their_reply in zip(requests, ours, theirs, strict=True):
             self._compare(request, our_reply, their_reply)
+
+    async def _pipeline(self, commands: Commands) -> None:
+        """Send requests at once. Some are for a new ordinary key or for no key, and so stay at the client's site."""
+        own_key = f"{ORDINARY}:judged:{self._rounds}:step{len(self._story)}"
+        local = ("incr", own_key), ("get", own_key), ("ping",)
+        requests = [
+            commands.draw(self._key) if self._chance.random() < 0.7 else self._chance.choice(local)
+            for _ in range(self._chance.randint(2, 6))
+        ]
+        for request, ours in zip(requests, await self._ask_all(*requests), strict=True):
+            self._repeat_at_redis(request, ours)
+
+    async def _script(self, commands: Commands) -> None:
+        """Have a script run a request. Unless its keys may have a place, the script need not name any."""
+        request = commands.draw(self._key)
+        if request[0] in _BLOCKING:
+            return
+        names_a_key = self._prefix in (PLACED, CHANGING) or self._chance.random() < 0.5
+        named = [self._some_key(commands)] * names_a_key
+        call = "eval", _RUN_ARGUMENTS, len(named), *named, *request
+        self._compare(request, await self._ask(call), self._redis.call(call))
+
+    async def _select(self, _commands: Commands) -> None:
+        """Change the database within a transaction that runs at the leader. The connection must stay there."""
+        key = self._key("selected")
+        requests = ("multi",), ("select", 1), ("incr", key), ("exec",), ("get", key), ("select", 0), ("get", key)
+        ours = await self._ask_all(*requests)
+        self._compare(("exec",), ours, [self._redis.call(request) for request in requests])
 
     async def _look(self, commands: Commands) -> None:
         """Read all of a key."""
@@ -250,7 +287,8 @@ class JudgedClient:
     async def _pop_behind(self, _commands: Commands) -> None:
         """Push a job, and ask a site for it that has not heard of it yet."""
         key = self._key("jobs")
-        request = self._chance.choice((("blpop", key, 0.01), ("lindex", key, -1)))
+        unnamed_read = "eval", _RUN_ARGUMENTS, 1, f"{ORDINARY}:judged", "lindex", key, -1
+        request = self._chance.choice((("blpop", key, 0.01), ("lindex", key, -1), unnamed_read))
         with self._lagging_site() as behind:
             await self._judge(("rpush", key, self._chance.randrange(1000)))
             ours = await self._ask(request, connection=behind)

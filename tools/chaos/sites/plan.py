@@ -46,6 +46,8 @@ FEATURES: Final = {
     "exact": 0.6,
 }
 """Each with the share of the plans that use it. That of `exact` is of the plans with homes and without places."""
+SMALL_BOUNDS: Final = frozenset({"small backlog", "backlog evicts", "maxmemory"})
+"""The features with which an outage can fill a backlog. `backlog-memory` follows `maxmemory`."""
 _PLACES: Final = "places", "strict place"
 
 MILD_FAULTS: Final = (

@@ -176,6 +176,9 @@ class RealWorld:
 
         loop.add_reader(pipe, read_log)
 
+    def add_options(self, site: str, *options: str) -> None:
+        self._machines[site].arguments += options
+
     def start_from_backup(self, site: str, backup: bytes) -> str:
         name = f"restored-{len(self._machines)}"
         file = self._folder / f"{name}.rdb"

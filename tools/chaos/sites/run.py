@@ -6,10 +6,9 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
-from chaos.sites import backups, keys, merges
+from chaos.sites import backups, drills, keys, merges
 from chaos.sites.checks import Checks
 from chaos.sites.connection import ask
-from chaos.sites.drills import Drills
 from chaos.sites.examples import Examples
 from chaos.sites.faults import Faults
 from chaos.sites.library import Programs
@@ -44,7 +43,7 @@ async def run(world: World, ledger: Ledger, redis: tuple[Redis, Redis]) -> None:
             if await operator.recover() and await checks.check_data():
                 await checks.check_identities()
                 checks.note_evictions()
-                await _lift_memory_limit(world, ledger)
+                await operator.lift_limits()
                 await _work_when_healed(world, ledger, clients, judged)
                 await examples.play(checks.read_again)
                 await merges.check(world, ledger, checks.read_again)
@@ -52,9 +51,8 @@ async def run(world: World, ledger: Ledger, redis: tuple[Redis, Redis]) -> None:
                 checks.check_homes()
                 await checks.check_groups()
                 await checks.check_messages()
-                await Drills(world, ledger, operator).run()
-                await _lift_memory_limit(world, ledger)  # a site has been restarted
-                await checks.read_again()
+                await drills.run(world, ledger, operator)
+                await checks.check_nothing_forgotten()
                 await examples.judge()
                 await examples.write_again()
                 await programs.check()
@@ -72,12 +70,6 @@ async def _create_groups(world: World, ledger: Ledger) -> None:
     plan = ledger.plan
     for prefix in plan.prefixes if "streams" in plan.features else ():
         await ask(world, plan.sites[-1], "xgroup", "create", f"{prefix}:stream", keys.GROUP, 0, "mkstream")
-
-
-async def _lift_memory_limit(world: World, ledger: Ledger) -> None:
-    """Give all sites ample memory, so that no later check is refused."""
-    for site in ledger.plan.sites if "maxmemory" in ledger.plan.features else ():
-        await ask(world, site, "config", "set", "maxmemory", "1gb")
 
 
 async def _work_when_healed(world: World, ledger: Ledger, clients: list[Client], judged: JudgedClient) -> None:

@@ -150,6 +150,7 @@ def _prepare_to_fork() -> None:
 
 
 def _run_in_child(how: Callable[[Plan], Result], plan: Plan, sender: Connection) -> None:
+    os.setpgid(0, 0)  # see `_collect`
     gc.set_threshold(GC_THRESHOLD)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the temporary files go
     signal.signal(signal.SIGVTALRM, _abort)
@@ -166,6 +167,9 @@ def _collect(receiver: Any, plan: Plan, child: Any) -> Result:
     try:
         result: Result = receiver.recv()
     except EOFError:
+        # The run's Redis would live on, and keep the pipes of whoever reads this program's output open.
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(child.pid, signal.SIGKILL)
         failure = Failure("no result", f"the run has crashed, or has taken {CPU_S} s of CPU; see the standard error")
         result = Result(plan, [failure], [], [], {}, "", 0)
     receiver.close()

@@ -103,6 +103,9 @@ class VirtualWorld:
             assert started._process is not None
             self._network.loop.create_task(program(started.disk.folder), context=started._process.context())
 
+    def add_options(self, site: str, *options: str) -> None:
+        self._sites[site].options += options
+
     def run_beside(self, site: str, program: Callable[[Path], Coroutine[None, None, None]]) -> bool:
         self._programs[site] = program
         return True

@@ -57,6 +57,9 @@ class World(Protocol):
 
     def start(self, site: str) -> None: ...
 
+    def add_options(self, site: str, *options: str) -> None:
+        """Put options at the end of the command line of a site's later processes."""
+
     def start_from_backup(self, site: str, backup: bytes) -> str:
         """Found a new store on a new machine, with the name `site` and `--restore`. Returns the machine's name."""
 

@@ -1,0 +1,68 @@
+"""Drills judge what the manual promises of one incident alone, in a store that is whole again.
+
+Among overlapping faults nearly every delay and loss has an excuse. A drill has none, so a drill can ask for progress
+and for exact results. Each drill is a function of a `Stage`, uses keys of its own, and undoes what it has broken.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from chaos.sites.connection import NoReplyError
+from chaos.sites.drills import clients, homes, places, restarts
+from chaos.sites.drills.stage import Stage
+
+if TYPE_CHECKING:
+    from chaos.sites.ledger import Ledger
+    from chaos.sites.operator import Operator
+    from chaos.sites.world import World
+
+ANY: Final = ""
+DRILLS: Final = {
+    clients.pop_behind_a_cut: ANY,
+    clients.share_jobs: ANY,
+    clients.watch_keys: ANY,
+    clients.cache_keys: ANY,
+    clients.read_much: ANY,
+    clients.deploy_code: ANY,
+    clients.run_endless_script: "scripts",
+    homes.refuse_mistakes: "homes",
+    homes.hand_over: "homes",
+    homes.change_beside_a_hung_site: "homes",
+    homes.ask_for_advice: "exact",
+    homes.lose_the_leader: "homes",
+    homes.change_under_writes: "homes",
+    homes.change_by_options: "homes",
+    homes.replace_a_site: "homes",
+    places.refuse_mistakes: "places",
+    places.pop_while_a_place_moves: "places",
+    places.write_around_a_cut: "places",
+    places.move_under_writes: "places",
+    places.evict_the_only_holder: "places",
+    places.stop_a_holder: "places",
+    restarts.merge_across_a_restart: ANY,
+    restarts.crash_with_the_only_copy: ANY,
+    restarts.catch_up_across_restarts: ANY,
+    restarts.restart_all: ANY,
+}
+"""Each drill with the feature that it needs. They run in a random order, so each meets what the others have left."""
+
+
+async def run(world: World, ledger: Ledger, operator: Operator) -> None:
+    """Carry out the drills that the plan's features allow, until one fails."""
+    stage = Stage(world, ledger, operator)
+    features = {ANY, *ledger.plan.features}
+    drills = [drill for drill, feature in DRILLS.items() if feature in features]
+    stage.chance.shuffle(drills)
+    if "homes" in features:
+        await homes.restore_voters(stage)
+    earlier_failures = len(ledger.failures)
+    for drill in drills:
+        ledger.say(f"drill: {drill.__name__}")
+        try:
+            await drill(stage)
+        except NoReplyError as error:
+            ledger.fail("does not serve", f"in the drill {drill.__name__}, {error}")
+        ledger.counts["drills judged"] += 1
+        if not await stage.operator.recover() or len(ledger.failures) > earlier_failures:
+            return

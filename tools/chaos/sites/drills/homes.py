@@ -1,0 +1,195 @@
+"""Drills of homes: their leaders and their table change."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from chaos.sites.connection import as_dict, ask
+from chaos.sites.drills.stage import PAUSE_S, SIGNALS
+from chaos.sites.faults import begin_change
+from chaos.sites.liveness import PROGRESS_S
+from chaos.sites.operator import eventually
+from chaos.sites.plan import ORDINARY, SINGLE, STRICT, VOTED
+
+if TYPE_CHECKING:
+    from chaos.sites.drills.stage import Stage
+
+STALLED: Final = "d"
+REHOMED: Final = "g"
+CONFIGURED: Final = "n"
+"""The first letters of the keys to which the drills give a home."""
+LOCK_MS: Final = 100_000
+CONVERSION_MS: Final = 250
+"""The most by which the conversion between two clocks may move a deadline, on the links of a store that is whole."""
+_TTL_AT_LEADER: Final = "return redis.call('pttl', KEYS[1])"
+
+
+async def restore_voters(stage: Stage) -> None:
+    """Give the home of several sites its first list again, if REPLACE has left too few sites to do without one."""
+    site = stage.sites[0]
+    row = (await stage.operator.table(site, "homes"))[VOTED]
+    if len(row["sites"].split(",")) < 3:
+        voters = ",".join(stage.plan.homes[VOTED])
+        await stage.require("no progress: change of homes", site, "causal", "home", row["pattern"], voters)
+        await stage.operator.recover()
+
+
+async def refuse_mistakes(stage: Stage) -> None:
+    """Requests that break a rule of homes are refused, and change nothing."""
+    site = stage.chance.choice(stage.sites)
+    before = await stage.lists(site)
+    for sites in (f"{site},{site}", f"{site},atlantis", ""):
+        await stage.require_refusal("ERR", site, "causal", "home", "unused:*", sites)
+    await stage.require_refusal("ERR", site, "causal", "place", f"{VOTED}:*", site)
+    key = f"{VOTED}:crossing"
+    for prefix in (SINGLE, ORDINARY):
+        await stage.require_refusal("CROSSHOME", site, "mset", key, 1, f"{prefix}:crossing", 1)
+    script = f"redis.call('incr', KEYS[1]) redis.call('incr', '{key}')"
+    await stage.require_refusal("CROSSHOME", site, "eval", script, 1, f"{SINGLE}:crossing")
+    for prefix in (VOTED, SINGLE, ORDINARY):
+        await stage.require("refused write is there", site, "del", f"{prefix}:crossing", wanted=0)
+    stage.expect("mistake is not refused", f"the table at {site}", await stage.lists(site), before)
+
+
+async def ask_for_advice(stage: Stage) -> None:
+    """CAUSAL PREFIXES does not call a prefix mergeable that a client of another site has used as a lock or a queue."""
+    site, other = stage.chance.sample(stage.sites, 2)
+    await stage.send(site, ("set", "lock:a", 1, "nx"), ("lpop", "jobs:a"), ("set", "cache:a", 1), ("incr", "hits:a"))
+    advice = as_dict(await ask(stage.world, other, "causal", "prefixes"))
+    for verdict, wanted in (
+        ("mergeable", {"cache:*": "written", "hits:*": "counted"}),
+        ("needs-home", {"lock:*": "locked", "jobs:*": "popped"}),
+    ):
+        uses = as_dict(advice[verdict])
+        stage.expect("wrong advice", f"{verdict} at {other}", {each: uses.get(each) for each in wanted}, wanted)
+
+
+async def hand_over(stage: Stage) -> None:
+    """A home goes to the site that the operator names, and its locks keep their TTLs."""
+    for prefix in (VOTED, SINGLE):
+        row = (await stage.operator.table(stage.sites[0], "homes"))[prefix]
+        successor = stage.chance.choice(row["sites"].split(",") if prefix == VOTED else stage.sites)
+        asked = stage.chance.choice(stage.sites)
+        taken = await _take_lock(stage, asked, prefix)
+        await stage.require("no progress: handover", asked, "causal", "handover", successor, row["pattern"], wanted=1)
+        leader = (await stage.operator.table(asked, "homes"))[prefix]["home"]
+        stage.expect("OK without effect", f"the table at {asked} after a handover", leader, successor)
+        await _require_ttl(stage, asked, prefix, taken)
+
+
+async def lose_the_leader(stage: Stage) -> None:
+    """Another site takes over, with each acknowledged write and the locks' TTLs. A single home needs a SIGTERM."""
+    prefix = stage.chance.choice((VOTED, VOTED, SINGLE))
+    row = (await stage.operator.table(stage.sites[0], "homes"))[prefix]
+    ending = stage.chance.choice(SIGNALS) if prefix == VOTED else "SIGTERM"
+    asked = stage.chance.choice([each for each in stage.sites if each != row["home"]])
+    taken = await _take_lock(stage, asked, prefix)
+    async with stage.counting(f"{prefix}:failover") as replies:
+        await asyncio.sleep(PAUSE_S)
+        async with stage.down(row["home"], ending):
+            await _require_ttl(stage, asked, prefix, taken)
+            await stage.require_refusal("ERR", asked, "causal", "home", "unused:*", asked)
+    _require_distinct(stage, replies)
+
+
+async def _take_lock(stage: Stage, site: str, prefix: str) -> tuple[float, float]:
+    """Take a lock, and return the times between which that has happened."""
+    began = stage.world.now()
+    await stage.require("does not serve", site, "set", f"{prefix}:lease", 1, "px", LOCK_MS)
+    return began, stage.world.now()
+
+
+async def _require_ttl(stage: Stage, site: str, prefix: str, taken: tuple[float, float]) -> None:
+    await stage.require("no progress: homes", site, "set", f"{prefix}:lease", 2, "nx", wanted=None)
+    most = LOCK_MS - 1000 * (stage.world.now() - taken[1]) + CONVERSION_MS
+    ttl = await ask(stage.world, site, "eval", _TTL_AT_LEADER, 1, f"{prefix}:lease")
+    least = LOCK_MS - 1000 * (stage.world.now() - taken[0]) - CONVERSION_MS
+    if not (isinstance(ttl, int) and least <= ttl <= most):
+        stage.ledger.fail("expiry", f"the new leader gives {prefix}:lease {ttl} ms, not {least:.0f} to {most:.0f}")
+
+
+def _require_distinct(stage: Stage, replies: list[object]) -> None:
+    numbers = [each for each in replies if isinstance(each, int)]
+    stage.expect("not linearizable", "INCR", sorted(numbers), sorted(set(numbers)))
+
+
+async def change_under_writes(stage: Stage) -> None:
+    """A counter goes from home to home while all sites increment it. No request fails, and no number comes twice."""
+
+    async def give(size: int) -> None:
+        sites = ",".join(stage.chance.sample(stage.sites, size))
+        asked = stage.chance.choice(stage.sites)
+        await stage.require("no progress: change of homes", asked, "causal", "home", f"{REHOMED}:*", sites)
+
+    await give(stage.chance.choice((1, 3)))
+    async with stage.counting(f"{REHOMED}:counter") as replies:
+        for size in stage.chance.sample((1, 1, 3, 3), 2):
+            await give(size)
+    _require_distinct(stage, replies)
+    stage.expect("no progress: change of homes", "INCR", [each for each in replies if isinstance(each, str)], [])
+
+
+async def change_by_options(stage: Stage) -> None:
+    """A new `--home` takes effect once all sites have been restarted with that option, and no sooner."""
+    rule = "home", f"{CONFIGURED}:*"
+    home = stage.chance.choice(stage.sites)
+    for site in stage.chance.sample(stage.sites, len(stage.sites)):
+        stage.expect("tables differ", f"{rule} before the last restart", (await stage.lists(home)).get(rule), None)
+        stage.world.add_options(site, "--home", f"{rule[1]}={home}")
+        await stage.restart(site, "SIGTERM")
+        await stage.operator.recover()
+
+    async def is_missing() -> bool:
+        return any([(await stage.lists(site)).get(rule) != home for site in stage.sites])
+
+    if await eventually(stage.world, is_missing, PROGRESS_S):
+        stage.ledger.fail("no progress: change of homes", "the new --home of all sites has no effect")
+
+
+async def replace_a_site(stage: Stage) -> None:
+    """CAUSAL REPLACE takes a running site out of all lists. The operator then gives the old lists again."""
+    old = stage.chance.choice([each for each in stage.sites if each not in stage.plan.places.get(STRICT, ())])
+    new = stage.chance.choice([each for each in stage.sites if each != old])
+    asked = stage.chance.choice(stage.sites)
+    before = await stage.lists(asked)
+    await stage.require("no progress: change of homes", asked, "causal", "replace", old, new)
+    after = await stage.lists(asked)
+    for rule, sites in before.items():
+        wanted = set(sites.replace(old, new).split(","))
+        stage.expect("OK without effect", f"{rule} after REPLACE", sorted(after[rule].split(",")), sorted(wanted))
+        if after[rule] != sites:
+            await stage.require("no progress: change of homes", asked, "causal", *rule, sites)
+
+
+async def change_beside_a_hung_site(stage: Stage) -> None:
+    """A site hangs in the middle of a change of homes. Other keys go on, and the change ends or can be undone."""
+    world = stage.world
+    pattern = f"{STALLED}:*"
+    hung, *well = stage.chance.sample(stage.sites, len(stage.sites))
+    exact = "exact" in stage.plan.features
+    change = ("free", pattern) if exact and stage.chance.random() < 0.7 else ("home", pattern, well[0])
+    changing = await begin_change(world, stage.operator, well[0], hung, change)
+    await asyncio.sleep(stage.chance.choice((0, stage.chance.uniform(0, PAUSE_S))))
+
+    async def refusal() -> str:
+        for prefix in (VOTED, ORDINARY):
+            if (reply := await ask(world, well[-1], "set", f"{prefix}:probe:change", 1)) != "OK":
+                return f"{well[-1]} answers a write to {prefix}:* with {reply}"
+        return ""
+
+    with stage.operator.kept_down(hung):
+        stage.ledger.say(f"{hung} hangs")
+        world.stop(hung)
+        await asyncio.sleep(4 * PAUSE_S)
+        if text := await eventually(world, refusal, PROGRESS_S):
+            stage.ledger.fail("no progress: change of homes", text)
+        if not (await world.metrics(well[-1]))["homes_settled"]:
+            stage.ledger.counts["changes undone"] += 1
+            if await ask(world, well[-1], "set", f"{STALLED}:closed", 1, seconds=PAUSE_S) == "OK":
+                stage.ledger.fail("changing key is written", f"{well[-1]} writes before {hung} has the change")
+            await stage.require("no progress: change of homes", well[-1], "causal", "home", pattern, "")
+        await stage.require("no progress: change of homes", well[-1], "incr", f"{STALLED}:counter", wanted=1)
+        world.resume(hung)
+    await changing
+    await stage.spread(*well)  # until then, the site that hung may not know of any change

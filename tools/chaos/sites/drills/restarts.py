@@ -1,0 +1,139 @@
+"""Drills of the journal: sites restart at moments at which no other site can make up for what they forget."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+from typing import TYPE_CHECKING, Final
+
+from causalcast.store.data.memory.disposal import STEP_ELEMENTS
+from chaos.sites.commands import FAR_S
+from chaos.sites.connection import NoReplyError, ask
+from chaos.sites.contents import read_all
+from chaos.sites.drills.stage import PAUSE_S, SIGNALS
+from chaos.sites.merges import isolated
+from chaos.sites.plan import ORDINARY
+
+if TYPE_CHECKING:
+    from chaos.sites.drills.stage import Stage
+
+MERGED_KEYS: Final = 60
+MERGING_ROUNDS: Final = 3
+_ANY_TYPE: Final = "del {key}", "expireat {key} {far}", "expireat {key} {far}", "persist {key}"
+_BY_TYPE: Final = (
+    ("set {key} {number}", "set {key} {number} exat {far}", "set {key} {number} keepttl", "incr {key}", "incr {key}"),
+    ("append {key} {number}", "setrange {key} {number} 1", "incrbyfloat {key} 0.5", "incr {key}", "setbit {key} 7 1"),
+    ("hset {key} {field} {number}", "hincrby {key} {field} 1", "hdel {key} {field}", "hincrbyfloat {key} {field} 0.5"),
+    ("hincrby {key} {field} 1", "hexpireat {key} {far} fields 1 {field}", "hpersist {key} fields 1 {field}"),
+    ("zadd {key} {number} {field}", "zincrby {key} 0.5 {field}", "zincrby {key} 1 {field}", "zrem {key} {field}"),
+    ("sadd {key} {field}", "srem {key} {field}", "rpush {key} {number}", "lpop {key}", "pfadd {key} {number}"),
+    ("xadd {key} * f 1", "xgroup create {key} g 0 mkstream", "xgroup destroy {key} g", "xtrim {key} maxlen 1"),
+)
+"""A key mostly gets the writes of one row. None of the deadlines passes."""
+WRITES: Final = 20
+RECOVERY_SYNCS: Final = 4
+VALUE_BYTES: Final = 10, 3000, 20_000
+"""The sizes of values. The largest needs a volume of the journal's tail to itself."""
+
+
+async def merge_across_a_restart(stage: Stage) -> None:
+    """Many keys get a few concurrent writes each, so that no later write hides a wrong merge. All sites must agree.
+
+    One site restarts between its own writes and those of the others, so that it merges into what it has stored.
+    """
+    chance = stage.chance
+    stem = f"{ORDINARY}:burst"
+
+    def draw(number: int) -> list[str]:
+        forms = chance.choice([_BY_TYPE[number % len(_BY_TYPE)]] * 4 + [_ANY_TYPE] * 2 + [chance.choice(_BY_TYPE)])
+        values = {"number": chance.randrange(9), "field": chance.choice("aab"), "far": FAR_S + chance.randrange(9)}
+        return chance.choice(forms).format(key=f"{stem}:{number}", **values).split()
+
+    for turn in range(MERGING_ROUNDS):
+        apart = chance.choice(stage.sites)
+        with isolated(stage.world, apart, stage.sites):
+            for site in chance.sample(stage.sites, len(stage.sites)):
+                # This set has more fields than lose their timestamps in one step.
+                change = "sadd" if site == apart else "srem", f"{stem}:large", *range(turn, 2 * STEP_ELEMENTS, 1 + turn)
+                await stage.send(site, change, *map(draw, chance.choices(range(MERGED_KEYS), k=MERGED_KEYS)))
+            if turn == MERGING_ROUNDS - 1:
+                await stage.restart(chance.choice(stage.sites))
+        await asyncio.sleep(chance.choice((0, PAUSE_S / 3, 3 * PAUSE_S)))
+    await stage.operator.recover()
+    await stage.spread(*stage.sites)
+    first, *others = [await read_all(stage.world, site, f"{stem}:*") for site in stage.sites]
+    for view in others:
+        for key in sorted({*first, *view}):
+            stage.expect("holders differ", key, view.get(key), first.get(key))
+
+
+async def crash_with_the_only_copy(stage: Stage) -> None:
+    """A site that is cut off has trouble with its disk, and crashes. The site keeps all that it has called synced."""
+    world = stage.world
+    site = stage.chance.choice(stage.sites)
+    key = f"{ORDINARY}:only copy"
+    trouble = stage.chance.choice(("none", "failed sync", "full disk"))
+    troubled_write = stage.chance.randrange(WRITES)
+    synced = []
+    with isolated(world, site, stage.sites), stage.operator.disk_trouble(site):
+        for number in range(WRITES):
+            world.fail_syncs(site, int(trouble == "failed sync" and number == troubled_write))
+            world.fill_disk(site, full=trouble == "full disk" and 0 <= number - troubled_write < WRITES // 4)
+            write = "hset", key, number, "v" * stage.chance.choice(VALUE_BYTES)
+            with contextlib.suppress(NoReplyError), stage.connect(site) as client:
+                if await client.pipeline(write, ("waitaof", 1, 0, 0), seconds=PAUSE_S) == [1, [1, 0]]:
+                    synced.append(str(number))
+        world.fail_syncs(site, 0)
+        world.fill_disk(site, full=False)
+        await stage.restart(site, stage.chance.choice((*SIGNALS, "loss of power", "loss of power")))
+        await _crash_in_the_recovery(stage, site)
+    await stage.operator.recover()
+    await stage.spread(site)
+    stage.ledger.counts["only copies judged"] += len(synced)
+    for each in stage.sites:
+        missing = set(synced).difference(await ask(world, each, "hkeys", key))
+        stage.expect("ordinary write lost", f"the search for synced fields that {each} lacks", missing, set())
+    await stage.send(site, ("del", key))
+
+
+async def _crash_in_the_recovery(stage: Stage, site: str) -> None:
+    """Kill a site that is about to start, in one of its first syncs."""
+    syncs = itertools.count(1)
+    fatal_sync = stage.chance.randint(1, RECOVERY_SYNCS)
+    stage.world.before_sync(site, lambda: stage.world.kill(site) if next(syncs) == fatal_sync else None)
+    await asyncio.sleep(PAUSE_S)
+    stage.world.before_sync(site, None)
+
+
+async def catch_up_across_restarts(stage: Stage) -> None:
+    """A site misses much. A supplier restarts with its backlog, and the site restarts while it catches up."""
+    absent, *writers = stage.chance.sample(stage.sites, 3)
+    key = f"{ORDINARY}:missed"
+    async with stage.down(absent, stage.chance.choice(SIGNALS)):
+        for writer in writers * WRITES:
+            await stage.send(writer, ("set", f"{key}:ballast", "v" * VALUE_BYTES[-1]), ("incr", key))
+        await stage.send(writers[0], ("del", f"{key}:ballast"), ("waitaof", 1, 0, 0))
+        await stage.restart(writers[0], stage.chance.choice((*SIGNALS, "loss of power")))
+    for ending in stage.chance.sample(SIGNALS, len(SIGNALS)):
+        while not stage.world.is_running(absent):
+            await asyncio.sleep(PAUSE_S / 30)
+        await asyncio.sleep(stage.chance.uniform(0, PAUSE_S / 5 + 10 * stage.plan.latency_s))
+        await stage.restart(absent, ending)
+    await stage.operator.recover()
+    await stage.spread(*writers)
+    for site in stage.sites:
+        await stage.require("wrong count", site, "get", key, wanted=str(len(writers) * WRITES))
+
+
+async def restart_all(stage: Stage) -> None:
+    """All sites end at once. Each comes back as itself, with the same tables."""
+
+    async def look(site: str) -> object:
+        return (await stage.operator.info(site)).get("identity"), await stage.lists(site)
+
+    before = {site: await look(site) for site in stage.sites}
+    await asyncio.gather(*map(stage.restart, stage.sites))
+    await stage.operator.recover()
+    for site in stage.sites:
+        stage.expect("restart forgets", f"{site} after its restart", await look(site), before[site])
