@@ -8,6 +8,7 @@ import redis
 import redis.asyncio
 
 from causalcast.cli.common.errors import CommandError
+from causalcast.runtime.hosts.dynamic.calls import CallLines
 from causalcast.testing import Cluster
 
 ENDLESS = "while true do end"
@@ -74,6 +75,20 @@ def test_a_loss_of_power_takes_only_what_was_not_synced(durability, may_lose):
             assert site.client().exists(f"killed {key}")
             lost.append(not site.client().exists(key))
     assert any(lost) == may_lose
+
+
+@pytest.mark.parametrize("hears_of_the_restart", [True, False])
+def test_the_first_call_after_a_loss_of_power_meets_no_dead_connection(monkeypatch, hears_of_the_restart):
+    if not hears_of_the_restart:
+        monkeypatch.setattr(CallLines, "restarted", CallLines.reconnected)
+    with Cluster(seed=1) as cluster:
+        paris = cluster.site("paris", "--place", "eu:*=paris")
+        tokyo = cluster.site("tokyo").client()
+        assert tokyo.incr("eu:visits") == 1
+        cluster.advance(0.5)
+        paris.lose_power()
+        cluster.restart("paris")
+        assert tokyo.incr("eu:visits") == 2
 
 
 def test_a_full_disk_refuses_writes_until_it_has_room(causal_cluster):

@@ -184,6 +184,16 @@ class CallLines:
             for line in list(self._lines.get((member, bulk), ())):
                 self._mesh.end_rpc(line.rpc, f"{member} was started again")
 
+    def reconnected(self, member: ProcessId) -> None:
+        """Send something on each line to `member`, so that a dead line breaks now, and not under the next call.
+
+        A member tells of its restart only on its first connection, which this end may never have seen open.
+        """
+        for bulk in (False, True):
+            for line in self._lines.get((member, bulk), ()):
+                if line.rpc.error is None:
+                    line.rpc.send(_CallPart(0), early=True)  # this gives up a call that nobody has made
+
     # ------------------------------------------------------------------ opening a line
 
     async def _line_for(self, lane: Lane) -> _CallLine:
