@@ -123,9 +123,11 @@ async def cache_keys(stage: Stage) -> None:
         site, other = await _forwarding_site(stage, prefix)
         names = [f"{prefix}:cached:{mode}:{way}" for way in ("alone", "in a pipeline", "in a transaction")]
         write = "incr", f"{prefix}:cached"
-        with stage.connect(site) as listener, stage.connect(site) as reader:
+        with stage.connect(site) as listener, stage.connect(site) as tracker, stage.connect(site) as second:
+            reader = second if mode == "bcast" else tracker  # with BCAST, a pool of connections shares one cache
             number, _ = await listener.pipeline(("client", "id"), ("subscribe", "__redis__:invalidate"))
-            await reader.pipeline(("client", "tracking", "on", "redirect", number, mode), ("get", names[0]))
+            await tracker.call("client", "tracking", "on", "redirect", number, mode)
+            await reader.call("get", names[0])
             await reader.pipeline(write, ("get", names[1]), write)
             await reader.pipeline(("multi",), write, ("get", names[2]), ("exec",))
             await stage.send(other, *(("set", name, 1) for name in names))
