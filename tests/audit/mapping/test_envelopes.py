@@ -37,14 +37,7 @@ from tests.effort import examples
 
 TEXT = APPLICATIONS["text"]
 JSON = APPLICATIONS["json"]
-KNOWN_LIMITS = {
-    ("opentelemetry", "kubelet, rotated"): pytest.mark.xfail(
-        reason="spans are related only within one file, and this rotation parts a send from the send around it",
-        raises=AssertionError,
-        strict=True,
-    )
-}
-PAIRS = [pytest.param(*pair, marks=KNOWN_LIMITS.get(pair, ())) for pair in itertools.product(APPLICATIONS, ENVELOPES)]
+PAIRS = list(itertools.product(APPLICATIONS, ENVELOPES))
 ONE_FOR_EACH = list(zip(itertools.cycle(APPLICATIONS), ENVELOPES))
 
 
@@ -71,6 +64,19 @@ def test_an_envelope_changes_no_finding(tmp_path, expected, application: str, en
     result = run_audit(write_files(tmp_path, ENVELOPES[envelope](log)), mapping=mapping)
 
     assert essence(result) == expected[application]
+
+
+@pytest.mark.parametrize("application", ["opentelemetry", "rq", "dramatiq"])
+@pytest.mark.parametrize("lines_in_a_file", [7, 8])
+def test_rotations_between_related_lines_change_no_finding(tmp_path, expected, application, lines_in_a_file):
+    log, mapping, _ = APPLICATIONS[application]
+    files = {}
+    for name, text in plain(log).items():
+        lines = text.splitlines(keepends=True)
+        for number, start in enumerate(reversed(range(0, len(lines), lines_in_a_file))):
+            files[f"{name}.{number}".removesuffix(".0")] = "".join(lines[start : start + lines_in_a_file])
+
+    assert essence(run_audit(write_files(tmp_path, files), mapping=mapping)) == expected[application]
 
 
 @pytest.mark.usefixtures("spark")

@@ -8,17 +8,19 @@ from typing import TYPE_CHECKING, Any, Final
 from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.patterns import EVENT, EVERY_LINE, TIME, fields_of
 from causalcast.audit.mapping.presets import is_of_preset
-from causalcast.audit.mapping.records import searched_text, without_colours
+from causalcast.audit.mapping.records import RecordChunk, searched_text, without_colours
 from causalcast.audit.mapping.spans import SENDER, SpanReader
 from causalcast.audit.mapping.times import is_newest_first
-from causalcast.audit.mapping.workers import WORKERS, JobTally, WorkerLines, may_be_about_a_job
+from causalcast.audit.mapping.workers import IN_OTHER_FILE, WORKERS, JobTally, WorkerLines, may_be_about_a_job
 
 if TYPE_CHECKING:
     from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.mapping.records import Record, RecordChunk
+    from causalcast.audit.mapping.records import Record
 
 _ANY_DAY: Final = "1970-01-02"
 """The date of a time that has none, as RQ logs it. Midnight of the day before would be 0, which means no time."""
+_NO_LINE: Final = 0
+"""The line of a record of another file."""
 
 
 class Enricher:
@@ -35,11 +37,17 @@ class Enricher:
             receiving_handles=not any(word.startswith("receive ") for word in mapping.events),
         )
         self.jobs = JobTally() if self._worker is None else self._worker.tally
+        self.before = RecordChunk()
+        self.after = RecordChunk()
+        """The records around the span in a rotated log, which only help to settle those of the span."""
 
     def enriched(self, some: RecordChunk) -> RecordChunk:
         """Return records with the fields of patterns; for OpenTelemetry, the records of their spans."""
+        before = self.before
+        self.before = RecordChunk()
+        after = self.after if some.is_last else RecordChunk()
         if self._mapping.preset == "opentelemetry":
-            return self._spans_of(some)
+            return self._spans_of(some, neighbours=before.records + after.records)
         if not self._mapping.patterns and TIME not in self._mapping.paths():
             return some
         records = list(map(self._with_fields, some.records, some.texts))
@@ -49,8 +57,13 @@ class Enricher:
         times = [
             record[ENVELOPE].time if ENVELOPE in record else record.get(TIME) for record in events[:1] + events[-1:]
         ]
-        self._worker.settle(events[::-1] if is_newest_first(times) else events)
+        if is_newest_first(times):
+            events.reverse()
+        self._worker.settle([*self._of_other_file(before), *events, *self._of_other_file(after)])
         return replace(some, records=list(records), broken=[row for row in some.broken if may_be_about_a_job(row[2])])
+
+    def _of_other_file(self, some: RecordChunk) -> list[dict[str, Any]]:
+        return [record | {IN_OTHER_FILE: True} for record in map(self._with_fields, some.records, some.texts)]
 
     def _with_fields(self, record: Record, text: bytes | str | None) -> dict[str, Any]:
         line = searched_text(record, text)
@@ -72,8 +85,10 @@ class Enricher:
                     fields[name] = f"{_ANY_DAY} {fields[name]}"
         return {**record, **fields}
 
-    def _spans_of(self, some: RecordChunk) -> RecordChunk:
+    def _spans_of(self, some: RecordChunk, neighbours: list[Record]) -> RecordChunk:
         spans = replace(some, records=[], lines=[], texts=[], is_wrapped=False)
-        for line, record in self._spans.records(zip(some.lines, some.records, strict=True), is_last=some.is_last):
-            spans.add(line, record, None)
+        exports = [*((_NO_LINE, each) for each in neighbours), *zip(some.lines, some.records, strict=True)]
+        for line, record in self._spans.records(exports, is_last=some.is_last):
+            if line != _NO_LINE:
+                spans.add(line, record, None)
         return spans

@@ -119,6 +119,11 @@ class Extractor:
         self._constants = dict(partition) | {FILE: os.path.splitext(name)[0], FOLDER: os.path.basename(folder)}
         self._named_by = FILE if FILE in mapping.paths("process") else FOLDER
 
+    def surround(self, before: RecordChunk, after: RecordChunk) -> None:
+        """Give the unwrapped records that precede and follow the span in other files. These yield no events."""
+        self._enricher.before = before
+        self._enricher.after = after
+
     def events(self, some: RecordChunk) -> pa.Table:
         """Return the events among some records. A list of ids or topics gives an event for each."""
         mapping = self.mapping

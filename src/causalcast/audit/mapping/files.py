@@ -48,7 +48,7 @@ def find_logs(mapping: LogMapping | None, sources: Sequence[str | Path], without
     """List the logs of `sources`, as `find_inputs` does traces. The mapping file may lie among them."""
     inputs = find_inputs(sources, without=without, examine=partial(examine, mapping))
     own = mapping and canonical(mapping.name)
-    files = (each for each in inputs.files if each.path != own)
+    files = rotation.with_neighbours([each for each in inputs.files if each.path != own])
     unread = (e for e in inputs.unread if e.path != own)
     return replace(inputs, files=tuple(files), unread=tuple(unread))
 
@@ -146,12 +146,19 @@ def events_in(span: reader.FileSpan, extractor: Extractor) -> Iterator[pa.Table]
     """
     mapping = extractor.mapping
     if span.file.form != "parquet":
+        extractor.surround(_neighbours(span.file.earlier, at_end=True), _neighbours(span.file.later, at_end=False))
         chunks = records_in(span, mapping)
         yield from map(extractor.events, records.joined_chunks(chunks) if mapping.preset in _BY_NEIGHBOURS else chunks)
         return
     with reader.located(span.file.path, span):
         for table in parquet_rows.tables_of(span.file, span.first, span.last, partial(is_used, mapping)):
             yield from extractor.events_of_table(table)
+
+
+def _neighbours(file: File | None, *, at_end: bool) -> records.RecordChunk:
+    """Return the application's records at the start or the end of a file, if there is a file."""
+    lines = [] if file is None else rotation.outer_lines(file, at_end=at_end)
+    return Unwrapper().unwrapped(records.from_texts(lines))
 
 
 def is_used(mapping: LogMapping, column: str) -> bool:

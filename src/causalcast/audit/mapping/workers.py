@@ -37,6 +37,8 @@ _ABOUT_A_JOB: Final = re.compile(
 FRESH_START: Final = "$fresh_start"
 """The field of a line by which Celery's worker has started, or has lost a process of its pool."""
 _FRESH_START: Final = re.compile(r"\S@\S+ ready\.\s*$|Task handler raised error: WorkerLostError")
+IN_OTHER_FILE: Final = "$in_other_file"
+"""The field of a line that only helps to settle its neighbours, since another span counts that line."""
 MOST_OPEN_JOBS: Final = 100_000
 """The most jobs of one span of which only the start or only the end is remembered."""
 UNKNOWN_DELAY: Final = 10.0**9
@@ -117,7 +119,7 @@ class WorkerLines:
         for record in records:
             if (event := self._event_of.get(record.get(EVENT, ""))) is None:
                 if (half := self._halves_of_user.get(record.get(EVENT, ""))) and isinstance(record.get("id"), str):
-                    self._pair(record["id"], half)
+                    self._pair(record, half)
                 continue
             job = record["id"]
             if self._logs_elapsed and event in ("acknowledged", "retried") and "elapsed" not in record:
@@ -134,7 +136,7 @@ class WorkerLines:
             elif event == "dead_lettered":
                 failures[job] = record
             else:
-                is_whole = self._pair(job, event)
+                is_whole = self._pair(record, event)
                 if self._preset == "celery" and not self.tally.names.get(record["topic"]):
                     self.tally.names[record["topic"]] = is_whole
                 failures.pop(job, None)
@@ -153,8 +155,11 @@ class WorkerLines:
             seconds = float(record["delay"]) / (1000 if self._preset == "dramatiq" else 1)
         self.tally.longest_delay = max(self.tally.longest_delay or 0, min(seconds, UNKNOWN_DELAY))
 
-    def _pair(self, job: str, event: str) -> bool:
+    def _pair(self, record: dict[str, Any], event: str) -> bool:
         """Remember the start or the end of a job. Return whether its other half came before."""
+        if IN_OTHER_FILE in record:
+            return False
+        job = record["id"]
         halves = self.tally.halves
         if halves.get(job, event) != event:
             del halves[job]

@@ -57,6 +57,9 @@ class File(msgspec.Struct, frozen=True):
     """The rest of the last line, which a rotation moved to the start of the next file."""
     is_indivisible: bool = False
     """Whether the meaning of a line depends on its neighbours, so that one task must read all lines."""
+    earlier: File | None = None
+    later: File | None = None
+    """The files before and after an indivisible one in a rotated log. They have the neighbours of its outer lines."""
 
     @property
     def size(self) -> int:

@@ -1,14 +1,16 @@
 """The files of one rotated log: which of them belong to the last run, and lines that a rotation split in two.
 
-Rows carry their process and number, so the order of the files does not matter otherwise, and rows that stand in two
-of them count once.
+The rows of a trace carry their process and number, so the order of its files does not matter otherwise, and rows that
+stand in two of them count once. Some presets settle a line by its neighbours, which may stand in the next file.
 """
 
 from __future__ import annotations
 
 import contextlib
+import itertools
+import re
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -21,6 +23,11 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from causalcast.audit.reading.formats import File
+
+NEIGHBOURING_LINES: Final = 200
+"""So many lines on each side of a rotation are read to settle the lines on the other side."""
+_LEAST_DATE_DIGITS: Final = 6
+_OF_KUBELET: Final = re.compile(r"(?P<container>.*/[^/_]+_[^/_]+_[^/_]+/[^/]+)/(?P<restarts>[0-9]+)\.log", re.DOTALL)
 
 
 def log_of(path: str) -> str:
@@ -72,6 +79,48 @@ def mended(files: Sequence[File]) -> list[File]:
             found[file.path] = replace(found[file.path], completion=rests.pop(fits[0]))
             found[fits[0]] = replace(found[fits[0]], headless=True)
     return list(found.values())
+
+
+def with_neighbours(files: Sequence[File]) -> list[File]:
+    """Return the same files. Each indivisible file of lines has got the files beside it in its rotated log."""
+    found = {file.path: file for file in files}
+    by_place = {_place_by_name(file): file for file in files if file.is_indivisible and file.form == "lines"}
+    for (place, earlier), (next_place, later) in itertools.pairwise(sorted(by_place.items())):
+        if place.log == next_place.log:
+            found[earlier.path] = replace(found[earlier.path], later=later)
+            found[later.path] = replace(found[later.path], earlier=earlier)
+    return list(found.values())
+
+
+class _PlaceInLog(NamedTuple):
+    """A key that sorts each log's files from the oldest on."""
+
+    log: str
+    restarts: int
+    is_current: bool
+    rotation: int
+
+
+def _place_by_name(file: File) -> _PlaceInLog:
+    """Return a file's place. It goes by the name, since copies have lost the times that `age` goes by."""
+    log = log_of(file.path)
+    restarts = 0
+    if found := _OF_KUBELET.fullmatch(log):
+        log = found["container"]
+        restarts = int(found["restarts"])
+    digits = re.sub(r"\D", "", generation(file.path) or "")
+    number = int(digits or 0)
+    is_date = len(digits) >= _LEAST_DATE_DIGITS
+    return _PlaceInLog(log, restarts, not is_rotated(file.path), number if is_date else -number)
+
+
+def outer_lines(file: File, *, at_end: bool) -> list[bytes]:
+    """Return up to `NEIGHBOURING_LINES` from a file's start or end. For the end, the whole file is read."""
+    with contextlib.suppress(FileRefused):  # the reader of that file says why
+        texts = (data for _, _, data in whole_lines(as_utf8(blocks(file.path, file.compression))))
+        lines = b"".join(deque(texts, maxlen=2) if at_end else itertools.islice(texts, 2)).splitlines()
+        return lines[-NEIGHBOURING_LINES:] if at_end else lines[:NEIGHBOURING_LINES]
+    return []
 
 
 def age(file: File) -> tuple[bool, int]:
