@@ -47,8 +47,9 @@ def test_every_remedy_of_the_operator_names_a_section_of_the_runbook():
     (loop,) = FUNCTIONS["operator", "_intervene"].body
     remedies = {("operator", remedy.attr) for remedy in loop.iter.elts}
     commanding = {name for name in FUNCTIONS if name[0] == "operator" and any(commands_given_by(FUNCTIONS[name]))}
-    only_look = {("operator", name) for name in ("command", "table", "info")}
-    assert remedies == commanding - only_look
+    only_look = {("operator", name) for name in ("command", "table", "info", "wait_for_lost_writes", "pending")}
+    prepares_checks = {("operator", "lift_limits")}
+    assert remedies == commanding - only_look - prepares_checks
     assert remedies <= set(FOLLOWERS)
 
 

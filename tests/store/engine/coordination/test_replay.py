@@ -126,7 +126,7 @@ def test_unproven_batches_and_ranges_are_listed_apart_and_not_replayed_unasked(t
     for file in (loss.file, LostWrites(loss.file.path)):
         file.record_given_up([Gap("b", 1, 9)])
     assert loss.file.path.read_text().count("b:1-9") == 1
-    listed = asyncio.run(lost_replay.listing(loss.file, loss.site.engine))
+    listed = asyncio.run(lost_replay.listing(loss.file, loss.site.engine, pending=0))
     assert (listed[b"certain"], listed[b"unproven"], listed[b"given-up"]) == (0, 1, ["b:1-9"])
     assert listed[b"unproven-batches"][0].endswith('"INCRBY" "k" "1"')
     loss.pipe()
