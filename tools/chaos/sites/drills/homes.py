@@ -89,7 +89,9 @@ async def lose_the_leader(stage: Stage) -> None:
         await asyncio.sleep(PAUSE_S)
         async with stage.down(row["home"], ending):
             await _require_ttl(stage, asked, prefix, taken)
-            await stage.require_refusal("ERR", asked, "causal", "home", "unused:*", asked)
+            # The code is TRYAGAIN while the link to the old leader still seems to be up, and ERR afterwards.
+            reply = await stage.operator.command(asked, "causal", "home", "unused:*", asked)
+            stage.expect("mistake is not refused", f"{reply!r} at {asked}", "needs every site" in reply, True)
     _require_distinct(stage, replies)
 
 
