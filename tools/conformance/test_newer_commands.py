@@ -53,12 +53,14 @@ NEWER_VALUES = VALUES | {
     "M": ["4000000000000", "4000000000001", "4000000500700", "1"],
     "W": ["nx", "xx", "gt", "fnx", "fxx", "keepttl", "persist", "exat", "fields", "zz"],
 }
+FIRST_FIXED_DEADLINE_S = 4_000_000_000
+"""Of those in `NEWER_VALUES` that have not passed."""
 
 
 def comparable_deadline(deadline, per_second):
     """Return a fixed deadline as it is, and one that a server has made from its own clock as the rough time left."""
-    left_s = deadline / per_second - time.time()
-    return round(left_s, -2) if 0 < left_s < 10_000 else deadline
+    seconds = deadline / per_second
+    return round(seconds - time.time(), -2) if time.time() < seconds < FIRST_FIXED_DEADLINE_S else deadline
 
 
 def alike(name, args, reply):
